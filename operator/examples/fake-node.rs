@@ -1,14 +1,16 @@
-//! A stand-in for `kv-node` in the operator's tests: it takes the same command line and configuration and answers the admin
-//! service over mutual TLS, but keeps no data. Files beside its configuration make it misbehave:
+//! A fake `kv-node` for the operator's tests. It accepts the same command line and configuration,
+//! and serves the admin API over mutual TLS, but stores no data. Files next to its configuration
+//! inject faults:
 //!
-//! - `fail`: "STATUS words" – it says the words and ends with the status;
-//! - `ignore-term`: SIGTERM does not end it.
+//! - `fail`, containing "STATUS MESSAGE": the node prints the message and exits with the status.
+//! - `ignore-term`: the node ignores SIGTERM and SIGINT.
 //!
-//! Nodes of one cluster share its metadata, the model of `tests/model`, in a file of the cluster's directory; each `Bootstrap` call and
-//! each end on a signal adds a line to `bootstraps` and `stopped` there.
+//! The nodes of a cluster share their metadata (the model in `tests/model`) through a file in the
+//! cluster's directory. In the same directory, each `Bootstrap` call appends a line to
+//! `bootstraps`, and each exit on a signal appends a line to `stopped`.
 
 #[path = "../tests/model/mod.rs"]
-#[expect(dead_code, reason = "nobody misses a fake node")]
+#[expect(dead_code, reason = "the fake node uses only part of the model")]
 mod model;
 
 use std::fs;
@@ -31,7 +33,7 @@ struct Fake {
     cluster_dir: PathBuf,
 }
 
-/// Reads, changes and writes the metadata, one process at a time.
+/// Updates the shared metadata under an exclusive lock.
 fn shared<T>(cluster_dir: &Path, change: impl FnOnce(&mut Model) -> T) -> std::io::Result<T> {
     let lock = fs::File::options()
         .write(true)
@@ -44,11 +46,11 @@ fn shared<T>(cluster_dir: &Path, change: impl FnOnce(&mut Model) -> T) -> std::i
         .ok()
         .and_then(|text| serde_json::from_str(&text).ok())
         .unwrap_or_default();
-    let answer = change(&mut model);
+    let result = change(&mut model);
     let temporary = path.with_extension("new");
     fs::write(&temporary, serde_json::to_vec(&model)?)?;
     fs::rename(temporary, path)?;
-    Ok(answer)
+    Ok(result)
 }
 
 impl Fake {
@@ -62,7 +64,7 @@ impl Fake {
     }
 }
 
-/// In one write: others append to the same file.
+/// Appends a line in a single write, because other nodes append to the same file.
 fn append(path: &Path, line: &str) -> std::io::Result<()> {
     let mut file = fs::File::options().append(true).create(true).open(path)?;
     file.write_all(format!("{line}\n").as_bytes())
@@ -93,11 +95,11 @@ impl Admin for Fake {
         request: Request<BootstrapRequest>,
     ) -> Result<Response<BootstrapReply>, Status> {
         let request = request.into_inner();
-        let is_sound = request.cluster_id == self.config.cluster_id
+        let is_valid = request.cluster_id == self.config.cluster_id
             && request.nodes.iter().all(|node| !node.tokens.is_empty());
-        if !is_sound {
+        if !is_valid {
             return Err(Status::invalid_argument(
-                "another cluster, or nodes without tokens",
+                "wrong cluster ID, or a node has no tokens",
             ));
         }
         append(
@@ -115,7 +117,7 @@ impl Admin for Fake {
         let reply = self.model(|model| {
             let all = model.nodes.keys().copied().collect();
             model.end_restart(&all);
-            // Each look moves a replica of each partition.
+            // Each call moves one replica of each partition.
             if model.reply().moves_left > 0 {
                 model.tick(&all);
             }
@@ -203,7 +205,7 @@ impl Admin for Fake {
         let request = request.into_inner();
         match request.table.as_str() {
             "rides" => Ok(Response::new(SplitReply { group: 7, child: 8 })),
-            // The child's id tells who was asked.
+            // The child's ID reveals which node received the request.
             "large" => Ok(Response::new(SplitReply {
                 group: request.group,
                 child: self.config.node_id,
@@ -276,8 +278,11 @@ async fn main() -> Result<()> {
         .context("no cluster directory")?
         .to_owned();
     if let Ok(text) = fs::read_to_string(node_dir.join("fail")) {
-        let (status, words) = text.trim().split_once(' ').context("STATUS words")?;
-        eprintln!("{words}");
+        let (status, message) = text
+            .trim()
+            .split_once(' ')
+            .context("expected STATUS MESSAGE")?;
+        eprintln!("{message}");
         std::process::exit(status.parse()?);
     }
     fs::write(config.data_dir.join("marker"), "used")?;

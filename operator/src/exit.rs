@@ -2,38 +2,38 @@
 
 use std::io;
 
-/// How the program ended.
+/// The program's exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// All went well.
+    /// Success.
     Ok = 0,
-    /// The command line is wrong.
+    /// The command line is invalid.
     Usage = 64,
-    /// A file's content is wrong: a mistake in the `KvCluster`, a damaged file.
+    /// The input is invalid, for example a `KvCluster` that fails validation or a corrupt file.
     DataError = 65,
-    /// A file, directory or cluster that was named is not there.
+    /// The given file, directory or cluster does not exist.
     NoInput = 66,
-    /// Something that is needed is not to be had: the program `kv-node`, a port, a node, the API server.
+    /// A dependency is unavailable: the `kv-node` binary, a port, a node or the API server.
     Unavailable = 69,
-    /// A bug.
+    /// An internal error, which indicates a bug.
     Software = 70,
-    /// The operating system refused a thing that it always grants.
+    /// A system call that normally succeeds has failed.
     System = 71,
     /// The disk is full, or reading or writing failed.
     Io = 74,
-    /// Another process is at work there: try again later.
+    /// Another process is using the cluster. A later attempt may succeed.
     TemporaryFailure = 75,
     /// Permission denied.
     NoPermission = 77,
     /// The directory belongs to another cluster or to a newer version.
     Configuration = 78,
-    /// Left by a second Ctrl-C, nodes may still run.
+    /// A second Ctrl-C interrupted the shutdown. Nodes may still be running.
     Interrupted = 130,
 }
 
 impl Exit {
-    /// All there are.
+    /// All exit statuses.
     pub const ALL: [Self; 12] = [
         Self::Ok,
         Self::Usage,
@@ -49,7 +49,7 @@ impl Exit {
         Self::Interrupted,
     ];
 
-    /// The status for an error of the system.
+    /// Returns the exit status for an I/O error.
     #[must_use]
     pub fn from_io(error: &io::Error) -> Self {
         match error.kind() {
@@ -57,13 +57,13 @@ impl Exit {
             io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
                 Self::NoPermission
             }
-            // Text that is none, or a directory where a file should be.
+            // The file is not valid UTF-8, or the path is a directory.
             io::ErrorKind::InvalidData | io::ErrorKind::IsADirectory => Self::DataError,
             _ => Self::Io,
         }
     }
 
-    /// The number.
+    /// Returns the numeric exit code.
     #[must_use]
     pub const fn code(self) -> u8 {
         self as u8

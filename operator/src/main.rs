@@ -1,4 +1,4 @@
-//! The program `kv-operator`.
+//! The `kv-operator` binary.
 
 use std::process::ExitCode;
 

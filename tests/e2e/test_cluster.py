@@ -90,7 +90,7 @@ def test_killed_node_restarts_with_its_data(cluster):
     for name in rides.names:
         before = rides.kill_node(name)
         eventually(f"{name} runs again", lambda name=name, before=before: rides.is_running(name) and rides.pid(name) != before, 30)
-        rides.operator.wait_for_line(f"{name} ended: signal: 9 (SIGKILL)")
+        rides.operator.wait_for_line(f"{name} terminated: signal: 9 (SIGKILL)")
         rides.wait_ready()
     for name in rides.names:
         client = rides.client(name)
@@ -109,7 +109,7 @@ def test_restarted_operator_adopts_running_nodes(cluster):
     rides.start()
     assert rides.pids() == pids
     for name, pid in pids.items():
-        rides.operator.wait_for_line(f"{name} was running already (pid {pid}), adopted")
+        rides.operator.wait_for_line(f"{name} is already running (pid {pid}); adopted it")
     assert [get(rides.client(), f"k{n}") for n in range(3)] == [0, 1, 2]
 
     # The next operator restarts a node that died in the meantime, despite its stale PID file.

@@ -180,7 +180,7 @@ def test_engine_corruption_retires_the_node(cluster):
 
     eventually("rides-2 exits with status 65", read_and_check_for_exit, 60)
     output = rides.operator.output()
-    assert "rides-2 ended: exit status: 65" in output and "corrupt data in engine" in output and "Replace the node" in output, output
+    assert "rides-2 terminated: exit status: 65" in output and "corrupt data in engine" in output and "Replace the node" in output, output
     # The node's identity is retired, so it does not rejoin after a restart.
     assert (rides.node_dir("rides-2") / "data" / "retired").exists()
     rides.operator.wait_for_line("is retired", 60)
@@ -203,7 +203,7 @@ def test_log_corruption_retires_the_node(cluster):
     assert len(content) > 100_000, "the log holds what was written"
     flip_bit(files[-1], len(content) // 2)
     rides.start(wait=False)
-    rides.operator.wait_for_line("rides-2 ended: exit status: 65", 60)
+    rides.operator.wait_for_line("rides-2 terminated: exit status: 65", 60)
     output = rides.operator.output()
     assert "corrupt data in" in output and ".raftlog" in output and "Replace the node" in output, output
     # The node is retired just as if the corruption had been found at run time.
@@ -243,7 +243,7 @@ def test_rejects_disk_restored_from_old_copy(cluster):
     shutil.rmtree(data)
     copy.rename(data)
     rides.start(wait=False)
-    rides.operator.wait_for_line("rides-2 ended: exit status: 76", 60)
+    rides.operator.wait_for_line("rides-2 terminated: exit status: 76", 60)
     assert "it is an old copy" in rides.operator.output(), rides.operator.output()
     # Each restart increments the start count on the copy. The cluster must still not mistake it for
     # the original disk.

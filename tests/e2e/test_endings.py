@@ -302,7 +302,7 @@ def test_crashing_node_is_restarted_with_backoff(cluster, tmp_path):
     rides = cluster(nodes=1, node_binary=program)
     rides.start(wait=False)
     for span in ("100 ms", "200 ms", "400 ms", "800 ms"):
-        rides.operator.wait_for_line(f"rides-1 ended: exit status: 70, its last words: kv-node: a test: nothing works.; started again in {span}", 60)
+        rides.operator.wait_for_line(f"rides-1 terminated: exit status: 70, last log line: kv-node: a test: nothing works.; restarting in {span}", 60)
     assert rides.condition("Ready")[0] != "True"
 
 
@@ -329,7 +329,7 @@ def test_node_port_taken_while_node_was_down(cluster):
     host, port = rides.config("rides-1")["listen"]["dynamo"].rsplit(":", 1)
     with socket.create_server((host, int(port))):
         rides.start(wait=False)
-        rides.operator.wait_for_line(f"port {port} of rides-1 is taken by another program", 30)
+        rides.operator.wait_for_line(f"port {port} of rides-1 is in use by another program", 30)
     rides.wait_ready(90)
 
 
@@ -345,7 +345,7 @@ def test_stops_cluster_on_read_only_disk(cluster, tmp_path, root):
         status, _, err = run(binary("kv-operator"), "local", "stop", "--dir", directory)
     finally:
         system("umount", "-l", directory)
-    assert status == 0 and "the status can't say so" in err, (status, err)
+    assert status == 0 and "the status could not be updated" in err, (status, err)
     assert not rides.is_running("rides-1")
 
 
@@ -355,11 +355,11 @@ def test_second_ctrl_c_exits_immediately(cluster):
     # A paused node cannot exit, so the shutdown after the first signal blocks.
     rides.send_signal("rides-1", signal.SIGSTOP)
     rides.operator.send_signal(signal.SIGINT)
-    rides.operator.wait_for_line("a second Ctrl-C leaves at once", 30)
+    rides.operator.wait_for_line("press Ctrl-C again to exit", 30)
     rides.operator.send_signal(signal.SIGINT)
     try:
         assert rides.operator.wait(30) == 130
-        assert "rides-1 may still run" in rides.operator.output()
+        assert "rides-1 may still be running" in rides.operator.output()
     finally:
         rides.send_signal("rides-1", signal.SIGCONT)
     pid = rides.pid("rides-1")
@@ -371,9 +371,9 @@ def test_missing_or_unreadable_manifest_changes_nothing(cluster):
     rides.start()
     moved = rides.file.with_suffix(".aside")
     rides.file.rename(moved)
-    rides.operator.wait_for_line("is gone; the cluster stays as it is", 30)
+    rides.operator.wait_for_line("no longer exists", 30)
     moved.rename(rides.file)
-    rides.operator.wait_for_line("is right again", 30)
+    rides.operator.wait_for_line("is valid again", 30)
     rides.file.write_bytes(b"\xff\xfe: [")
     eventually("the manifest is rejected", lambda: rides.condition("Progressing")[1] == "InvalidSpec", 30)
     assert rides.is_running("rides-1")

@@ -113,7 +113,7 @@ def test_drain_and_undo_without_failed_requests(operator, cluster, ringkv_output
     rides = cluster(nodes=4)
     load = loaded(rides)
     rides.settle(4)
-    assert "rides-4 will be emptied" in ringkv_output("drain", "rides-4")
+    assert "rides-4 will be drained" in ringkv_output("drain", "rides-4")
     assert operation_requests(rides)["drain"] == [4]
 
     def is_empty():
@@ -123,7 +123,7 @@ def test_drain_and_undo_without_failed_requests(operator, cluster, ringkv_output
     eventually("rides-4 to be empty", is_empty, 240, every=0.5)
     assert len(rides.pods()) == 4, "a drained node keeps its pod"
     assert f"`kubectl ringkv drain rides-4 --undo -n {rides.get()['metadata']['namespace']} -c rides`" in ringkv_output("status")
-    assert "rides-4 will bear data again" in ringkv_output("drain", "rides-4", "--undo")
+    assert "rides-4 will hold replicas again" in ringkv_output("drain", "rides-4", "--undo")
     assert not operation_requests(rides).get("drain")
     rides.settle(4)
     assert node(rides, "rides-4")["share"] > 0
@@ -135,13 +135,13 @@ def test_reports_usage_errors_and_missing_permissions(kind, operator, cluster, n
     rides = cluster().apply()
     rides.wait_ready()
     status, _, err = ringkv("status", "ride", "-n", namespace)
-    assert status == 66 and "there is rides" in err, err
+    assert status == 66 and "available clusters: rides" in err, err
     status, _, err = ringkv("restart", "rides-9", "-n", namespace)
     assert status == 64 and "rides-1, rides-2, rides-3" in err, err
     assert ringkv("drain")[0] == 64
     assert ringkv("status", "--context", "nowhere")[0] == 64
     assert ringkv("status", "--kubeconfig", tmp_path / "none")[0] == 66
-    status, _, err = ringkv("give-up", "--cluster-id", "other", "-n", namespace)
+    status, _, err = ringkv("reinitialize", "--confirm-data-loss", "other", "-n", namespace)
     assert status == 64 and rides.status()["clusterId"] in err, err
     assert not operation_requests(rides), "no operation was requested"
     other = cluster(name="trips", nodes=1, zones=["zone-a"]).apply()

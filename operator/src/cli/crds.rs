@@ -6,24 +6,24 @@ use std::path::{Path, PathBuf};
 use crate::crd;
 use crate::exit::Exit;
 
-/// Why it failed.
+/// An error from `kv-operator crds`.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The definition is not YAML.
-    #[error("can't make YAML of the definition")]
+    /// A definition cannot be serialized.
+    #[error("cannot serialize the custom resource definition as YAML")]
     Yaml(#[from] serde_yaml::Error),
-    /// It can't be written.
-    #[error("can't write {}", path.display())]
+    /// A definition cannot be written.
+    #[error("cannot write {}", path.display())]
     Write {
-        /// Where to.
+        /// The destination.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
 impl Error {
-    /// The exit status that goes with it.
+    /// Returns the exit status for this error.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -33,7 +33,7 @@ impl Error {
     }
 }
 
-/// Prints the definitions, or writes them into a directory.
+/// Prints the custom resource definitions, or writes them to files in the directory `write`.
 pub fn crds(write: Option<&Path>) -> Result<(), Error> {
     let mut texts = Vec::new();
     for definition in crd::definitions() {

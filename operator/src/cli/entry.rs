@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::ask::{Ask, Asked, Dir, Output, Top};
+use super::args::{AdminCommand, AdminRequest, Dir, Output, Top};
 use super::local::{self, run};
 use super::{crds, kubectl};
 use crate::controller;
@@ -27,15 +27,15 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a cluster on this machine, its nodes as processes; no Kubernetes needed.
+    /// Run a cluster as processes on this machine, without Kubernetes.
     Local(Local),
-    /// Look after the KvClusters of a Kubernetes, from within it or by the kubeconfig at hand.
+    /// Run the Kubernetes operator, using the in-cluster configuration or a kubeconfig.
     Run(Run),
-    /// What `kubectl ringkv` does, where this program is in PATH as kubectl-ringkv.
+    /// Run a command of the `kubectl ringkv` plugin.
     Kubectl(kubectl::args::Kubectl),
     /// Print the custom resource definitions.
     Crds {
-        /// Write them into files of this directory instead.
+        /// Write the definitions to files in this directory instead.
         #[arg(long, value_name = "DIR")]
         write: Option<PathBuf>,
     },
@@ -50,7 +50,7 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Run {
-    /// Look after this namespace only; may be given several times [default: all].
+    /// Watch only this namespace. Can be repeated [default: all namespaces].
     #[arg(
         long = "namespace",
         value_name = "NAME",
@@ -58,10 +58,11 @@ struct Run {
         value_delimiter = ','
     )]
     namespaces: Vec<String>,
-    /// The image of nodes where a KvCluster names none.
+    /// Node image for KvClusters that do not specify one.
     #[arg(long, value_name = "IMAGE", env = "NODE_IMAGE", default_value_t = format!("ringkv/kv-node:{}", env!("CARGO_PKG_VERSION")))]
     node_image: String,
-    /// A Secret in a KvCluster's namespace that its nodes' image is pulled with, where it names none; may be given several times.
+    /// Image pull Secret for KvClusters that do not specify one. It must exist in the KvCluster's
+    /// namespace. Can be repeated.
     #[arg(
         long = "node-pull-secret",
         value_name = "NAME",
@@ -69,10 +70,10 @@ struct Run {
         value_delimiter = ','
     )]
     node_pull_secrets: Vec<String>,
-    /// Where metrics and health are served.
+    /// Address on which to serve metrics and health checks.
     #[arg(long, default_value = "0.0.0.0:9090")]
     listen: SocketAddr,
-    /// The namespace of the lease by which one of several operators does the work.
+    /// Namespace of the Lease used for leader election.
     #[arg(
         long,
         value_name = "NAME",
@@ -80,7 +81,7 @@ struct Run {
         default_value = "default"
     )]
     lease_namespace: String,
-    /// The name of the lease; operators that look after other clusters need another.
+    /// Name of the Lease. Operators that manage different clusters need different names.
     #[arg(
         long,
         value_name = "NAME",
@@ -88,7 +89,7 @@ struct Run {
         default_value = "ringkv-operator"
     )]
     lease_name: String,
-    /// The name of this process among them [default: a random one].
+    /// Identity of this process in leader election [default: a random UUID].
     #[arg(long, value_name = "NAME", env = "POD_NAME")]
     identity: Option<String>,
 }
@@ -98,13 +99,13 @@ struct Run {
 struct Local {
     #[command(subcommand)]
     command: Option<LocalCommand>,
-    /// The KvCluster; saving it while this runs applies it.
+    /// KvCluster manifest. Changes to the file are applied while the cluster runs.
     #[arg(short, long, value_name = "YAML", required = true)]
     file: Option<PathBuf>,
-    /// Where the cluster lives [default: .ringkv/<name> beside the file].
+    /// Directory of the cluster [default: `.ringkv/<name>` next to the manifest].
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// The program that runs a node [default: kv-node beside this program, or in PATH].
+    /// Path of the kv-node binary [default: next to kv-operator, or in PATH].
     #[arg(long, value_name = "PATH")]
     node_binary: Option<PathBuf>,
     /// Listen on any free ports instead of 8000, 8010, ...
@@ -114,42 +115,42 @@ struct Local {
 
 #[derive(Debug, Subcommand)]
 enum LocalCommand {
-    /// Print the KvCluster with its status.
+    /// Show the status of the cluster.
     Status {
         #[command(flatten)]
-        place: Dir,
+        cluster: Dir,
         #[command(flatten)]
-        shown: Output,
+        format: Output,
     },
-    /// Print what a changed KvCluster would do; changes nothing.
+    /// Preview the effect of a changed manifest without applying it.
     Plan {
         #[command(flatten)]
-        place: Dir,
-        /// The KvCluster as it would be; - is the standard input.
+        cluster: Dir,
+        /// Changed KvCluster manifest, or - for standard input.
         #[arg(short, long, value_name = "YAML")]
         file: PathBuf,
         #[command(flatten)]
-        shown: Output,
+        format: Output,
     },
-    /// Print the busiest partitions, keys or nodes; live in a terminal.
+    /// Show the busiest partitions, keys or nodes. Refreshes every second in a terminal.
     Top {
         #[command(flatten)]
-        place: Dir,
+        cluster: Dir,
         #[command(flatten)]
         top: Top,
     },
     #[command(flatten)]
-    Ask(Ask<Dir>),
-    /// Stop a cluster; its data stay.
+    Admin(AdminCommand<Dir>),
+    /// Stop the cluster and keep its data.
     Stop {
         #[command(flatten)]
-        place: Dir,
+        cluster: Dir,
     },
-    /// Delete a stopped cluster with all its data.
+    /// Delete a stopped cluster and all its data. This cannot be undone.
     Delete {
         #[command(flatten)]
-        place: Dir,
-        /// Don't ask.
+        cluster: Dir,
+        /// Do not ask for confirmation.
         #[arg(long)]
         yes: bool,
     },
@@ -161,7 +162,8 @@ pub fn main() -> Exit {
     let command = match parse(std::env::args_os().collect()) {
         Ok(command) => command,
         Err(error) => {
-            // Help and version are no errors. If they can't be printed there is nowhere to say so.
+            // clap also returns `--help` and `--version` as errors. A failure to print cannot be
+            // reported anywhere.
             let _ = error.print();
             return if error.use_stderr() {
                 Exit::Usage
@@ -174,7 +176,7 @@ pub fn main() -> Exit {
         Command::NodeLauncher {
             config,
             node_binary,
-        } => match launch::become_node(&config, &node_binary) {
+        } => match launch::exec_node(&config, &node_binary) {
             Ok(never) => match never {},
             Err(error) => fail(&error, error.advice(), error.exit()),
         },
@@ -182,16 +184,16 @@ pub fn main() -> Exit {
             Ok(()) => Exit::Ok,
             Err(error) => fail(&error, None, error.exit()),
         },
-        Command::Local(local) => in_runtime(local),
+        Command::Local(local) => run_local(local),
         Command::Run(arguments) => run_controller(arguments),
         Command::Kubectl(arguments) => {
-            log_for_people();
+            init_text_logging();
             kubectl::args::run(arguments)
         }
     }
 }
 
-/// The command of a command line, whose first word is the program's own name.
+/// Parses a command line. The first argument is the program name.
 fn parse(arguments: Vec<OsString>) -> Result<Command, clap::Error> {
     if kubectl::args::is_plugin(arguments.first().map(OsString::as_os_str)) {
         let plugin = kubectl::args::Plugin::try_parse_from(arguments)?;
@@ -206,7 +208,7 @@ fn run_controller(arguments: Run) -> Exit {
     tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
-        // They would go there, too, and end the program if nobody reads it any more.
+        // Internal errors also go to stderr, and would panic if stderr is closed.
         .log_internal_errors(false)
         .json()
         .init();
@@ -229,7 +231,8 @@ fn run_controller(arguments: Run) -> Exit {
         listen,
         lease_namespace,
         lease_name,
-        // A pod runs one process at a time: one that is started anew in it goes on with the lease of the one before.
+        // A pod runs one operator process at a time, so a restarted process can safely reuse the
+        // pod's name and resume its lease.
         identity: identity.unwrap_or_else(|| uuid::Uuid::new_v4().to_string()),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -245,7 +248,7 @@ fn run_controller(arguments: Run) -> Exit {
     }
 }
 
-fn log_for_people() {
+fn init_text_logging() {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env();
     let filter = filter.unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("warn"));
     tracing_subscriber::fmt()
@@ -255,8 +258,8 @@ fn log_for_people() {
         .init();
 }
 
-fn in_runtime(arguments: Local) -> Exit {
-    log_for_people();
+fn run_local(arguments: Local) -> Exit {
+    init_text_logging();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -300,35 +303,46 @@ async fn local(arguments: Local) -> Result<(), local::Error> {
 async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
     let text = match command {
         LocalCommand::Status {
-            place: Dir { dir },
-            shown: Output { output },
+            cluster: Dir { dir },
+            format: Output { output },
         } => local::status::status(&dir, output).await?,
         LocalCommand::Plan {
-            place: Dir { dir },
+            cluster: Dir { dir },
             file,
-            shown: Output { output },
-        } => local::ask::plan(&dir, &file, output).await?,
+            format: Output { output },
+        } => local::admin::plan(&dir, &file, output).await?,
         LocalCommand::Top {
-            place: Dir { dir },
+            cluster: Dir { dir },
             top,
         } => {
-            let Top { kind, limit, shown } = top;
-            return local::ask::top(&dir, kind, limit, shown.output).await;
+            let Top {
+                kind,
+                limit,
+                format,
+            } = top;
+            return local::admin::top(&dir, kind, limit, format.output).await;
         }
-        LocalCommand::Ask(ask) => {
-            let (asked, Dir { dir }) = ask.take();
-            line(match asked {
-                Asked::Operation(wanted) => local::ask::operation(&dir, wanted).await?,
-                Asked::Split(place) => local::ask::split(&dir, place).await?,
+        LocalCommand::Admin(admin) => {
+            let (request, Dir { dir }) = admin.into_request();
+            line(match request {
+                AdminRequest::Operation(operation) => {
+                    local::admin::operation(&dir, operation).await?
+                }
+                AdminRequest::Split(target) => local::admin::split(&dir, target).await?,
             })
         }
-        LocalCommand::Stop { place: Dir { dir } } => {
+        LocalCommand::Stop {
+            cluster: Dir { dir },
+        } => {
             local::stop::stop(&dir, print_line).await?;
-            print_line(format_args!("stopped; the data stay in {}", dir.display()));
+            print_line(format_args!(
+                "stopped; the data remains in {}",
+                dir.display()
+            ));
             return Ok(());
         }
         LocalCommand::Delete {
-            place: Dir { dir },
+            cluster: Dir { dir },
             yes,
         } => {
             local::delete::delete(&dir, yes)?;
@@ -345,12 +359,12 @@ fn line(text: String) -> String {
     text + "\n"
 }
 
-/// Says what happens to whoever still listens: nodes that are being stopped must not be left for a pipe that is closed.
+/// Prints a line to stderr and ignores errors, so that a closed pipe cannot abort a shutdown.
 pub(super) fn print_line(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// One sentence, and the status that goes with it.
+/// Prints an error with its causes and advice on one line, and returns `exit`.
 fn fail(error: &dyn std::error::Error, advice: Option<&str>, exit: Exit) -> Exit {
     let advice = advice
         .map(|advice| format!("; {advice}"))
@@ -367,7 +381,7 @@ mod tests {
     use crate::cli::commands::operation::Operation;
 
     #[test]
-    fn command_lines_are_consistent_and_every_argument_is_explained() {
+    fn every_command_and_argument_has_help() {
         Cli::command().debug_assert();
         kubectl::args::Plugin::command().debug_assert();
         let mut plugin = kubectl::args::Plugin::command();
@@ -390,14 +404,15 @@ mod tests {
     }
 
     #[test]
-    fn a_local_cluster_is_asked_with_its_directory() {
-        let of = |line: &str| match parse(line.split_whitespace().map(OsString::from).collect()) {
-            Ok(Command::Local(Local {
-                command: Some(LocalCommand::Ask(ask)),
-                ..
-            })) => ask.take(),
-            other => panic!("{line}: {other:?}"),
-        };
+    fn parses_local_admin_commands() {
+        let parse_admin =
+            |line: &str| match parse(line.split_whitespace().map(OsString::from).collect()) {
+                Ok(Command::Local(Local {
+                    command: Some(LocalCommand::Admin(admin)),
+                    ..
+                })) => admin.into_request(),
+                other => panic!("{line}: {other:?}"),
+            };
         let node = || "rides-2".to_owned();
         for (line, operation) in [
             ("restart", Operation::Restart(None)),
@@ -407,16 +422,16 @@ mod tests {
             ("replace rides-2", Operation::Replace(node())),
             ("replace rides-2 --undo", Operation::Unreplace(node())),
             (
-                "give-up --cluster-id c",
+                "reinitialize --confirm-data-loss c",
                 Operation::Reinitialize("c".into()),
             ),
         ] {
-            let (asked, place) = of(&format!("kv-operator local {line} --dir there"));
-            assert_eq!(asked, Asked::Operation(operation), "{line}");
-            assert_eq!(place.dir, PathBuf::from("there"));
+            let (request, cluster) = parse_admin(&format!("kv-operator local {line} --dir there"));
+            assert_eq!(request, AdminRequest::Operation(operation), "{line}");
+            assert_eq!(cluster.dir, PathBuf::from("there"));
         }
         let line = "kv-operator local restart rides-2";
         let without = parse(line.split_whitespace().map(OsString::from).collect());
-        assert!(without.is_err(), "it must be said which cluster");
+        assert!(without.is_err(), "--dir is required");
     }
 }

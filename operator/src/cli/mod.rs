@@ -4,10 +4,10 @@
 //! - [`local`]: `kv-operator local`, which runs a cluster from a directory.
 //! - [`kubectl`]: the `kubectl ringkv` plugin.
 //! - `entry`: argument parsing and dispatch.
-//! - `ask`: the arguments that `local` and the plugin share.
+//! - `args`: the arguments that `local` and the plugin share.
 //! - `crds`: `kv-operator crds`.
 
-mod ask;
+mod args;
 pub mod commands;
 mod crds;
 mod entry;

@@ -1,4 +1,5 @@
-//! Rules twice: their CEL as an API server evaluates it, and their checks here. Verdicts and words must be the same.
+//! Evaluates each validation rule in two ways: as CEL, like an API server, and with its Rust check.
+//! Both must produce the same errors.
 
 use std::fmt::Debug;
 
@@ -9,10 +10,10 @@ use kv_operator::crd::rules::{Rule, Violation};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Paths and messages.
-pub type Said = Vec<(String, String)>;
+/// Sorted pairs of field path and error message.
+pub type Errors = Vec<(String, String)>;
 
-/// A kind with its rules, and a name for its objects.
+/// A custom resource kind with its rules, and a default name for its objects.
 pub struct Judge<K, S: 'static> {
     pub name: &'static str,
     pub rules: &'static [Rule<S>],
@@ -39,25 +40,25 @@ where
         serde_json::to_value((self.make)(name, spec.clone())).expect("JSON")
     }
 
-    /// What an API server says of an object of this name.
-    pub fn by_cel_named(&self, name: &str, new: &S, old: Option<&S>) -> Said {
+    /// Returns the errors that an API server reports for an object with this name.
+    pub fn by_cel_named(&self, name: &str, new: &S, old: Option<&S>) -> Errors {
         let old = old.map(|old| self.object(name, old));
-        let judged =
+        let result =
             Validator::new().validate(&Self::schema(), &self.object(name, new), old.as_ref());
-        let errors = judged
+        let errors = result
             .err()
             .into_iter()
             .flat_map(|errors| errors.into_vec());
         sorted(errors.map(|error| (error.field_path, error.message)))
     }
 
-    /// What an API server says.
-    pub fn by_cel(&self, new: &S, old: Option<&S>) -> Said {
+    /// Returns the errors that an API server reports.
+    pub fn by_cel(&self, new: &S, old: Option<&S>) -> Errors {
         self.by_cel_named(self.name, new, old)
     }
 
-    /// What is said here.
-    pub fn here(&self, new: &S, old: Option<&S>) -> Said {
+    /// Returns the errors that the Rust checks report.
+    pub fn here(&self, new: &S, old: Option<&S>) -> Errors {
         let broken = (self.violations)(new, old).into_iter();
         sorted(broken.map(
             |Violation {
@@ -68,24 +69,24 @@ where
         ))
     }
 
-    /// Checks a spec for each row, in the order of the rows, that breaks that row alone.
+    /// Checks one case per rule, in the order of the rules. Each case must violate only its rule.
     pub fn check_rows(&self, broken: &[(S, Option<S>)]) {
-        assert_eq!(broken.len(), self.rules.len(), "a case for each row");
+        assert_eq!(broken.len(), self.rules.len(), "one case per rule");
         for ((new, old), rule) in broken.iter().zip(self.rules) {
-            let said = self.here(new, old.as_ref());
+            let errors = self.here(new, old.as_ref());
             assert!(
-                said.len() == 1
-                    && said[0].0.ends_with(rule.field)
-                    && said[0].1.starts_with(rule.message),
-                "{rule:?} gave {said:?}"
+                errors.len() == 1
+                    && errors[0].0.ends_with(rule.field)
+                    && errors[0].1.starts_with(rule.message),
+                "{rule:?} gave {errors:?}"
             );
-            assert_eq!(self.by_cel(new, old.as_ref()), said);
+            assert_eq!(self.by_cel(new, old.as_ref()), errors);
         }
     }
 }
 
-fn sorted(said: impl Iterator<Item = (String, String)>) -> Said {
-    let mut said: Said = said.collect();
-    said.sort();
-    said
+fn sorted(errors: impl Iterator<Item = (String, String)>) -> Errors {
+    let mut errors: Errors = errors.collect();
+    errors.sort();
+    errors
 }

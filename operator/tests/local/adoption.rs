@@ -1,4 +1,4 @@
-//! Nodes outlive the operator; the next one finds them, and only them.
+//! Nodes outlive the operator. The next operator adopts them, but no unrelated processes.
 
 use std::process::{Command, Stdio};
 
@@ -9,10 +9,10 @@ use rustix::process::Signal;
 use crate::harness::{Cluster, eventually, send, stderr};
 
 #[test]
-fn a_killed_operator_leaves_its_nodes_and_the_next_takes_them_over() {
+fn adopts_the_nodes_of_a_killed_operator() {
     let mut cluster = Cluster::new(3);
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
     let pids = [1, 2, 3].map(|id| cluster.pid(id));
     cluster.kill_operator();
     assert!([1, 2, 3].into_iter().all(|id| cluster.is_alive(id)));
@@ -27,42 +27,43 @@ fn a_killed_operator_leaves_its_nodes_and_the_next_takes_them_over() {
     );
 
     cluster.start();
-    cluster.hears(&format!(
-        "rides-1 was running already (pid {}), adopted",
+    cluster.wait_for_line(&format!(
+        "rides-1 is already running (pid {}); adopted it",
         pids[0]
     ));
-    cluster.hears(&format!(
-        "rides-3 was running already (pid {}), adopted",
+    cluster.wait_for_line(&format!(
+        "rides-3 is already running (pid {}); adopted it",
         pids[2]
     ));
-    cluster.hears("rides-2 started");
+    cluster.wait_for_line("rides-2 started");
     let up = || cluster.is_alive(2).then_some(());
     eventually("the dead node is back", up);
-    cluster.is_ready();
+    cluster.wait_until_ready();
     assert_eq!((cluster.pid(1), cluster.pid(3)), (pids[0], pids[2]));
     assert_ne!(cluster.pid(2), pids[1]);
-    // An adopted node that dies is noticed, too, though it is nobody's child.
+    // The exit of an adopted node is detected, although it is not the operator's child.
     send(pids[0], Signal::KILL);
-    cluster.hears("rides-1 ended: exit status not known");
-    cluster.hears("rides-1 started");
-    cluster.is_ready();
-    cluster.stops();
+    cluster.wait_for_line("rides-1 terminated: exit status unknown");
+    cluster.wait_for_line("rides-1 started");
+    cluster.wait_until_ready();
+    cluster.stop();
     assert!([1, 2, 3].into_iter().all(|id| !cluster.is_alive(id)));
 }
 
 #[test]
-fn a_pid_that_another_process_uses_is_not_a_node() {
+fn ignores_a_reused_pid() {
     let mut cluster = Cluster::new(1);
     cluster.start();
-    cluster.is_ready();
-    cluster.stops();
-    let mut stranger = Command::new("sleep")
+    cluster.wait_until_ready();
+    cluster.stop();
+    let mut unrelated = Command::new("sleep")
         .arg("600")
         .stdout(Stdio::null())
         .spawn()
         .expect("spawned");
-    let real = Process::of(stranger.id()).expect("alive");
-    // Once with another start time, as when the number was used again; once with all right but the command line.
+    let real = Process::of(unrelated.id()).expect("alive");
+    // First a different start time, as after PID reuse. Then the right start time, but the wrong
+    // command line.
     for process in [
         Process {
             start_ticks: real.start_ticks - 1,
@@ -74,27 +75,27 @@ fn a_pid_that_another_process_uses_is_not_a_node() {
             .write(&cluster.node_file(1, "pid"))
             .expect("written");
         cluster.start();
-        cluster.hears("rides-1 started");
-        cluster.is_ready();
-        assert_ne!(cluster.pid(1), stranger.id());
-        cluster.stops();
+        cluster.wait_for_line("rides-1 started");
+        cluster.wait_until_ready();
+        assert_ne!(cluster.pid(1), unrelated.id());
+        cluster.stop();
     }
     assert_eq!(
-        stranger.try_wait().expect("waited"),
+        unrelated.try_wait().expect("waited"),
         None,
-        "the stranger is left alone"
+        "the unrelated process keeps running"
     );
-    stranger
+    unrelated
         .kill()
-        .and_then(|()| stranger.wait())
+        .and_then(|()| unrelated.wait())
         .expect("killed");
 }
 
 #[test]
-fn a_directory_has_one_operator() {
+fn rejects_a_second_operator() {
     let mut cluster = Cluster::new(1);
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
     let second = cluster.command().output().expect("ran");
     assert_eq!(second.status.code(), Some(75));
     let text = stderr(&second);
@@ -105,5 +106,5 @@ fn a_directory_has_one_operator() {
         )),
         "{text}"
     );
-    cluster.stops();
+    cluster.stop();
 }

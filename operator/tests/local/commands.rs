@@ -1,4 +1,4 @@
-//! `status`, `stop`, `delete`, and the exit status of what can't work.
+//! `status`, `stop` and `delete`, and the exit statuses of fatal errors.
 
 use std::fs;
 use std::process::Stdio;
@@ -16,7 +16,7 @@ fn status_stop_and_delete() {
     let dir = cluster.dir();
     assert_eq!(operator(&["status"], &dir).status.code(), Some(66));
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
 
     let json = operator(&["status", "-o", "json"], &dir);
     let yaml = operator(&["status", "-o", "yaml"], &dir);
@@ -42,14 +42,14 @@ fn status_stop_and_delete() {
         "{table}"
     );
 
-    let refused = operator(&["delete", "--yes"], &dir);
-    assert_eq!(refused.status.code(), Some(75), "{}", stderr(&refused));
+    let rejected = operator(&["delete", "--yes"], &dir);
+    assert_eq!(rejected.status.code(), Some(75), "{}", stderr(&rejected));
     let stopped = operator(&["stop"], &dir);
     assert_eq!(stopped.status.code(), Some(0), "{}", stderr(&stopped));
     assert_eq!(
-        cluster.ended().code(),
+        cluster.wait_for_exit().code(),
         Some(0),
-        "the operator was told to stop"
+        "`stop` signalled the operator"
     );
 
     let down: KvCluster =
@@ -61,14 +61,19 @@ fn status_stop_and_delete() {
             .iter()
             .all(|node| node.state == NodeState::Down)
     );
-    let unasked = operator(&["delete"], &dir);
-    assert_eq!(unasked.status.code(), Some(64), "{}", stderr(&unasked));
+    let unconfirmed = operator(&["delete"], &dir);
+    assert_eq!(
+        unconfirmed.status.code(),
+        Some(64),
+        "{}",
+        stderr(&unconfirmed)
+    );
     fs::write(dir.join("keep.txt"), "mine").expect("written");
-    // Cut short, a delete is done again.
+    // Simulate an interrupted deletion, which can be repeated.
     fs::remove_dir_all(dir.join("nodes")).expect("removed");
     fs::remove_file(dir.join("cluster.json")).expect("removed");
     assert_eq!(operator(&["delete", "--yes"], &dir).status.code(), Some(0));
-    let left = fs::read_dir(&dir).expect("others have files there");
+    let left = fs::read_dir(&dir).expect("unrelated files remain");
     let mut left: Vec<_> = { left.flatten() }
         .map(|entry| entry.file_name().into_string().expect("UTF-8"))
         .collect();
@@ -86,18 +91,18 @@ fn stop_and_delete_without_an_operator() {
     let mut cluster = Cluster::new(3);
     let dir = cluster.dir();
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
     cluster.kill_operator();
     let dry_run_status = cluster.dry_run_status();
     assert_eq!(
         dry_run_status.nodes_up, 3,
-        "status looks for itself: {dry_run_status:#?}"
+        "`status` observes the nodes directly: {dry_run_status:#?}"
     );
-    let refused = operator(&["delete", "--yes"], &dir);
+    let rejected = operator(&["delete", "--yes"], &dir);
     assert!(
-        stderr(&refused).contains("rides-1, rides-2, rides-3 still runs"),
+        stderr(&rejected).contains("still running: rides-1, rides-2, rides-3;"),
         "{}",
-        stderr(&refused)
+        stderr(&rejected)
     );
     let stopped = operator(&["stop"], &dir);
     assert_eq!(stopped.status.code(), Some(0), "{}", stderr(&stopped));
@@ -107,7 +112,7 @@ fn stop_and_delete_without_an_operator() {
     );
     assert!([1, 2, 3].into_iter().all(|id| !cluster.is_alive(id)));
 
-    // Another command that works there is waited for, and not ended.
+    // `stop` waits for another command that holds the lock, and does not signal it.
     let lock = Dir::open(&dir).and_then(|dir| dir.lock()).expect("free");
     let again = std::thread::spawn(move || operator(&["stop"], &dir));
     std::thread::park_timeout(Duration::from_millis(300));
@@ -118,10 +123,10 @@ fn stop_and_delete_without_an_operator() {
 }
 
 #[test]
-fn a_stop_needs_nobody_who_listens_and_no_room_for_the_status() {
+fn stop_tolerates_closed_stderr_and_an_unwritable_status() {
     let mut cluster = Cluster::new(3);
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
     cluster.kill_operator();
     fs::create_dir(cluster.dir().join("status.json.new")).expect("created");
     let mut command = cluster.subcommand("stop");
@@ -130,34 +135,34 @@ fn a_stop_needs_nobody_who_listens_and_no_room_for_the_status() {
     assert_eq!(stop.wait().expect("waited").code(), Some(0));
     assert!([1, 2, 3].into_iter().all(|id| !cluster.is_alive(id)));
     let stopped = operator(&["stop"], &cluster.dir());
-    let said = stderr(&stopped);
-    assert_eq!(stopped.status.code(), Some(0), "{said}");
-    assert!(said.contains("the status can't say so"), "{said}");
+    let text = stderr(&stopped);
+    assert_eq!(stopped.status.code(), Some(0), "{text}");
+    assert!(text.contains("the status could not be updated"), "{text}");
 }
 
 #[test]
-fn nodes_are_found_whatever_became_of_the_files_beside_them() {
+fn stop_finds_nodes_despite_corrupt_or_moved_files() {
     let mut cluster = Cluster::new(3);
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
     let processes = [1, 2, 3].map(|id| cluster.process(id).expect("a pid file"));
     cluster.kill_operator();
     fs::remove_file(cluster.node_file(1, "pid")).expect("removed");
-    let damaged = ["cluster.json", "status.json", "nodes/rides-2/node.json"];
-    for file in damaged {
+    let corrupt = ["cluster.json", "status.json", "nodes/rides-2/node.json"];
+    for file in corrupt {
         fs::write(cluster.dir().join(file), "{").expect("written");
     }
     let away = cluster.dir().with_file_name("away");
     fs::rename(cluster.dir(), &away).expect("moved");
-    let refused = operator(&["delete", "--yes"], &away);
+    let rejected = operator(&["delete", "--yes"], &away);
     let stopped = operator(&["stop"], &away);
-    // Where they are ended if this fails.
+    // Move the directory back, so that the harness can kill the nodes if an assertion fails.
     fs::rename(&away, cluster.dir()).expect("moved back");
-    let said = stderr(&refused);
-    assert_eq!(refused.status.code(), Some(75), "{said}");
+    let text = stderr(&rejected);
+    assert_eq!(rejected.status.code(), Some(75), "{text}");
     assert!(
-        said.contains("rides-1, rides-2, rides-3 still runs"),
-        "{said}"
+        text.contains("still running: rides-1, rides-2, rides-3;"),
+        "{text}"
     );
     assert_eq!(stopped.status.code(), Some(0), "{}", stderr(&stopped));
     assert!(!processes.iter().any(|process| process.is_alive()));
@@ -166,7 +171,7 @@ fn nodes_are_found_whatever_became_of_the_files_beside_them() {
 }
 
 #[test]
-fn what_cannot_work_ends_with_a_sentence_and_its_status() {
+fn fatal_errors_print_one_line_and_set_the_exit_status() {
     let cluster = Cluster::new(3);
     let run = |change: &dyn Fn(&mut std::process::Command)| {
         let mut command = cluster.command();
@@ -201,11 +206,11 @@ fn what_cannot_work_ends_with_a_sentence_and_its_status() {
     assert!(code == Some(78) && text.contains("has format 99"), "{text}");
     identity("{\"format\": ");
     let (code, text) = run(&|_| {});
-    assert!(code == Some(65) && text.contains("is damaged"), "{text}");
+    assert!(code == Some(65) && text.contains("is corrupt"), "{text}");
 
     fs::write(cluster.file(), b"\xff").expect("written");
     let (code, text) = run(&|_| {});
-    assert!(code == Some(65) && text.contains("can't read"), "{text}");
+    assert!(code == Some(65) && text.contains("cannot read"), "{text}");
 
     fs::remove_file(cluster.file()).expect("removed");
     let (code, text) = run(&|_| {});

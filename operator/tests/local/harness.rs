@@ -1,4 +1,5 @@
-//! A cluster in a temporary directory and the operator as a child process. Dropping it ends every process that it started.
+//! A cluster in a temporary directory, with the operator as a child process. Dropping the cluster
+//! kills every process that it started.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 const OPERATOR: &str = env!("CARGO_BIN_EXE_kv-operator");
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
     root: TempDir,
@@ -21,7 +22,7 @@ pub struct Cluster {
     lines: usize,
 }
 
-/// Examples lie beside the folder of test programs; `cargo test -p kv-operator` builds both.
+/// Returns the path of the fake node. `cargo test -p kv-operator` builds it along with the tests.
 pub fn fake_node() -> PathBuf {
     let test = std::env::current_exe().expect("own path");
     let profile = test.ancestors().nth(2).expect("target directory");
@@ -36,12 +37,12 @@ pub fn fake_node() -> PathBuf {
 
 /// Waits for a condition, with a deadline.
 pub fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         std::thread::park_timeout(Duration::from_millis(25));
     }
 }
@@ -88,30 +89,30 @@ impl Cluster {
         command
     }
 
-    /// A command about the cluster, such as `stop`.
+    /// Builds a subcommand, such as `stop`, for this cluster.
     pub fn subcommand(&self, name: &str) -> Command {
         let mut command = Command::new(OPERATOR);
         command.args(["local", name, "--dir"]).arg(self.dir());
         command
     }
 
-    /// Starts the operator; what it says is in [`Cluster::said`].
+    /// Starts the operator. [`Cluster::output`] returns what it prints.
     pub fn start(&mut self) {
         let command = self.command();
-        self.start_by(command);
+        self.start_with(command);
     }
 
-    /// Starts it by another command.
-    pub fn start_by(&mut self, mut command: Command) {
+    /// Starts the operator with a custom command.
+    pub fn start_with(&mut self, mut command: Command) {
         assert!(self.operator.is_none(), "one operator at a time");
         self.lines = self.all_lines().len();
-        let path = self.root.path().join("said");
-        let said = File::options()
+        let path = self.root.path().join("stderr");
+        let log = File::options()
             .append(true)
             .create(true)
             .open(path)
             .expect("opened");
-        let child = command.stderr(said).spawn().expect("started");
+        let child = command.stderr(log).spawn().expect("started");
         self.operator = Some(child);
     }
 
@@ -120,19 +121,19 @@ impl Cluster {
     }
 
     fn all_lines(&self) -> Vec<String> {
-        let text = fs::read_to_string(self.root.path().join("said")).unwrap_or_default();
+        let text = fs::read_to_string(self.root.path().join("stderr")).unwrap_or_default();
         text.lines().map(String::from).collect()
     }
 
-    /// What the operator that runs now, or ran last, said.
-    pub fn said(&self) -> Vec<String> {
+    /// Returns the lines that the current or most recent operator printed.
+    pub fn output(&self) -> Vec<String> {
         self.all_lines().split_off(self.lines)
     }
 
-    pub fn hears(&self, part: &str) -> String {
+    pub fn wait_for_line(&self, part: &str) -> String {
         eventually(
-            &format!("a line with {part:?} in {:?}", self.said()),
-            || self.said().into_iter().find(|line| line.contains(part)),
+            &format!("a line with {part:?} in {:?}", self.output()),
+            || self.output().into_iter().find(|line| line.contains(part)),
         )
     }
 
@@ -144,7 +145,7 @@ impl Cluster {
         self.object()?.status
     }
 
-    /// The status that `kv-operator local status` prints: it looks for itself.
+    /// Returns the status from `kv-operator local status`, which observes the cluster directly.
     pub fn dry_run_status(&self) -> KvClusterStatus {
         let output = operator(&["status", "-o", "json"], &self.dir());
         // Shown only if the test fails.
@@ -153,8 +154,8 @@ impl Cluster {
         object.status.expect("a status")
     }
 
-    /// Waits for a condition with this status and reason; answers its message.
-    pub fn waits_for(&self, type_: ConditionType, status: &str, reason: &str) -> String {
+    /// Waits for a condition with this status and reason, and returns its message.
+    pub fn wait_for_condition(&self, type_: ConditionType, status: &str, reason: &str) -> String {
         eventually(&format!("{type_} {status} {reason}"), || {
             let status_now = self.status()?;
             let condition = condition::find(&status_now.conditions, type_)?;
@@ -163,11 +164,11 @@ impl Cluster {
         })
     }
 
-    pub fn is_ready(&self) {
-        self.waits_for(ConditionType::Ready, "True", "Serving");
+    pub fn wait_until_ready(&self) {
+        self.wait_for_condition(ConditionType::Ready, "True", "Serving");
     }
 
-    /// The processes of the nodes by their pid files, dead or alive.
+    /// Returns the process in a node's PID file, whether or not it is alive.
     pub fn process(&self, id: u64) -> Option<Process> {
         Process::read(&self.node_file(id, "pid")).ok().flatten()
     }
@@ -185,20 +186,22 @@ impl Cluster {
         send(self.operator_pid(), signal);
     }
 
-    /// Waits for the operator to end.
-    pub fn ended(&mut self) -> ExitStatus {
+    /// Waits for the operator to exit.
+    pub fn wait_for_exit(&mut self) -> ExitStatus {
         let mut operator = self.operator.take().expect("an operator");
-        eventually("the operator ends", || operator.try_wait().expect("waited"))
+        eventually("the operator exits", || {
+            operator.try_wait().expect("waited")
+        })
     }
 
     pub fn kill_operator(&mut self) {
         self.signal_operator(Signal::KILL);
-        self.ended();
+        self.wait_for_exit();
     }
 
-    pub fn stops(&mut self) {
+    pub fn stop(&mut self) {
         self.signal_operator(Signal::TERM);
-        assert_eq!(self.ended().code(), Some(0), "{:?}", self.said());
+        assert_eq!(self.wait_for_exit().code(), Some(0), "{:?}", self.output());
     }
 
     pub fn lines_of(&self, file: &str) -> Vec<String> {
@@ -234,7 +237,7 @@ pub fn send(pid: u32, signal: Signal) {
     kill_process(pid, signal).expect("signalled");
 }
 
-/// Runs `kv-operator` to its end.
+/// Runs a `kv-operator local` subcommand to completion.
 pub fn operator(arguments: &[&str], dir: &std::path::Path) -> Output {
     let [first, rest @ ..] = arguments else {
         panic!("no command")

@@ -1,4 +1,4 @@
-//! `kv-operator local` as a user runs it, with nodes that keep no data (`examples/fake-node.rs`).
+//! Runs `kv-operator local` as a user does, with fake nodes (`examples/fake-node.rs`).
 
 mod harness;
 

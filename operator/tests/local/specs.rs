@@ -1,4 +1,5 @@
-//! Saving the file is `kubectl apply`: a mistake is told with its line, and the running cluster stays as it is.
+//! Saving the manifest acts like `kubectl apply`. An error is reported with its line number, and
+//! does not affect the running cluster.
 
 use std::time::{Duration, Instant};
 
@@ -7,23 +8,23 @@ use kv_operator::crd::condition::{self, ConditionType};
 use crate::harness::{Cluster, eventually, stderr};
 
 #[test]
-fn mistakes_and_changes_that_are_not_supported_leave_the_cluster_alone() {
+fn invalid_or_unsupported_changes_do_not_affect_the_cluster() {
     let mut cluster = Cluster::new(3);
     cluster.start();
-    cluster.is_ready();
+    cluster.wait_until_ready();
     let pids = [1, 2, 3].map(|id| cluster.pid(id));
     let file = cluster.file().display().to_string();
 
     cluster.write_spec("spec:\n  nodes: 0\n");
-    let wrong = cluster.waits_for(ConditionType::Progressing, "False", "InvalidSpec");
+    let invalid = cluster.wait_for_condition(ConditionType::Progressing, "False", "InvalidSpec");
     assert!(
-        wrong.starts_with(&format!(
+        invalid.starts_with(&format!(
             "{file}:6: spec.nodes: must be at least 1, got 0\n"
         )),
-        "{wrong}"
+        "{invalid}"
     );
-    cluster.hears(&format!("{file}:6: spec.nodes: must be at least 1, got 0"));
-    cluster.hears("the cluster stays as it is");
+    cluster.wait_for_line(&format!("{file}:6: spec.nodes: must be at least 1, got 0"));
+    cluster.wait_for_line("keeping the last valid spec");
     let dry_run_status = cluster.dry_run_status();
     let progressing = condition::find(&dry_run_status.conditions, ConditionType::Progressing)
         .expect("a condition");
@@ -34,23 +35,24 @@ fn mistakes_and_changes_that_are_not_supported_leave_the_cluster_alone() {
     );
 
     cluster.write_spec("spec:\n  nodes: 3\n  replicas: 3\n");
-    cluster.hears(&format!("{file}:7: spec: unknown field `replicas`"));
+    cluster.wait_for_line(&format!("{file}:7: spec: unknown field `replicas`"));
 
     cluster.write_spec("spec:\n  nodes: 1\n");
-    let refused = cluster.waits_for(ConditionType::Progressing, "False", "ChangeNotSupported");
+    let rejected =
+        cluster.wait_for_condition(ConditionType::Progressing, "False", "ChangeNotSupported");
     assert!(
-        refused.contains(":6: spec.nodes: must not be less than the number of copies"),
-        "{refused}"
+        rejected.contains(":6: spec.nodes: must not be less than the number of copies"),
+        "{rejected}"
     );
-    cluster.is_ready();
+    cluster.wait_until_ready();
     assert_eq!(cluster.object().map(|object| object.spec.nodes), Some(3));
 
     cluster.write_spec("spec:\n  nodes: 3\n  auth: {mode: Secret, secretName: keys}\n");
-    cluster.hears(":7: spec.auth.mode: must be None on the local platform");
+    cluster.wait_for_line(":7: spec.auth.mode: must be None on the local platform");
 
     cluster.write_spec("spec:\n  nodes: 3\n  auth: {mode: None}\n");
-    cluster.hears("applied");
-    cluster.waits_for(ConditionType::Progressing, "False", "UpToDate");
+    cluster.wait_for_line("applied");
+    cluster.wait_for_condition(ConditionType::Progressing, "False", "UpToDate");
     let object = cluster.object().expect("an object");
     assert_eq!(object.metadata.generation, Some(2));
     assert_eq!(
@@ -59,36 +61,36 @@ fn mistakes_and_changes_that_are_not_supported_leave_the_cluster_alone() {
     );
 
     std::fs::remove_file(cluster.file()).expect("removed");
-    cluster.hears("is gone; the cluster stays as it is");
+    cluster.wait_for_line("cluster.yaml no longer exists");
     assert_eq!([1, 2, 3].map(|id| cluster.pid(id)), pids);
-    cluster.stops();
+    cluster.stop();
 }
 
 #[test]
-fn what_was_saved_while_it_could_not_be_kept_is_applied_later() {
+fn retries_a_spec_that_could_not_be_stored() {
     let mut cluster = Cluster::new(1);
     cluster.start();
-    cluster.is_ready();
-    cluster.waits_for(ConditionType::Progressing, "False", "UpToDate");
-    // Where the next text of the file is written first.
-    let in_the_way = cluster.dir().join("status.json.new");
-    std::fs::create_dir(&in_the_way).expect("created");
+    cluster.wait_until_ready();
+    cluster.wait_for_condition(ConditionType::Progressing, "False", "UpToDate");
+    // Block the path of the temporary file, so that `status.json` cannot be written.
+    let obstacle = cluster.dir().join("status.json.new");
+    std::fs::create_dir(&obstacle).expect("created");
     cluster.write_spec("spec:\n  nodes: 1\n  auth: {mode: None}\n");
-    cluster.hears("status.json: ");
+    cluster.wait_for_line("status.json: ");
     let since = Instant::now();
-    eventually("it has tried again", || {
+    eventually("the operator has retried", || {
         (since.elapsed() > Duration::from_secs(1)).then_some(())
     });
-    let told = cluster.said();
-    let told = told.iter().filter(|line| line.contains("tried again"));
-    assert_eq!(told.count(), 1, "{:?}", cluster.said());
-    std::fs::remove_dir(in_the_way).expect("removed");
-    cluster.hears("cluster.yaml applied");
-    cluster.stops();
+    let lines = cluster.output();
+    let lines = lines.iter().filter(|line| line.contains("retrying"));
+    assert_eq!(lines.count(), 1, "{:?}", cluster.output());
+    std::fs::remove_dir(obstacle).expect("removed");
+    cluster.wait_for_line("cluster.yaml applied");
+    cluster.stop();
 }
 
 #[test]
-fn a_mistake_at_the_start_ends_it_with_path_and_line() {
+fn invalid_initial_manifest_fails_with_path_and_line() {
     let cluster = Cluster::new(3);
     cluster.write_spec("spec:\n  nodes: 0\n  zones: [a, a]\n");
     let output = cluster.command().output().expect("ran");
@@ -100,5 +102,5 @@ fn a_mistake_at_the_start_ends_it_with_path_and_line() {
             "kv-operator: {file}:6: spec.nodes: must be at least 1, got 0\n{file}:7: spec.zones: must not name a zone twice\n"
         )
     );
-    assert!(!cluster.dir().exists(), "nothing was made");
+    assert!(!cluster.dir().exists(), "nothing was created");
 }

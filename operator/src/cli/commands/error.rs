@@ -1,141 +1,196 @@
-//! What ends a command.
+//! The errors of the shared commands.
 
 use std::path::PathBuf;
 
 use crate::admin_client;
 use crate::crd::manifest::Mistake;
+use crate::error_chain::chain;
 use crate::exit::Exit;
 use crate::model::validate;
 
-/// Why a command ended.
+/// An error from a command that works on both platforms.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file has mistakes.
-    #[error("{}", lines(file, mistakes))]
-    Mistakes {
-        /// The file, as it was named.
+    /// The manifest is invalid.
+    #[error("{}", lines(file, errors))]
+    InvalidManifest {
+        /// The path as given on the command line.
         file: PathBuf,
-        /// All that were found.
-        mistakes: Vec<Mistake>,
+        /// All validation errors.
+        errors: Vec<Mistake>,
     },
-    /// The file is not there.
-    #[error("{} does not exist: write a KvCluster into it, or copy examples/cluster.yaml", file.display())]
+    /// The manifest does not exist.
+    #[error("{} does not exist; pass the path of a KvCluster manifest, such as examples/cluster.yaml", file.display())]
     NoFile {
-        /// The file, as it was named.
+        /// The path as given on the command line.
         file: PathBuf,
     },
-    /// The file is there, but can't be read.
-    #[error("can't read {}", file.display())]
+    /// The manifest exists but cannot be read.
+    #[error("cannot read {}", file.display())]
     Read {
-        /// The file, as it was named.
+        /// The path as given on the command line.
         file: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// The spec is not what admission lets through.
+    /// The spec is invalid, which admission should have prevented.
     #[error(transparent)]
     Invalid(#[from] validate::Error),
-    /// The nodes refuse, or can't be asked.
-    #[error(transparent)]
-    DataPlane(admin_client::Error),
-    /// What was asked makes no sense for the cluster, by its own word.
-    #[error("{0}")]
-    Mistake(String),
-    /// Nobody can be asked.
-    #[error("no node of the cluster {place} answers: {advice}")]
-    NobodyAnswers {
-        /// Where the cluster is.
-        place: String,
-        /// What to do.
+    /// An admin request to the nodes failed.
+    #[error("cannot {action}: {message}")]
+    Request {
+        /// The purpose of the request, such as "split table rides".
+        action: String,
+        /// The cause and the next step.
+        message: String,
+        /// Whether the request itself is invalid, so that a retry cannot succeed.
+        is_invalid: bool,
+    },
+    /// No node responds.
+    #[error("no node of the cluster {location} responds; {advice}")]
+    Unreachable {
+        /// The location of the cluster, such as "in /some/dir".
+        location: String,
+        /// The next step for the user.
         advice: String,
     },
-    /// There is no such node.
-    #[error("there is no node {name}: it is one of {}", nodes.join(", "))]
+    /// The cluster has no such node.
+    #[error("node {name} not found; choose one of {}", nodes.join(", "))]
     NoNode {
-        /// What was named.
+        /// The name or ID that the user gave.
         name: String,
-        /// What there is.
+        /// The names of the cluster's nodes.
         nodes: Vec<String>,
     },
-    /// A node is to be emptied whose copies have nowhere to go while the spec is as it is.
-    #[error("{name} can't be drained: {why}; raise spec.nodes first, or `replace` it")]
-    Needed {
-        /// The node.
+    /// The node cannot be drained, because the other nodes cannot take its replicas.
+    #[error("cannot drain {name}: {reason}; increase spec.nodes first, or use `replace`")]
+    CannotDrain {
+        /// The node's name.
         name: String,
-        /// What there would be too few of.
-        why: String,
+        /// The placement rule that the drain would violate.
+        reason: String,
     },
-    /// There is no such order to be taken back, and the node goes for another reason.
-    #[error("there is no order to {what} {name}: {why}")]
+    /// `--undo` found no request to cancel, and the node is being emptied for another reason.
+    #[error("there is no request to {command} {name}; the node is being emptied because {reason}")]
     NotRequested {
-        /// The command that gives such an order.
-        what: &'static str,
-        /// The node.
+        /// The command that makes such a request: `drain` or `replace`.
+        command: &'static str,
+        /// The node's name.
         name: String,
-        /// Why it goes.
-        why: &'static str,
+        /// The reason why the node is being emptied.
+        reason: &'static str,
     },
-    /// A confirmation that names another cluster.
-    #[error("the cluster there has the id {found}, not {wanted}: confirm with its own id")]
-    OtherIdentity {
-        /// What was said.
-        wanted: String,
-        /// What there is.
+    /// `reinitialize` was given the ID of another cluster.
+    #[error(
+        "cannot reinitialize: the cluster's ID is {found}, not {given}; check that you selected the right cluster"
+    )]
+    WrongClusterId {
+        /// The ID that the user gave.
+        given: String,
+        /// The cluster's actual ID.
         found: String,
     },
-    /// A cluster is given up that is not lost.
-    #[error("{} still run or have data: only a cluster that has lost all of them is given up (DataLost)", nodes.join(", "))]
+    /// `reinitialize` was run on a cluster that may still have data.
+    #[error("cannot reinitialize: some nodes are still running or hold data ({}); this command requires the condition DataLost=True", nodes.join(", "))]
     NotLost {
-        /// Their names.
+        /// The names of the nodes that are running or hold data.
         nodes: Vec<String>,
     },
-    /// The output can't be written.
-    #[error("can't write the output")]
+    /// The output cannot be written.
+    #[error("cannot write the output")]
     Output(#[source] std::io::Error),
-    /// The output can't be made.
-    #[error("can't make JSON of the output")]
+    /// The output cannot be serialized as JSON.
+    #[error("cannot serialize the output as JSON")]
     Json(#[source] serde_json::Error),
-    /// The output can't be made.
-    #[error("can't make YAML of the output")]
+    /// The output cannot be serialized as YAML.
+    #[error("cannot serialize the output as YAML")]
     Yaml(#[source] serde_yaml::Error),
 }
 
 impl Error {
-    /// The exit status that ends the program with this error.
+    /// Returns the exit status for this error.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            Self::Mistakes { .. } | Self::Invalid(_) => Exit::DataError,
+            Self::InvalidManifest { .. } | Self::Invalid(_) => Exit::DataError,
             Self::NoFile { .. } => Exit::NoInput,
             Self::Read { source, .. } => Exit::from_io(source),
-            Self::DataPlane(_) | Self::NobodyAnswers { .. } => Exit::Unavailable,
-            Self::Mistake(_)
+            Self::Request {
+                is_invalid: false, ..
+            }
+            | Self::Unreachable { .. } => Exit::Unavailable,
+            Self::Request {
+                is_invalid: true, ..
+            }
             | Self::NoNode { .. }
-            | Self::Needed { .. }
+            | Self::CannotDrain { .. }
             | Self::NotRequested { .. }
-            | Self::OtherIdentity { .. }
+            | Self::WrongClusterId { .. }
             | Self::NotLost { .. } => Exit::Usage,
             Self::Output(_) => Exit::Io,
             Self::Json(_) | Self::Yaml(_) => Exit::Software,
         }
     }
-}
 
-impl From<admin_client::Error> for Error {
-    /// Of a mistake in what was asked the reason says all: every node would have found it.
-    fn from(error: admin_client::Error) -> Self {
-        if error.is_mistake() {
-            Self::Mistake(error.reason())
+    /// Describes a failed admin request. `action` completes the phrase "cannot ...".
+    ///
+    /// The result has no source, so that the user never sees a raw gRPC status.
+    pub(super) fn request(action: &str, error: &admin_client::Error) -> Self {
+        const RETRY: &str = "check the cluster with the `status` command and try again";
+        let is_invalid = error.is_mistake();
+        let message = if is_invalid || error.is_refusal() {
+            error.reason()
+        } else if matches!(error, admin_client::Error::Call { .. }) {
+            format!("{error}; {RETRY}")
         } else {
-            Self::DataPlane(error)
+            format!("{}; {RETRY}", chain(error))
+        };
+        Self::Request {
+            action: action.to_owned(),
+            message,
+            is_invalid,
         }
     }
 }
 
-fn lines(file: &std::path::Path, mistakes: &[Mistake]) -> String {
-    let lines: Vec<String> = mistakes
+fn lines(file: &std::path::Path, errors: &[Mistake]) -> String {
+    let lines: Vec<String> = errors
         .iter()
-        .map(|mistake| format!("{}:{mistake}", file.display()))
+        .map(|error| format!("{}:{error}", file.display()))
         .collect();
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn request_errors_hide_the_grpc_status() {
+        let describe = |status: Status| {
+            let cause = admin_client::Error::Call {
+                address: "rides-1:7001".into(),
+                source: Box::new(status),
+            };
+            let error = Error::request("split table rides", &cause);
+            (chain(&error), error.exit())
+        };
+        let expected = || "cannot split table rides: the cause".to_owned();
+        assert_eq!(
+            describe(Status::invalid_argument("the cause")),
+            (expected(), Exit::Usage)
+        );
+        assert_eq!(
+            describe(Status::failed_precondition("the cause")),
+            (expected(), Exit::Unavailable)
+        );
+        let (text, exit) = describe(Status::unavailable("the cause"));
+        assert!(
+            text.contains("the cause") && text.ends_with("try again"),
+            "{text}"
+        );
+        assert_eq!(exit, Exit::Unavailable);
+    }
 }

@@ -1,4 +1,4 @@
-//! The file that a person names: a `KvCluster`, with its mistakes told by line.
+//! Reads a `KvCluster` manifest, and reports its errors with line numbers.
 
 use std::io::Read;
 use std::path::Path;
@@ -7,16 +7,16 @@ use super::Error;
 use crate::crd::KvCluster;
 use crate::crd::manifest;
 
-/// Whether a name means the standard input.
+/// Returns whether the path is `-`, which stands for standard input.
 #[must_use]
 pub fn is_stdin(file: &Path) -> bool {
     file == Path::new("-")
 }
 
-/// The text of a file.
+/// Reads the manifest from a file or from standard input.
 ///
 /// # Errors
-/// It is not there, or can't be read.
+/// Fails if the file does not exist or cannot be read.
 pub fn read(file: &Path) -> Result<String, Error> {
     let text = if is_stdin(file) {
         let mut text = String::new();
@@ -35,13 +35,13 @@ pub fn read(file: &Path) -> Result<String, Error> {
     })
 }
 
-/// The `KvCluster` of a text, as a change from `old` if there is one.
+/// Parses and validates a manifest, as an update of `old` if that is given.
 ///
 /// # Errors
-/// All its mistakes.
+/// Returns all validation errors in [`Error::InvalidManifest`].
 pub fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Error> {
-    manifest::parse(text, old).map_err(|mistakes| Error::Mistakes {
+    manifest::parse(text, old).map_err(|errors| Error::InvalidManifest {
         file: file.to_owned(),
-        mistakes,
+        errors,
     })
 }

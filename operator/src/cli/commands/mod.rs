@@ -1,18 +1,18 @@
 //! The administrative commands that `kv-operator local` and `kubectl ringkv` share.
 //!
 //! - [`show`]: the `status` command.
-//! - [`operation`]: `restart`, `drain`, `replace` and `give-up`.
+//! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`plan`], [`split`], [`top`]: the commands of the same names.
-//! - [`manifest_file`]: reads a manifest. `seen`: the observed cluster on which a command works.
+//! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
 mod error;
 pub mod manifest_file;
+mod observed;
 pub mod operation;
 pub mod plan;
-mod seen;
 pub mod show;
 pub mod split;
 pub mod top;
 
 pub use error::Error;
-pub use seen::Seen;
+pub use observed::ObservedCluster;

@@ -1,52 +1,53 @@
-//! `restart`, `drain`, `replace` and `give-up`: orders that the operator carries out.
+//! `restart`, `drain`, `replace` and `reinitialize`. These commands record operation requests,
+//! which the operator then executes.
 
 use std::collections::BTreeSet;
 
 use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
-use super::{Error, Seen};
+use super::{Error, ObservedCluster};
 use crate::crd::{KvCluster, NodeState, STATUS_NODES_MAX};
 use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
 use crate::model::{Cluster, Defaults, Disk, NodeObject, Phase};
 use crate::plan::{Plan, Step, plan};
 
-/// What a person wants.
+/// An operation that the user requests. Nodes are identified by name or ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// All nodes, or this one, end and start again, one by one.
+    /// Restart the given node, or all nodes one at a time.
     Restart(Option<String>),
-    /// This node is emptied and kept empty.
+    /// Move all replicas off the node and keep it empty.
     Drain(String),
-    /// It bears data again.
+    /// Cancel a drain.
     Undrain(String),
-    /// A new node takes its place.
+    /// Replace the node with a new one.
     Replace(String),
-    /// It stays after all.
+    /// Cancel a replacement.
     Unreplace(String),
-    /// The cluster with this id is lost; a new one is made.
+    /// Replace the lost cluster that has this ID with a new, empty one.
     Reinitialize(String),
 }
 
-/// How an order changes those in force.
+/// An update of the active operation requests.
 type Change = Box<dyn Fn(&mut OperationRequests) + Send + Sync>;
-/// What will happen, and what it takes.
-type Meant = (String, Change);
-/// Where all orders of a kind stand.
-type Kind = fn(&mut OperationRequests) -> &mut BTreeSet<u64>;
+/// The message for the user, and the update that it describes.
+type Outcome = (String, Change);
+/// Selects the set of node IDs for one kind of request.
+type Selector = fn(&mut OperationRequests) -> &mut BTreeSet<u64>;
 
-/// An order that names what is there.
+/// An operation that was validated against the observed cluster.
 pub struct PreparedOperation {
-    /// What will happen.
-    pub said: String,
-    /// Nodes and their incarnations, where somebody knows them.
+    /// Tells the user what will happen.
+    pub message: String,
+    /// The ID and incarnation of each member, if the cluster metadata is known.
     members: Option<Vec<(u64, u64)>>,
     change: Change,
 }
 
 impl PreparedOperation {
-    /// Adds it to the orders in force, and drops those that have been carried out.
+    /// Adds this operation to the active requests, and removes completed requests.
     pub fn apply(&self, operations: &mut OperationRequests) {
         if let Some(members) = &self.members {
             prune(operations, members);
@@ -55,18 +56,18 @@ impl PreparedOperation {
     }
 }
 
-/// Finds out whom an order means, what it asks for, and what comes of it beside the spec and the `orders` in force.
+/// Validates an operation against the cluster, its spec and the active `operations`.
 ///
 /// # Errors
-/// There is no such cluster or node, nobody answers that should know, or it can't be carried out.
+/// Fails if the node or cluster ID is unknown, no node responds, or the operation is impossible.
 pub fn operation(
-    cluster: &Seen,
+    cluster: &ObservedCluster,
     object: &KvCluster,
     defaults: Defaults,
     operations: &OperationRequests,
     operation: Operation,
 ) -> Result<PreparedOperation, Error> {
-    let (said, change): Meant = match operation {
+    let (message, change): Outcome = match operation {
         Operation::Restart(name) => {
             let nodes = match name {
                 Some(name) => vec![cluster.node(&name)?.clone()],
@@ -80,54 +81,62 @@ pub fn operation(
                 }
             };
             let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
-            let said = format!("{} will be restarted, one by one", names.join(", "));
-            let wanted: Vec<(u64, u64)> = nodes
+            let message = format!("{} will be restarted, one node at a time", names.join(", "));
+            let incarnations: Vec<(u64, u64)> = nodes
                 .iter()
                 .map(|node| (node.id, node.incarnation))
                 .collect();
             (
-                said,
-                Box::new(move |operations| operations.restart.extend(wanted.iter().copied())),
+                message,
+                Box::new(move |operations| operations.restart.extend(incarnations.iter().copied())),
             )
         }
         Operation::Drain(name) => {
             let node = cluster.node(&name)?;
-            let waits = waits(cluster, &validate(object, defaults)?, operations, node)?;
-            let (id, said) = (
+            let suffix =
+                drain_wait_suffix(cluster, &validate(object, defaults)?, operations, node)?;
+            let (id, message) = (
                 node.id,
                 format!(
-                    "{} will be emptied and kept empty; `drain --undo` takes it back{waits}",
+                    "{} will be drained and kept empty (cancel with `drain --undo`){suffix}",
                     node.name
                 ),
             );
             (
-                said,
+                message,
                 Box::new(move |operations| _ = operations.drain.insert(id)),
             )
         }
         Operation::Undrain(name) => {
             let (node, spec) = (cluster.node(&name)?, validate(object, defaults)?);
-            let said = format!("{} will bear data again", node.name);
-            let kind: Kind = |operations| &mut operations.drain;
-            undo(cluster, &spec, operations, node, ("drain", kind), said)?
+            let message = format!("{} will hold replicas again", node.name);
+            let select: Selector = |operations| &mut operations.drain;
+            undo(cluster, &spec, operations, node, ("drain", select), message)?
         }
         Operation::Unreplace(name) => {
             let (node, spec) = (cluster.node(&name)?, validate(object, defaults)?);
-            let said = format!("{} stays", node.name);
-            let kind: Kind = |operations| &mut operations.replace;
-            undo(cluster, &spec, operations, node, ("replace", kind), said)?
+            let message = format!("{} will not be replaced", node.name);
+            let select: Selector = |operations| &mut operations.replace;
+            undo(
+                cluster,
+                &spec,
+                operations,
+                node,
+                ("replace", select),
+                message,
+            )?
         }
         Operation::Replace(name) => {
             let node = cluster.node(&name)?;
-            let (id, said) = (
+            let (id, message) = (
                 node.id,
                 format!(
-                    "a new node in zone {} will take the place of {}; `replace --undo` takes it back until that is given up",
+                    "a new node in zone {} will replace {} (cancel with `replace --undo` before the old node is marked as failed)",
                     node.zone, node.name
                 ),
             );
             (
-                said,
+                message,
                 Box::new(move |operations| _ = operations.replace.insert(id)),
             )
         }
@@ -138,30 +147,29 @@ pub fn operation(
                 .as_ref()
                 .map(|identity| identity.cluster_id.clone());
             if found.as_ref() != Some(&cluster_id) {
-                return Err(Error::OtherIdentity {
-                    wanted: cluster_id,
+                return Err(Error::WrongClusterId {
+                    given: cluster_id,
                     found: found.unwrap_or_default(),
                 });
             }
-            let left = cluster
+            let remaining = cluster
                 .inventory
                 .nodes
                 .values()
-                .filter(|node| is_left(node));
-            let nodes: Vec<String> = left.map(|node| node.name.clone()).collect();
+                .filter(|node| may_have_data(node));
+            let nodes: Vec<String> = remaining.map(|node| node.name.clone()).collect();
             if !nodes.is_empty() {
                 return Err(Error::NotLost { nodes });
             }
-            let said = format!(
-                "all data of cluster {cluster_id} are lost: a new cluster with a new id is made in its place"
-            );
-            // Its nodes have the ids of the old one's, which other orders name.
+            let message =
+                format!("cluster {cluster_id} will be replaced by an empty cluster with a new ID");
+            // Drop all other requests, because the new cluster reuses the old node IDs.
             let only = OperationRequests {
                 reinitialize: Some(cluster_id),
                 ..OperationRequests::default()
             };
             (
-                said,
+                message,
                 Box::new(move |operations| operations.clone_from(&only)),
             )
         }
@@ -169,15 +177,16 @@ pub fn operation(
     let is_known = cluster.view.cluster.is_some();
     let members = || cluster.members().map(|node| (node.id, node.incarnation));
     Ok(PreparedOperation {
-        said,
+        message,
         members: is_known.then(|| members().collect()),
         change,
     })
 }
 
-/// What emptying a node waits for, as the end of a sentence.
-fn waits(
-    cluster: &Seen,
+/// Returns a message suffix that says what the drain must wait for, or an empty string. Fails if
+/// the drain is impossible.
+fn drain_wait_suffix(
+    cluster: &ObservedCluster,
     spec: &Cluster,
     operations: &OperationRequests,
     node: &Node,
@@ -187,29 +196,29 @@ fn waits(
     after.drain.insert(node.id);
     let without = plan(&cluster.world(spec, &before));
     let with = plan(&cluster.world(spec, &after));
-    let comes = |step: &Step| matches!(step, Step::Reserve { .. } | Step::Prepare { .. });
+    let adds_node = |step: &Step| matches!(step, Step::Reserve { .. } | Step::Prepare { .. });
     if with.joining.is_empty()
-        && !with.steps.iter().any(comes)
-        && let Some(why) = needed(cluster, spec, &after, &with, node)
+        && !with.steps.iter().any(adds_node)
+        && let Some(reason) = drain_obstacle(cluster, spec, &after, &with, node)
     {
         let name = node.name.clone();
-        return Err(Error::Needed { name, why });
+        return Err(Error::CannotDrain { name, reason });
     }
     let new = with
         .waiting
         .iter()
-        .filter(|&why| !without.waiting.contains(why));
+        .filter(|&reason| !without.waiting.contains(reason));
     let new: Vec<&str> = new.map(String::as_str).collect();
     Ok(if new.is_empty() {
         String::new()
     } else {
-        format!("; waits: {}", new.join("; "))
+        format!("; waiting: {}", new.join("; "))
     })
 }
 
-/// Why the metadata leader will not let a node be emptied as long as nobody comes.
-fn needed(
-    cluster: &Seen,
+/// Returns why the metadata leader would reject the drain unless a node joins first.
+fn drain_obstacle(
+    cluster: &ObservedCluster,
     spec: &Cluster,
     operations: &OperationRequests,
     plan: &Plan,
@@ -221,116 +230,128 @@ fn needed(
             && !operations.drain.contains(&other.id)
             && !plan.leaving.contains(&other.name)
     };
-    let left: Vec<&Node> = cluster.members().filter(stays).collect();
+    let remaining: Vec<&Node> = cluster.members().filter(stays).collect();
     let known = cluster.view.cluster.as_ref()?;
-    let copies = known.replication_factor.max(1);
-    let copies = usize::try_from(copies).unwrap_or(usize::MAX);
-    let mut zones: BTreeSet<&str> = left.iter().map(|other| other.zone.as_str()).collect();
-    let is_of_its_own = zones.len() < copies && zones.insert(&node.zone);
+    let replication_factor = known.replication_factor.max(1);
+    let replication_factor = usize::try_from(replication_factor).unwrap_or(usize::MAX);
+    let mut zones: BTreeSet<&str> = remaining.iter().map(|other| other.zone.as_str()).collect();
+    let is_last_in_zone = zones.len() < replication_factor && zones.insert(&node.zone);
     if !holds_data(node) {
         None
-    } else if left.len() < copies {
-        let left = left.len();
+    } else if remaining.len() < replication_factor {
+        let remaining = remaining.len();
         Some(format!(
-            "{copies} copies need as many nodes, {left} would be left"
+            "the replication factor is {replication_factor}, but only {remaining} nodes would remain"
         ))
-    } else if is_of_its_own && !spec.leaves_zone(&known.nodes, node.id) {
-        Some("copies would share a zone without it".to_owned())
+    } else if is_last_in_zone && !spec.leaves_zone(&known.nodes, node.id) {
+        Some("replicas would have to share a zone".to_owned())
     } else {
         None
     }
 }
 
-/// Takes an order back, which the command `what` gives. `said` is what comes of it, unless the node goes all the same.
+/// Cancels a request that was made with `command`. Returns `message`, unless the node is also being
+/// emptied for another reason.
 fn undo(
-    cluster: &Seen,
+    cluster: &ObservedCluster,
     spec: &Cluster,
     operations: &OperationRequests,
     node: &Node,
-    (what, kind): (&'static str, Kind),
-    said: String,
-) -> Result<Meant, Error> {
+    (command, select): (&'static str, Selector),
+    message: String,
+) -> Result<Outcome, Error> {
     let (id, name) = (node.id, node.name.clone());
     let mut after = operations.clone();
-    let was_requested = kind(&mut after).remove(&id);
+    let was_requested = select(&mut after).remove(&id);
     let plan = plan(&cluster.world(spec, &after));
-    let said = match why_it_goes(node, &after, &plan) {
-        None => said,
-        Some(why) if was_requested => {
-            format!("the order to {what} {name} is taken back, and it goes all the same: {why}")
+    let message = match drain_reason(node, &after, &plan) {
+        None => message,
+        Some(reason) if was_requested => {
+            format!(
+                "cancelled the request to {command} {name}, but the node is still being emptied because {reason}"
+            )
         }
-        Some(why) => return Err(Error::NotRequested { what, name, why }),
+        Some(reason) => {
+            return Err(Error::NotRequested {
+                command,
+                name,
+                reason,
+            });
+        }
     };
     Ok((
-        said,
-        Box::new(move |operations| _ = kind(operations).remove(&id)),
+        message,
+        Box::new(move |operations| _ = select(operations).remove(&id)),
     ))
 }
 
-/// Why a node gives its data away, if it does.
-fn why_it_goes(node: &Node, operations: &OperationRequests, plan: &Plan) -> Option<&'static str> {
+/// Returns why the node is being emptied, if it is.
+fn drain_reason(node: &Node, operations: &OperationRequests, plan: &Plan) -> Option<&'static str> {
     if node.lost || plan.lost.contains(&NodeId(node.id)) {
-        Some("it is given up, and another takes its place")
+        Some("it is marked as failed and will be replaced")
     } else if operations.replace.contains(&node.id) {
-        Some("it is replaced by order, which `replace --undo` takes back")
+        Some("its replacement was requested (cancel with `replace --undo`)")
     } else if plan.doomed.contains(&NodeId(node.id)) {
-        Some("its volume was deleted, and another takes its place")
+        Some("its volume was deleted and it will be replaced")
     } else if plan.leaving.contains(&node.name) {
-        Some(
-            "the spec has no place for it beside the others (spec.nodes, spec.zones, spec.nodeGroups)",
-        )
+        Some("the spec no longer includes it (see spec.nodes, spec.zones and spec.nodeGroups)")
     } else if operations.drain.contains(&node.id) {
-        Some("it is kept empty by order, which `drain --undo` takes back")
+        Some("a drain was requested (cancel with `drain --undo`)")
     } else {
         None
     }
 }
 
-/// The lasting orders in force, a line each, with the command that takes it back; `command` makes that of the words that differ.
+/// Lists the active drain and replace requests, one per line, each with the command that cancels
+/// it. `command_line` builds a full command line from a subcommand and its arguments.
 #[must_use]
-pub fn in_force(
+pub fn describe_active(
     operations: &OperationRequests,
     object: &KvCluster,
-    command: impl Fn(&str) -> String,
+    command_line: impl Fn(&str) -> String,
 ) -> String {
     let nodes = object
         .status
         .as_ref()
         .map_or(&[][..], |status| &status.nodes);
-    // Orders stay where they are noted when their nodes are gone. A long list of nodes is cut.
-    let is_there = |id: u64| match nodes.iter().find(|node| node.id == id) {
+    // Requests remain stored after their nodes are removed. The status truncates a long node list,
+    // so a node that is missing from it may still exist.
+    let exists = |id: u64| match nodes.iter().find(|node| node.id == id) {
         Some(node) => node.state != NodeState::Removed,
         None => nodes.len() >= STATUS_NODES_MAX,
     };
     let cluster = object.metadata.name.as_deref().unwrap_or_default();
-    let told = |ids: &BTreeSet<u64>, what: &str, is: &str| -> String {
-        let ids = ids.iter().filter(|&&id| is_there(id));
+    let lines = |ids: &BTreeSet<u64>, command: &str| -> String {
+        let ids = ids.iter().filter(|&&id| exists(id));
         let line = |id: &u64| {
             let name = format!("{cluster}-{id}");
-            let undo = command(&format!("{what} {name} --undo"));
-            format!("ordered: {name} is {is}; `{undo}` takes that back\n")
+            let undo = command_line(&format!("{command} {name} --undo"));
+            format!("requested: {command} {name} (cancel with `{undo}`)\n")
         };
         ids.map(line).collect()
     };
-    told(&operations.drain, "drain", "kept empty")
-        + &told(&operations.replace, "replace", "replaced")
+    lines(&operations.drain, "drain") + &lines(&operations.replace, "replace")
 }
 
-/// Whether a node may still have data. Said while there are some, that all are lost would hold once they are.
-fn is_left(node: &NodeObject) -> bool {
+/// Returns whether a node may still have data. A confirmation of data loss must be rejected in that
+/// case, because it would stay stored and take effect after a later loss.
+fn may_have_data(node: &NodeObject) -> bool {
     let is_down = matches!(node.phase, Phase::Absent | Phase::Starting);
     node.disk == Disk::Used || !is_down
 }
 
-/// Drops what has been carried out, and what is said of a cluster that was lost, as this one answers.
+/// Removes completed requests. A `reinitialize` request is also obsolete, because the cluster
+/// responds.
 fn prune(operations: &mut OperationRequests, members: &[(u64, u64)]) {
     let is_member = |id: u64| members.iter().any(|&(member, _)| member == id);
-    let still = |id: u64, until: u64| {
+    let is_pending = |id: u64, until: u64| {
         members
             .iter()
-            .any(|&(member, is)| member == id && is <= until)
+            .any(|&(member, incarnation)| member == id && incarnation <= until)
     };
-    operations.restart.retain(|&id, until| still(id, *until));
+    operations
+        .restart
+        .retain(|&id, until| is_pending(id, *until));
     operations.replace.retain(|&id| is_member(id));
     operations.drain.retain(|&id| is_member(id));
     operations.reinitialize = None;
@@ -338,12 +359,12 @@ fn prune(operations: &mut OperationRequests, members: &[(u64, u64)]) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::seen::example::{four, object, silent};
+    use super::super::observed::example::{four_nodes, object, unreachable_cluster};
     use super::*;
     use crate::crd::{KvClusterSpec, KvClusterStatus, NodeStatus};
     use crate::platform::local;
 
-    fn of_nodes(nodes: i32) -> KvCluster {
+    fn with_nodes(nodes: i32) -> KvCluster {
         let spec = KvClusterSpec {
             nodes,
             ..KvClusterSpec::default()
@@ -351,87 +372,97 @@ mod tests {
         KvCluster::new("rides", spec)
     }
 
-    /// What comes of an order to four nodes while the spec asks for so many.
+    /// Prepares an operation on a cluster of four nodes whose spec asks for `nodes` nodes.
     fn prepared(
         nodes: i32,
         operations: &OperationRequests,
-        wanted: Operation,
+        requested: Operation,
     ) -> Result<PreparedOperation, Error> {
         operation(
-            &four(),
-            &of_nodes(nodes),
+            &four_nodes(),
+            &with_nodes(nodes),
             local::DEFAULTS,
             operations,
-            wanted,
+            requested,
         )
     }
 
-    fn said(nodes: i32, operations: &OperationRequests, wanted: Operation) -> String {
-        let told = prepared(nodes, operations, wanted);
-        told.map_or_else(|error| error.to_string(), |prepared| prepared.said)
+    fn message(nodes: i32, operations: &OperationRequests, requested: Operation) -> String {
+        let result = prepared(nodes, operations, requested);
+        result.map_or_else(|error| error.to_string(), |prepared| prepared.message)
     }
 
     #[test]
-    fn nobody_is_told_to_be_drained_whose_copies_have_nowhere_to_go() {
+    fn rejects_drain_if_replicas_cannot_move() {
         let drain = |operations: &OperationRequests, id| {
-            said(4, operations, Operation::Drain(format!("rides-{id}")))
+            message(4, operations, Operation::Drain(format!("rides-{id}")))
         };
         let none = OperationRequests::default();
-        assert_eq!(
-            drain(&none, 4),
-            "rides-4 will be emptied and kept empty; `drain --undo` takes it back; waits: rides-4 is drained once all partitions have \
-             told how they are"
+        let accepted = drain(&none, 4);
+        let expected =
+            "rides-4 will be drained and kept empty (cancel with `drain --undo`); waiting: ";
+        assert!(
+            accepted.starts_with(expected) && accepted.contains("partition"),
+            "{accepted}"
         );
         let alone = drain(&none, 2);
-        assert!(alone.contains("copies would share a zone"), "{alone}");
+        assert!(
+            alone.contains("replicas would have to share a zone"),
+            "{alone}"
+        );
         let fourth = OperationRequests {
             drain: [4].into(),
             ..OperationRequests::default()
         };
         let third = drain(&fourth, 1);
         assert!(
-            third.contains("3 copies need as many nodes, 2 would be left"),
+            third.contains("the replication factor is 3, but only 2 nodes would remain"),
             "{third}"
         );
-        assert!(drain(&fourth, 4).contains("; waits: "), "ordered again");
+        assert!(
+            drain(&fourth, 4).contains("; waiting: "),
+            "a repeated request"
+        );
     }
 
     #[test]
-    fn who_is_alone_in_its_zone_is_drained_while_others_are_where_the_spec_names_no_zones_any_more()
-    {
-        let mut seen = four();
-        let known = seen.view.cluster.as_mut().expect("known");
+    fn drains_last_node_of_a_zone_if_others_are_in_a_removed_zone() {
+        let mut observed = four_nodes();
+        let known = observed.view.cluster.as_mut().expect("known");
         for node in known.nodes.iter_mut().filter(|node| node.zone == "a") {
             node.zone = "elsewhere".into();
-            let object = seen.inventory.nodes.get_mut(&NodeId(node.id));
-            object.expect("there").zone.clone_from(&node.zone);
+            let object = observed.inventory.nodes.get_mut(&NodeId(node.id));
+            object.expect("a node").zone.clone_from(&node.zone);
         }
-        let (rides, none) = (of_nodes(4), OperationRequests::default());
+        let (rides, none) = (with_nodes(4), OperationRequests::default());
         let drain = Operation::Drain("rides-2".into());
-        let told = operation(&seen, &rides, local::DEFAULTS, &none, drain);
-        assert_eq!(told.err().map(|error| error.to_string()), None);
+        let result = operation(&observed, &rides, local::DEFAULTS, &none, drain);
+        assert_eq!(result.err().map(|error| error.to_string()), None);
     }
 
     #[test]
-    fn an_order_is_taken_back_or_else_it_is_told_why_the_node_goes() {
+    fn undo_cancels_or_explains_why_the_node_is_emptied() {
         let drained = OperationRequests {
             drain: [4].into(),
             ..OperationRequests::default()
         };
         let undrain = || Operation::Undrain("rides-4".into());
-        assert_eq!(said(4, &drained, undrain()), "rides-4 will bear data again");
-        let smaller = said(3, &drained, undrain());
+        assert_eq!(
+            message(4, &drained, undrain()),
+            "rides-4 will hold replicas again"
+        );
+        let smaller = message(3, &drained, undrain());
         assert!(
-            smaller.contains("is taken back, and it goes all the same: the spec has no place"),
+            smaller.contains("is still being emptied because the spec no longer includes it"),
             "{smaller}"
         );
         let never = prepared(3, &OperationRequests::default(), undrain()).err();
-        let never = never.expect("it goes by the spec");
+        let never = never.expect("the spec removes the node");
         assert_eq!(never.exit(), crate::exit::Exit::Usage);
         assert!(
-            never
-                .to_string()
-                .contains("no order to drain rides-4: the spec"),
+            never.to_string().contains(
+                "no request to drain rides-4; the node is being emptied because the spec"
+            ),
             "{never}"
         );
 
@@ -439,18 +470,20 @@ mod tests {
             replace: [2].into(),
             ..OperationRequests::default()
         };
-        let other = said(4, &replaced, Operation::Undrain("rides-2".into()));
-        assert!(other.contains("`replace --undo` takes back"), "{other}");
+        let other = message(4, &replaced, Operation::Undrain("rides-2".into()));
+        assert!(other.contains("cancel with `replace --undo`"), "{other}");
         let back = prepared(4, &replaced, Operation::Unreplace("rides-2".into()));
-        let back = back.map_err(|error| error.to_string()).expect("in force");
-        assert_eq!(back.said, "rides-2 stays");
+        let back = back
+            .map_err(|error| error.to_string())
+            .expect("an active request");
+        assert_eq!(back.message, "rides-2 will not be replaced");
         back.apply(&mut replaced);
         assert_eq!(replaced, OperationRequests::default());
     }
 
     #[test]
-    fn lasting_orders_are_told_with_what_takes_them_back() {
-        let mut object = of_nodes(4);
+    fn lists_active_requests_with_undo_commands() {
+        let mut object = with_nodes(4);
         let node = |id: u64| serde_json::json!({"id": id, "name": format!("rides-{id}"), "zone": "a", "state": "Up", "share": 0.2, "leaders": 1, "partitions": 1});
         let nodes =
             [1, 2, 4].map(|id| serde_json::from_value::<NodeStatus>(node(id)).expect("a node"));
@@ -461,38 +494,38 @@ mod tests {
         let operations = OperationRequests {
             restart: [(1, 4)].into(),
             drain: [4].into(),
-            // The third is gone.
+            // Node 3 no longer exists.
             replace: [2, 3].into(),
             reinitialize: None,
         };
         assert_eq!(
-            in_force(&operations, &object, |words| format!(
-                "kubectl ringkv {words}"
+            describe_active(&operations, &object, |arguments| format!(
+                "kubectl ringkv {arguments}"
             )),
-            "ordered: rides-4 is kept empty; `kubectl ringkv drain rides-4 --undo` takes that back\n\
-             ordered: rides-2 is replaced; `kubectl ringkv replace rides-2 --undo` takes that back\n"
+            "requested: drain rides-4 (cancel with `kubectl ringkv drain rides-4 --undo`)\n\
+             requested: replace rides-2 (cancel with `kubectl ringkv replace rides-2 --undo`)\n"
         );
     }
 
-    /// Gives up a cluster of one node that is like this.
+    /// Reinitializes a single-node cluster whose node has this phase and disk.
     fn reinitialize(phase: Phase, disk: Disk) -> Result<PreparedOperation, Error> {
-        let seen = silent([object(1, "a", phase, disk)]);
-        let (rides, none) = (of_nodes(3), OperationRequests::default());
+        let observed = unreachable_cluster([object(1, "a", phase, disk)]);
+        let (rides, none) = (with_nodes(3), OperationRequests::default());
         let reinitialize = Operation::Reinitialize("c-1".into());
-        operation(&seen, &rides, local::DEFAULTS, &none, reinitialize)
+        operation(&observed, &rides, local::DEFAULTS, &none, reinitialize)
     }
 
     #[test]
-    fn a_cluster_is_given_up_only_once_it_is_lost_and_with_it_all_other_orders() {
+    fn reinitialize_requires_data_loss_and_drops_other_requests() {
         for (phase, disk) in [
             (Phase::Absent, Disk::Used),
             (Phase::Running, Disk::Empty),
             (Phase::Unknown, Disk::Empty),
         ] {
-            let refused = reinitialize(phase, disk).err();
+            let rejected = reinitialize(phase, disk).err();
             assert!(
-                matches!(&refused, Some(Error::NotLost { nodes }) if *nodes == ["rides-1"]),
-                "{phase:?} {disk:?} {refused:?}"
+                matches!(&rejected, Some(Error::NotLost { nodes }) if *nodes == ["rides-1"]),
+                "{phase:?} {disk:?} {rejected:?}"
             );
         }
         let lost = reinitialize(Phase::Absent, Disk::Empty).map_err(|error| error.to_string());
@@ -511,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn orders_that_are_carried_out_are_dropped() {
+    fn prunes_completed_requests() {
         let mut operations = OperationRequests {
             restart: [(1, 4), (2, 4), (9, 1)].into(),
             replace: [1, 9].into(),
@@ -519,12 +552,12 @@ mod tests {
             reinitialize: Some("an earlier one".into()),
         };
         prune(&mut operations, &[(1, 4), (2, 5)]);
-        let left = OperationRequests {
+        let remaining = OperationRequests {
             restart: [(1, 4)].into(),
             replace: [1].into(),
             drain: [2].into(),
             reinitialize: None,
         };
-        assert_eq!(operations, left);
+        assert_eq!(operations, remaining);
     }
 }

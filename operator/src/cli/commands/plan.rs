@@ -1,20 +1,20 @@
-//! `plan -f new.yaml`: what a changed `KvCluster` would do. Changes nothing.
+//! `plan -f new.yaml`: previews the effect of a changed `KvCluster` without applying it.
 
 use std::fmt::Write as _;
 
 use super::show::{Format, size};
-use super::{Error, Seen};
+use super::{Error, ObservedCluster};
 use crate::crd::KvCluster;
 use crate::model::operations::OperationRequests;
 use crate::model::{Defaults, validate};
 use crate::plan::preview::{Preview, preview};
 
-/// The text to print.
+/// Returns the preview for `object`, formatted for printing.
 ///
 /// # Errors
-/// The object is not valid, or nobody answers.
+/// Fails if the object is invalid or no node responds.
 pub fn plan(
-    cluster: &Seen,
+    cluster: &ObservedCluster,
     object: &KvCluster,
     defaults: Defaults,
     operations: &OperationRequests,
@@ -22,7 +22,7 @@ pub fn plan(
 ) -> Result<String, Error> {
     cluster.addresses()?;
     let known = cluster.view.cluster.as_ref();
-    let known = known.ok_or_else(|| cluster.nobody())?;
+    let known = known.ok_or_else(|| cluster.unreachable_error())?;
     let wanted = validate::validate(object, defaults)?;
     let progress = cluster.view.progress.as_ref();
     let preview = preview(&cluster.world(&wanted, operations), known, progress);
@@ -48,11 +48,11 @@ fn table(preview: &Preview) -> String {
     } = preview;
     let mut text = String::new();
     // Writing to a String does not fail.
-    for come in join {
+    for node in join {
         let _ = writeln!(
             text,
             "+ {} in zone {}, group {}",
-            come.name, come.zone, come.group
+            node.name, node.zone, node.group
         );
     }
     for name in leave {
@@ -68,17 +68,17 @@ fn table(preview: &Preview) -> String {
         let _ = writeln!(text, "~ {name} restarts{until}");
     }
     if copies.0 != copies.1 {
-        let _ = writeln!(text, "copies: {} -> {}", copies.0, copies.1);
+        let _ = writeln!(text, "replication factor: {} -> {}", copies.0, copies.1);
     }
-    let _ = writeln!(text, "tokens that change: {tokens}");
+    let _ = writeln!(text, "tokens to change: {tokens}");
     let eta = eta_seconds.map_or_else(String::new, |eta| format!(", about {eta} s"));
     let _ = writeln!(
         text,
-        "to move: {partitions} replicas of partitions, {}{eta}",
+        "to move: {partitions} partition replicas, {}{eta}",
         size(*bytes)
     );
-    for why in forbidden {
-        let _ = writeln!(text, "forbidden: {why}");
+    for reason in forbidden {
+        let _ = writeln!(text, "forbidden: {reason}");
     }
     text
 }
@@ -89,7 +89,7 @@ mod tests {
     use crate::plan::preview::Waiting;
 
     #[test]
-    fn a_restart_that_waits_for_a_window_says_until_when() {
+    fn shows_the_maintenance_window_of_a_deferred_restart() {
         let mut preview = Preview {
             restart: vec!["rides-1".into(), "rides-2".into()],
             waiting: Some(Waiting {

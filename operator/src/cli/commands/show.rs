@@ -1,4 +1,4 @@
-//! How a `KvCluster` and its status are printed.
+//! Formats a `KvCluster` and its status.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -9,21 +9,21 @@ use super::Error;
 use crate::crd::condition::{self, ConditionType};
 use crate::crd::{IndexBuildStatus, KvCluster, PlanStatus};
 
-/// How it is printed.
+/// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// The `KvCluster` in JSON.
+    /// JSON.
     Json,
-    /// The `KvCluster` in YAML.
+    /// YAML.
     Yaml,
 }
 
-/// A `KvCluster` with its status.
+/// Formats a `KvCluster` with its status.
 ///
 /// # Errors
-/// It makes no JSON or YAML.
+/// Fails if the object cannot be serialized.
 pub fn status(object: &KvCluster, format: Format) -> Result<String, Error> {
     match format {
         Format::Json => serde_json::to_string_pretty(object)
@@ -40,7 +40,7 @@ fn table(object: &KvCluster) -> String {
         return text;
     };
     let name = object.metadata.name.as_deref().unwrap_or_default();
-    let id = status.cluster_id.as_deref().unwrap_or("not chosen yet");
+    let id = status.cluster_id.as_deref().unwrap_or("not assigned yet");
     // Writing to a String does not fail.
     let _ = writeln!(
         text,
@@ -76,8 +76,8 @@ fn table(object: &KvCluster) -> String {
     if status.nodes.iter().any(|node| node.pid.is_some()) {
         text.push_str(&columns(&rows));
     } else {
-        // Where nodes are no processes of this machine, or none runs.
-        let rows: Vec<[String; 7]> = rows.into_iter().map(without_the_last).collect();
+        // Omit the PID column on Kubernetes, or if no node is running.
+        let rows: Vec<[String; 7]> = rows.into_iter().map(without_pid).collect();
         text.push_str(&columns(&rows));
     }
     if let Some(plan) = &status.plan {
@@ -103,7 +103,7 @@ fn table(object: &KvCluster) -> String {
     text
 }
 
-fn without_the_last(row: [String; 8]) -> [String; 7] {
+fn without_pid(row: [String; 8]) -> [String; 7] {
     let [name, zone, state, endpoint, share, leaders, partitions, _] = row;
     [name, zone, state, endpoint, share, leaders, partitions]
 }
@@ -119,7 +119,7 @@ fn index_build_line(build: &IndexBuildStatus) -> String {
     )
 }
 
-/// A plan in one line.
+/// Formats the progress of a plan as one line.
 pub fn plan_line(plan: &PlanStatus) -> String {
     let mut line = plan.step.clone();
     let moved = plan.bytes_done + plan.bytes_left;
@@ -135,16 +135,17 @@ pub fn plan_line(plan: &PlanStatus) -> String {
         let _ = write!(line, ", {eta} s left");
     }
     if let Some(waiting) = &plan.waiting_for {
-        let _ = write!(line, "; waits: {waiting}");
+        let _ = write!(line, "; waiting: {waiting}");
     }
     line
 }
 
-/// A number of bytes for people.
+/// Formats a byte count with a binary unit.
 pub fn size(bytes: u64) -> String {
     indicatif::BinaryBytes(bytes).to_string()
 }
 
+/// Formats rows as left-aligned columns.
 pub fn columns<const N: usize>(rows: &[[String; N]]) -> String {
     let width = |column: usize| {
         rows.iter()

@@ -1,39 +1,44 @@
-//! `split`: splits a partition by hand.
+//! `split`: splits a partition manually.
 
 use std::cmp::Reverse;
 
 use kv_proto::admin::{GetTopRequest, SplitRequest, TopPartition};
 
-use super::{Error, Seen};
+use super::{Error, ObservedCluster};
+use crate::admin_client;
 
-/// Of how many partitions of the table the sizes are asked for, the busiest: no node tells more.
+/// The number of partitions whose sizes are requested. A node returns at most this many, busiest
+/// first.
 const PARTITIONS_MAX: u32 = 1_000;
 
-/// Which partition, and where.
+/// The partition to split, and the split key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Where {
+pub struct SplitTarget {
     /// The table's name.
     pub table: String,
-    /// The account that it belongs to.
+    /// The ID of the account that owns the table.
     pub account: String,
-    /// The partition's id; none: the one that holds the key, or the largest.
-    pub group: Option<u64>,
-    /// The first key of the right part, in DynamoDB's JSON; none: from a sample of the load.
+    /// The partition's ID. Defaults to the partition that contains `at`, or else the largest.
+    pub partition: Option<u64>,
+    /// The first key of the right-hand partition, in DynamoDB JSON. By default, the key is chosen
+    /// from a sample of the load.
     pub at: Option<String>,
 }
 
-/// Asks for a split; answers what comes of it.
+/// Requests a split, and returns the message to print.
 ///
 /// # Errors
-/// Nobody answers, or the cluster refuses.
-pub async fn split(cluster: &mut Seen, place: Where) -> Result<String, Error> {
+/// Fails if no node responds or the cluster rejects the split.
+pub async fn split(cluster: &mut ObservedCluster, target: SplitTarget) -> Result<String, Error> {
     let mut addresses = cluster.addresses()?;
-    let Where {
+    let SplitTarget {
         table,
         account,
-        mut group,
+        mut partition,
         at,
-    } = place;
+    } = target;
+    let action = format!("split table {table}");
+    let failed = |error: admin_client::Error| Error::request(&action, &error);
     if at.is_none() {
         let request = GetTopRequest {
             kind: "partitions".to_owned(),
@@ -41,10 +46,14 @@ pub async fn split(cluster: &mut Seen, place: Where) -> Result<String, Error> {
             table: table.clone(),
             account: account.clone(),
         };
-        let told = cluster.clients.top(&addresses, request).await?;
-        // Only a node that has the partition can take a sample of it.
-        if let Some(found) = meant(&told.partitions, group) {
-            group = Some(found.group);
+        let top = cluster
+            .clients
+            .top(&addresses, request)
+            .await
+            .map_err(failed)?;
+        // Only a node with a replica of the partition can sample it, so try its leader first.
+        if let Some(found) = select_partition(&top.partitions, partition) {
+            partition = Some(found.group);
             if let Some(leader) = cluster.address(found.leader) {
                 addresses.retain(|address| *address != leader);
                 addresses.insert(0, leader);
@@ -54,18 +63,22 @@ pub async fn split(cluster: &mut Seen, place: Where) -> Result<String, Error> {
     let request = SplitRequest {
         account,
         table: table.clone(),
-        group: group.unwrap_or(0),
+        group: partition.unwrap_or(0),
         key_json: at.unwrap_or_default(),
     };
-    let reply = cluster.clients.split(&addresses, request).await?;
+    let reply = cluster
+        .clients
+        .split(&addresses, request)
+        .await
+        .map_err(failed)?;
     Ok(format!(
-        "partition {} of {table} splits; its right part becomes partition {}",
+        "partition {} of table {table} is splitting; the right-hand side becomes partition {}",
         reply.group, reply.child
     ))
 }
 
-/// The partition of this id, or the largest.
-fn meant(partitions: &[TopPartition], id: Option<u64>) -> Option<&TopPartition> {
+/// Returns the partition with this ID, or the largest one if `id` is `None`.
+fn select_partition(partitions: &[TopPartition], id: Option<u64>) -> Option<&TopPartition> {
     match id {
         Some(id) => partitions.iter().find(|row| row.group == id),
         None => partitions
@@ -79,18 +92,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_is_meant_wherever_it_lies_unless_one_is_named() {
+    fn selects_the_given_or_the_largest_partition() {
         let row = |(group, bytes)| TopPartition {
             group,
             bytes,
             ..TopPartition::default()
         };
         let partitions = [(5, 10), (9, 30), (7, 30)].map(row);
-        let id = |named| meant(&partitions, named).map(|row| row.group);
+        let id = |named| select_partition(&partitions, named).map(|row| row.group);
         assert_eq!(
             [id(None), id(Some(5)), id(Some(6))],
             [Some(7), Some(5), None]
         );
-        assert_eq!(meant(&[], None), None);
+        assert_eq!(select_partition(&[], None), None);
     }
 }

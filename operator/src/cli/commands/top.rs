@@ -1,4 +1,4 @@
-//! `top`: the busiest partitions, keys or nodes; live in a terminal.
+//! `top`: shows the busiest partitions, keys or nodes.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use kv_proto::admin::{GetTopReply, GetTopRequest, HotKey, TopNode, TopPartition}
 use serde_json::json;
 
 use super::show::{Format, columns, size};
-use super::{Error, Seen};
+use super::{Error, ObservedCluster};
 use crate::error_chain::chain;
 
-const PACE: Duration = Duration::from_secs(1);
-/// Clears the screen, so that the last look is what stands there.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The escape sequence that clears the screen before each refresh.
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-/// Of what.
+/// What `top` lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Kind {
     /// Partitions, by requests.
@@ -25,58 +25,62 @@ pub enum Kind {
     Nodes,
 }
 
-/// Prints it once, or in a terminal again and again until the program is ended. `again` looks anew in between; what was seen may do once more,
-/// unless it led to a refusal: then there is none.
+/// Prints the list once. If the output is a table in a terminal, refreshes it until the program is
+/// interrupted.
+///
+/// `refresh` observes the cluster again between updates. It receives the previous observation,
+/// which it may reuse, or `None` if the previous update failed.
 ///
 /// # Errors
-/// Nobody answers, or the output can't be written.
+/// Fails if no node responds or the output cannot be written.
 pub async fn top<E: From<Error> + std::error::Error>(
-    cluster: Seen,
+    cluster: ObservedCluster,
     kind: Kind,
     limit: u32,
     format: Format,
-    again: impl AsyncFn(Option<Seen>) -> Result<Seen, E>,
+    refresh: impl AsyncFn(Option<ObservedCluster>) -> Result<ObservedCluster, E>,
 ) -> Result<(), E> {
     let mut out = std::io::stdout();
     let is_live = format == Format::Table && out.is_terminal();
     let mut cluster = cluster;
     if is_live {
-        let ask = async |cluster: &mut Seen| query(cluster, kind, limit, format).await;
-        return live(cluster, ask, again, PACE, &mut out).await;
+        let fetch = async |cluster: &mut ObservedCluster| query(cluster, kind, limit, format).await;
+        return live(cluster, fetch, refresh, REFRESH_INTERVAL, &mut out).await;
     }
     let text = query(&mut cluster, kind, limit, format).await?;
     Ok(print(&mut out, &text).map_err(Error::Output)?)
 }
 
-/// Shows what a look says, refusals too, until that can't be written: the metadata may just have no leader.
+/// Refreshes the screen until the output cannot be written. Other errors are displayed and retried,
+/// because they may be transient, as during a metadata leader election.
 async fn live<E: From<Error> + std::error::Error>(
-    cluster: Seen,
-    ask: impl AsyncFn(&mut Seen) -> Result<String, Error>,
-    again: impl AsyncFn(Option<Seen>) -> Result<Seen, E>,
-    pace: Duration,
+    cluster: ObservedCluster,
+    fetch: impl AsyncFn(&mut ObservedCluster) -> Result<String, Error>,
+    refresh: impl AsyncFn(Option<ObservedCluster>) -> Result<ObservedCluster, E>,
+    interval: Duration,
     out: &mut impl Write,
 ) -> Result<(), E> {
-    let mut seen = Ok(cluster);
+    let mut observed = Ok(cluster);
     loop {
-        let told = match seen {
-            Ok(mut cluster) => ask(&mut cluster)
+        let result = match observed {
+            Ok(mut cluster) => fetch(&mut cluster)
                 .await
                 .map(|text| (text, cluster))
                 .map_err(E::from),
             Err(error) => Err(error),
         };
-        let (text, kept) = match told {
+        let (text, kept) = match result {
             Ok((text, cluster)) => (text, Some(cluster)),
-            Err(error) => (format!("{}; asked again\n", chain(&error)), None),
+            Err(error) => (format!("{}; retrying\n", chain(&error)), None),
         };
         print(out, &(CLEAR.to_owned() + &text)).map_err(Error::Output)?;
-        tokio::time::sleep(pace).await;
-        seen = again(kept).await;
+        tokio::time::sleep(interval).await;
+        observed = refresh(kept).await;
     }
 }
 
 async fn query(
-    cluster: &mut Seen,
+    cluster: &mut ObservedCluster,
     kind: Kind,
     limit: u32,
     format: Format,
@@ -92,7 +96,9 @@ async fn query(
         ..GetTopRequest::default()
     };
     let addresses = cluster.addresses()?;
-    let reply = cluster.clients.top(&addresses, request).await?;
+    let reply = cluster.clients.top(&addresses, request).await;
+    let reply =
+        reply.map_err(|error| Error::request(&format!("list the busiest {name}"), &error))?;
     text(cluster, kind, sorted(reply), format)
 }
 
@@ -101,7 +107,12 @@ fn print(out: &mut impl Write, text: &str) -> std::io::Result<()> {
     out.flush()
 }
 
-fn text(cluster: &Seen, kind: Kind, reply: GetTopReply, format: Format) -> Result<String, Error> {
+fn text(
+    cluster: &ObservedCluster,
+    kind: Kind,
+    reply: GetTopReply,
+    format: Format,
+) -> Result<String, Error> {
     match format {
         Format::Table => Ok(table(cluster, kind, reply)),
         Format::Json => serde_json::to_string_pretty(&value(kind, reply))
@@ -111,7 +122,7 @@ fn text(cluster: &Seen, kind: Kind, reply: GetTopReply, format: Format) -> Resul
     }
 }
 
-/// The busiest first; equals by id.
+/// Sorts the rows by descending load, then by ID.
 fn sorted(mut reply: GetTopReply) -> GetTopReply {
     let load = |row: &TopPartition| row.reads_per_second + row.writes_per_second;
     reply
@@ -132,7 +143,7 @@ fn rate(number: f64) -> String {
     format!("{number:.1}")
 }
 
-fn table(cluster: &Seen, kind: Kind, reply: GetTopReply) -> String {
+fn table(cluster: &ObservedCluster, kind: Kind, reply: GetTopReply) -> String {
     match kind {
         Kind::Partitions => {
             let head = [
@@ -227,10 +238,10 @@ fn node(row: &TopNode) -> serde_json::Value {
 mod tests {
     use std::cell::RefCell;
 
-    use super::super::seen::example::silent;
+    use super::super::observed::example::unreachable_cluster;
     use super::*;
 
-    /// Takes so many looks, and then nothing more.
+    /// Accepts a limited number of writes, and then fails.
     struct Screen(usize, String);
 
     impl Write for Screen {
@@ -248,28 +259,34 @@ mod tests {
         }
     }
 
-    fn seen() -> Seen {
-        silent([])
+    fn cluster() -> ObservedCluster {
+        unreachable_cluster([])
     }
 
     #[tokio::test]
-    async fn a_refusal_is_shown_and_the_next_look_begins_anew() {
+    async fn live_view_shows_an_error_and_observes_again() {
         let text = |text: &str| Ok(text.to_owned());
-        // The last first; for the fourth there is no screen any more.
-        let answers = vec![text("4"), text("3"), Err(seen().nobody()), text("1")];
-        let answers = RefCell::new(answers);
-        let ask = async |_: &mut Seen| answers.borrow_mut().pop().expect("an answer");
+        // The responses are popped from the end. The screen fails on the fourth write.
+        let responses = vec![
+            text("4"),
+            text("3"),
+            Err(cluster().unreachable_error()),
+            text("1"),
+        ];
+        let responses = RefCell::new(responses);
+        let fetch =
+            async |_: &mut ObservedCluster| responses.borrow_mut().pop().expect("a response");
         let kept = RefCell::new(Vec::new());
-        let again = async |before: Option<Seen>| {
+        let refresh = async |before: Option<ObservedCluster>| {
             kept.borrow_mut().push(before.is_some());
-            Ok::<_, Error>(seen())
+            Ok::<_, Error>(cluster())
         };
         let mut screen = Screen(3, String::new());
-        let ended = live(seen(), ask, again, Duration::ZERO, &mut screen).await;
-        assert!(matches!(ended, Err(Error::Output(_))), "{ended:?}");
+        let result = live(cluster(), fetch, refresh, Duration::ZERO, &mut screen).await;
+        assert!(matches!(result, Err(Error::Output(_))), "{result:?}");
         let shown: Vec<&str> = screen.1.split(CLEAR).collect();
-        let refusal = "no node of the cluster there answers: wait; asked again\n";
-        assert_eq!(shown, ["", "1", refusal, "3"]);
+        let error = "no node of the cluster there responds; wait; retrying\n";
+        assert_eq!(shown, ["", "1", error, "3"]);
         assert_eq!(*kept.borrow(), [true, false, true]);
     }
 }

@@ -1,4 +1,4 @@
-//! `kubectl ringkv`, and `kv-operator kubectl`, which is the same.
+//! The command line of `kubectl ringkv`, which is also available as `kv-operator kubectl`.
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
-use super::{Error, Reach, ask};
-use crate::cli::ask::{Anywhere, Ask, Asked, Output, Top};
+use super::{Error, Options, handlers};
+use crate::cli::args::{AdminCommand, AdminRequest, NoArgs, Output, Top};
 use crate::error_chain::chain;
 use crate::exit::Exit;
 
-/// The name under which kubectl finds the program.
+/// The binary name under which kubectl finds the plugin.
 const PLUGIN: &str = "kubectl-ringkv";
 
-/// Looks at ringkv clusters of a Kubernetes, and orders what a spec can't say.
+/// Inspect and administer ringkv clusters on Kubernetes.
 #[derive(Debug, Parser)]
 #[command(name = PLUGIN, bin_name = "kubectl ringkv", version, about, disable_help_subcommand = true)]
 pub struct Plugin {
@@ -25,56 +25,56 @@ pub struct Plugin {
 #[derive(Debug, Args)]
 pub struct Kubectl {
     #[command(flatten)]
-    place: Place,
+    global: GlobalArgs,
     #[command(subcommand)]
     command: KubectlCommand,
 }
 
 #[derive(Debug, Args)]
-struct Place {
-    /// The namespace of the cluster [default: that of the context].
+struct GlobalArgs {
+    /// Namespace of the KvCluster [default: the namespace of the context].
     #[arg(short, long, global = true, value_name = "NAME")]
     namespace: Option<String>,
-    /// The context of the kubeconfig [default: the current one].
+    /// Kubeconfig context to use [default: the current context].
     #[arg(long, global = true, value_name = "NAME")]
     context: Option<String>,
-    /// The kubeconfig [default: KUBECONFIG, or ~/.kube/config].
+    /// Path of the kubeconfig [default: KUBECONFIG, or ~/.kube/config].
     #[arg(long, global = true, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
-    /// The KvCluster [default: the only one of the namespace].
+    /// Name of the KvCluster [default: the only one in the namespace].
     #[arg(short, long, global = true, value_name = "NAME")]
     cluster: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
 enum KubectlCommand {
-    /// Print a KvCluster with its status.
+    /// Show the status of a cluster.
     Status {
-        /// The KvCluster.
+        /// Name of the KvCluster [default: the only one in the namespace].
         name: Option<String>,
         #[command(flatten)]
-        shown: Output,
+        format: Output,
     },
-    /// Print what a changed KvCluster would do; changes nothing.
+    /// Preview the effect of a changed manifest without applying it.
     Plan {
-        /// The KvCluster as it would be; - is the standard input.
+        /// Changed KvCluster manifest, or - for standard input.
         #[arg(short, long, visible_alias = "filename", value_name = "YAML")]
         file: PathBuf,
         #[command(flatten)]
-        shown: Output,
+        format: Output,
     },
-    /// Print the busiest partitions, keys or nodes; live in a terminal.
+    /// Show the busiest partitions, keys or nodes. Refreshes every second in a terminal.
     Top {
         #[command(flatten)]
         top: Top,
-        /// The KvCluster.
+        /// Name of the KvCluster [default: the only one in the namespace].
         name: Option<String>,
     },
     #[command(flatten)]
-    Ask(Ask<Anywhere>),
+    Admin(AdminCommand<NoArgs>),
 }
 
-/// Whether kubectl has started this program.
+/// Returns whether the program was started under the plugin's name.
 pub fn is_plugin(program: Option<&OsStr>) -> bool {
     program.is_some_and(|path| Path::new(path).file_name() == Some(OsStr::new(PLUGIN)))
 }
@@ -90,7 +90,7 @@ pub fn run(arguments: Kubectl) -> Exit {
     match done {
         Ok(()) => Exit::Ok,
         Err(error) => {
-            // As kubectl begins what it says.
+            // Use the same prefix as kubectl.
             crate::cli::entry::print_line(format_args!("error: {}", chain(&error)));
             error.exit()
         }
@@ -98,38 +98,42 @@ pub fn run(arguments: Kubectl) -> Exit {
 }
 
 async fn command(arguments: Kubectl) -> Result<(), Error> {
-    let Kubectl { place, command } = arguments;
-    let reach = reach(place);
+    let Kubectl { global, command } = arguments;
+    let options = options(global);
     let text = match command {
         KubectlCommand::Status {
             name,
-            shown: Output { output },
-        } => ask::status(&reach, name.as_deref(), output).await?,
+            format: Output { output },
+        } => handlers::status(&options, name.as_deref(), output).await?,
         KubectlCommand::Plan {
             file,
-            shown: Output { output },
-        } => ask::plan(&reach, &file, output).await?,
+            format: Output { output },
+        } => handlers::plan(&options, &file, output).await?,
         KubectlCommand::Top { top, name } => {
-            let Top { kind, limit, shown } = top;
-            return ask::top(&reach, name.as_deref(), kind, limit, shown.output).await;
+            let Top {
+                kind,
+                limit,
+                format,
+            } = top;
+            return handlers::top(&options, name.as_deref(), kind, limit, format.output).await;
         }
-        KubectlCommand::Ask(asked) => line(match asked.take().0 {
-            Asked::Operation(wanted) => ask::operation(&reach, wanted).await?,
-            Asked::Split(place) => ask::split(&reach, place).await?,
+        KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
+            AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,
+            AdminRequest::Split(target) => handlers::split(&options, target).await?,
         }),
     };
     let written = std::io::stdout().write_all(text.as_bytes());
     Ok(written.map_err(crate::cli::commands::Error::Output)?)
 }
 
-fn reach(place: Place) -> Reach {
-    let Place {
+fn options(global: GlobalArgs) -> Options {
+    let GlobalArgs {
         namespace,
         context,
         kubeconfig,
         cluster,
-    } = place;
-    Reach {
+    } = global;
+    Options {
         namespace,
         context,
         kubeconfig,
@@ -148,29 +152,29 @@ mod tests {
     use crate::cli::commands::show::Format;
     use crate::cli::commands::top::Kind;
 
-    fn asked(command: KubectlCommand) -> Asked {
+    fn request(command: KubectlCommand) -> AdminRequest {
         match command {
-            KubectlCommand::Ask(ask) => ask.take().0,
+            KubectlCommand::Admin(admin) => admin.into_request().0,
             other => panic!("{other:?}"),
         }
     }
 
-    fn parse(line: &str) -> Result<(Reach, KubectlCommand), clap::Error> {
+    fn parse(line: &str) -> Result<(Options, KubectlCommand), clap::Error> {
         let words = std::iter::once(PLUGIN).chain(line.split_whitespace());
-        let Kubectl { place, command } = Plugin::try_parse_from(words)?.kubectl;
-        Ok((reach(place), command))
+        let Kubectl { global, command } = Plugin::try_parse_from(words)?.kubectl;
+        Ok((options(global), command))
     }
 
     #[test]
-    fn the_name_of_the_program_makes_it_a_plugin() {
+    fn detects_the_plugin_by_program_name() {
         let is = |path: &str| is_plugin(Some(OsStr::new(path)));
         assert!(is("/usr/local/bin/kubectl-ringkv") && is("kubectl-ringkv"));
         assert!(!is("kv-operator") && !is("/kubectl-ringkv/kv-operator") && !is_plugin(None));
     }
 
     #[test]
-    fn options_of_kubectl_stand_before_and_after_the_command() {
-        let expected = Reach {
+    fn accepts_global_options_before_and_after_the_command() {
+        let expected = Options {
             namespace: Some("there".into()),
             context: Some("other".into()),
             kubeconfig: Some("/tmp/config".into()),
@@ -180,26 +184,26 @@ mod tests {
             "-n there --context other --kubeconfig /tmp/config -c rides restart rides-2",
             "restart rides-2 --namespace there --context=other --kubeconfig=/tmp/config --cluster rides",
         ] {
-            let (reach, command) = parse(line).expect("a command");
-            assert_eq!(reach, expected, "{line}");
-            let restart = Asked::Operation(Operation::Restart(Some("rides-2".into())));
-            assert_eq!(asked(command), restart, "{line}");
+            let (options, command) = parse(line).expect("a command");
+            assert_eq!(options, expected, "{line}");
+            let restart = AdminRequest::Operation(Operation::Restart(Some("rides-2".into())));
+            assert_eq!(request(command), restart, "{line}");
         }
     }
 
     #[test]
-    fn commands_are_as_those_of_local() {
+    fn parses_the_same_commands_as_local() {
         let command = |line: &str| parse(line).expect("a command").1;
         assert!(matches!(
             command("top nodes rides -o json"),
-            KubectlCommand::Top { top: Top { kind: Kind::Nodes, limit: 20, shown: Output { output: Format::Json } }, name: Some(name) }
+            KubectlCommand::Top { top: Top { kind: Kind::Nodes, limit: 20, format: Output { output: Format::Json } }, name: Some(name) }
                 if name == "rides"
         ));
         assert!(matches!(
             command("status"),
             KubectlCommand::Status {
                 name: None,
-                shown: Output {
+                format: Output {
                     output: Format::Table
                 }
             }
@@ -208,13 +212,13 @@ mod tests {
             command("plan --filename new.yaml"),
             KubectlCommand::Plan { .. }
         ));
-        let undrain = Asked::Operation(Operation::Undrain("2".into()));
-        assert_eq!(asked(command("drain 2 --undo")), undrain);
+        let undrain = AdminRequest::Operation(Operation::Undrain("2".into()));
+        assert_eq!(request(command("drain 2 --undo")), undrain);
         assert!(matches!(
-            asked(command("split rides --at {\"id\":{\"S\":\"m\"}}")),
-            Asked::Split(place) if place.at.is_some() && place.table == "rides"
+            request(command("split rides --at {\"id\":{\"S\":\"m\"}}")),
+            AdminRequest::Split(target) if target.at.is_some() && target.table == "rides"
         ));
-        for wrong in ["", "drain", "plan", "give-up", "top rides", "stop"] {
+        for wrong in ["", "drain", "plan", "reinitialize", "top rides", "stop"] {
             assert!(parse(wrong).is_err(), "{wrong:?}");
         }
     }

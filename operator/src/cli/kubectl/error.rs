@@ -1,4 +1,4 @@
-//! What ends a command of the plugin.
+//! The errors of the plugin.
 
 use std::sync::Arc;
 
@@ -8,170 +8,176 @@ use crate::cli::commands;
 use crate::exit::Exit;
 use crate::platform::kubernetes;
 
-/// Why a command ended.
+/// An error from a `kubectl ringkv` command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What does not depend on where the cluster is.
+    /// An error from a shared command.
     #[error(transparent)]
     Command(#[from] commands::Error),
-    /// The identity is damaged, or objects are not as they should be.
+    /// The identity Secret or another Kubernetes object is invalid.
     #[error(transparent)]
     Platform(#[from] kubernetes::Error),
-    /// The file that says where the API server is.
-    #[error("can't use the kubeconfig")]
+    /// The kubeconfig is unreadable or invalid.
+    #[error("cannot load the kubeconfig")]
     Kubeconfig(#[source] Box<KubeconfigError>),
-    /// There is no such file, and this is no pod.
-    #[error("there is no API server to be found: set KUBECONFIG, or say --kubeconfig")]
-    NoServer(#[source] Box<InClusterError>),
-    /// What the file says makes no client.
-    #[error("can't make a client of the API server")]
-    Client(#[source] Box<kube::Error>),
-    /// The person may not do that.
+    /// There is no kubeconfig, and the program does not run in a pod.
     #[error(
-        "no permission to {verb} {resource} in namespace {namespace}: a Role there must allow {verb} on {resource}; {said}"
+        "no kubeconfig found (set KUBECONFIG or pass --kubeconfig), and no in-cluster configuration"
+    )]
+    NoServer(#[source] Box<InClusterError>),
+    /// No client can be built from the configuration.
+    #[error("cannot create a Kubernetes client; check the kubeconfig")]
+    Client(#[source] Box<kube::Error>),
+    /// The user lacks an RBAC permission.
+    #[error(
+        "no permission to {verb} {resource} in namespace {namespace} ({message}); a Role in that namespace must allow {verb} on {resource}"
     )]
     Forbidden {
-        /// The verb of the rule that is missing.
+        /// The verb of the missing rule.
         verb: &'static str,
-        /// Its resource, with a name where it is about one object.
+        /// The resource of the missing rule, with the object's name if there is one.
         resource: String,
         /// The namespace.
         namespace: String,
-        /// The API server's own words.
-        said: String,
+        /// The API server's error message.
+        message: String,
     },
-    /// The API server refused or did not answer.
-    #[error("can't {verb} {resource} in namespace {namespace}")]
+    /// A request to the API server failed.
+    #[error("cannot {verb} {resource} in namespace {namespace}")]
     Api {
-        /// What was tried.
+        /// The request's verb.
         verb: &'static str,
-        /// On what.
+        /// The request's resource.
         resource: String,
         /// The namespace.
         namespace: String,
-        /// What it said.
+        /// The underlying error.
         source: Arc<kube::Error>,
     },
-    /// The API server took too long.
-    #[error("the API server took more than {seconds} s to {verb} {resource}")]
-    Slow {
-        /// What was tried.
+    /// A request to the API server timed out.
+    #[error(
+        "cannot {verb} {resource}: the API server did not respond within {seconds} s; check the connection and try again"
+    )]
+    Timeout {
+        /// The request's verb.
         verb: &'static str,
-        /// On what.
+        /// The request's resource.
         resource: String,
-        /// How long was waited.
+        /// The timeout, in seconds.
         seconds: u64,
     },
-    /// The definition is missing.
-    #[error("the API server does not know KvClusters: install the operator first")]
+    /// The `KvCluster` CRD is not installed.
+    #[error("the KvCluster CRD is not installed; install the operator first")]
     NotInstalled,
-    /// There is no such cluster.
+    /// The named cluster does not exist.
     #[error(
-        "there is no KvCluster {name} in namespace {namespace}{}",
-        others(there)
+        "KvCluster {name} not found in namespace {namespace}{}",
+        available_suffix(available)
     )]
     NoCluster {
-        /// What was named.
+        /// The name that the user gave.
         name: String,
         /// The namespace.
         namespace: String,
-        /// Those that are there.
-        there: Vec<String>,
+        /// The names of the clusters in the namespace.
+        available: Vec<String>,
     },
-    /// There is no cluster at all.
-    #[error("there is no KvCluster in namespace {namespace}: say --namespace")]
+    /// The namespace contains no cluster.
+    #[error(
+        "there is no KvCluster in namespace {namespace}; select another namespace with --namespace"
+    )]
     NoClusters {
         /// The namespace.
         namespace: String,
     },
-    /// There are several.
+    /// The namespace contains several clusters, and the user selected none.
     #[error(
-        "namespace {namespace} has several KvClusters: say --cluster with one of {}",
-        listed(there)
+        "namespace {namespace} has several KvClusters: {}; select one with --cluster",
+        format_names(available)
     )]
-    Which {
+    Ambiguous {
         /// The namespace.
         namespace: String,
-        /// Those that are there.
-        there: Vec<String>,
+        /// The names of the clusters in the namespace.
+        available: Vec<String>,
     },
-    /// The same thing was said twice, and differently.
-    #[error("two {what} are named, {one} and {other}: name one")]
-    Two {
-        /// Clusters or namespaces.
-        what: &'static str,
-        /// One.
+    /// The user gave two different clusters or namespaces.
+    #[error("two different {kind} were given, {one} and {other}; specify only one")]
+    ConflictingNames {
+        /// "clusters" or "namespaces".
+        kind: &'static str,
+        /// The first name.
         one: String,
-        /// The other.
+        /// The conflicting name.
         other: String,
     },
-    /// The operator has not begun.
+    /// The operator has not created the cluster's identity yet.
     #[error(
-        "cluster {name} is not made yet: there is no Secret {secret}; see `kubectl ringkv status`"
+        "cluster {name} has not been created yet: Secret {secret} does not exist; see `kubectl ringkv status`"
     )]
-    NotMade {
-        /// The cluster.
+    NotCreated {
+        /// The cluster's name.
         name: String,
-        /// The Secret of its identity.
+        /// The name of the identity Secret.
         secret: String,
     },
-    /// What is there is of an earlier cluster of the same name.
+    /// The identity Secret belongs to an earlier cluster of the same name.
     #[error(
-        "Secret {secret} belongs to an earlier KvCluster {name}: see its conditions, and set spec.storage.adopt to {found} to take it over"
+        "Secret {secret} belongs to an earlier KvCluster named {name}; check `kubectl ringkv status`, and set spec.storage.adopt to {found} to adopt that cluster"
     )]
     Orphaned {
-        /// The cluster.
+        /// The cluster's name.
         name: String,
-        /// The Secret of the identity.
+        /// The name of the identity Secret.
         secret: String,
-        /// The id of the cluster that it is of.
+        /// The cluster ID in the Secret.
         found: String,
     },
-    /// Somebody wrote what the operator can't read either.
-    #[error("the annotation {annotation} of {name} can't be read: mend or remove it")]
+    /// The annotation with the operation requests is malformed. The operator cannot read it either.
+    #[error("annotation {annotation} of KvCluster {name} is malformed (fix or remove it)")]
     OperationRequests {
-        /// The annotation.
+        /// The annotation's key.
         annotation: &'static str,
-        /// The cluster.
+        /// The cluster's name.
         name: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// Orders that make no JSON.
-    #[error("can't make JSON of the orders")]
+    /// The operation requests cannot be serialized.
+    #[error("cannot serialize the operation requests as JSON")]
     Json(#[source] serde_json::Error),
-    /// Others write all the time.
+    /// Every attempt to write the annotation conflicted with another update.
     #[error(
-        "{name} was changed by others each of {tries} times that the order was to be written: try again"
+        "cannot update KvCluster {name}: {attempts} attempts conflicted with other updates; try again"
     )]
     Conflict {
-        /// The cluster.
+        /// The cluster's name.
         name: String,
-        /// How often it was tried.
-        tries: usize,
+        /// The number of attempts.
+        attempts: usize,
     },
-    /// The system refuses.
-    #[error("can't start")]
+    /// The async runtime cannot be started.
+    #[error("cannot start the async runtime")]
     Runtime(#[source] std::io::Error),
 }
 
 impl Error {
-    /// The exit status that ends the program with this error.
+    /// Returns the exit status for this error.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
             Self::Command(error) => error.exit(),
             Self::Platform(_) | Self::OperationRequests { .. } => Exit::DataError,
-            Self::Kubeconfig(error) => of_kubeconfig(error),
+            Self::Kubeconfig(error) => kubeconfig_exit(error),
             Self::NoServer(_) | Self::NoCluster { .. } | Self::NoClusters { .. } => Exit::NoInput,
             Self::Forbidden { .. } => Exit::NoPermission,
             Self::Client(_)
             | Self::Api { .. }
-            | Self::Slow { .. }
+            | Self::Timeout { .. }
             | Self::NotInstalled
-            | Self::NotMade { .. }
+            | Self::NotCreated { .. }
             | Self::Orphaned { .. } => Exit::Unavailable,
-            Self::Which { .. } | Self::Two { .. } => Exit::Usage,
+            Self::Ambiguous { .. } | Self::ConflictingNames { .. } => Exit::Usage,
             Self::Json(_) => Exit::Software,
             Self::Conflict { .. } => Exit::TemporaryFailure,
             Self::Runtime(_) => Exit::System,
@@ -179,7 +185,7 @@ impl Error {
     }
 }
 
-fn of_kubeconfig(error: &KubeconfigError) -> Exit {
+fn kubeconfig_exit(error: &KubeconfigError) -> Exit {
     match error {
         KubeconfigError::ReadConfig(source, _) => Exit::from_io(source),
         KubeconfigError::FindPath => Exit::NoInput,
@@ -188,10 +194,11 @@ fn of_kubeconfig(error: &KubeconfigError) -> Exit {
     }
 }
 
-/// How many names a message has.
+/// The maximum number of names in a message.
 const NAMES_MAX: usize = 20;
 
-pub fn listed(names: &[String]) -> String {
+/// Joins names with commas, and truncates a long list.
+pub fn format_names(names: &[String]) -> String {
     let shown: Vec<&str> = names.iter().take(NAMES_MAX).map(String::as_str).collect();
     let more = names.len() - shown.len();
     let rest = if more > 0 {
@@ -202,11 +209,11 @@ pub fn listed(names: &[String]) -> String {
     shown.join(", ") + &rest
 }
 
-fn others(names: &[String]) -> String {
+fn available_suffix(names: &[String]) -> String {
     if names.is_empty() {
         return String::new();
     }
-    format!(": there is {}", listed(names))
+    format!("; available clusters: {}", format_names(names))
 }
 
 #[cfg(test)]
@@ -216,8 +223,8 @@ mod tests {
     #[test]
     fn lists_of_names_are_bounded() {
         let names: Vec<String> = (1..=25).map(|number| format!("c{number}")).collect();
-        assert_eq!(listed(&names[..2]), "c1, c2");
-        assert!(listed(&names).ends_with("c20 and 5 more"));
-        assert_eq!(others(&[]), "");
+        assert_eq!(format_names(&names[..2]), "c1, c2");
+        assert!(format_names(&names).ends_with("c20 and 5 more"));
+        assert_eq!(available_suffix(&[]), "");
     }
 }

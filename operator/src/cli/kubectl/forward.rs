@@ -1,4 +1,5 @@
-//! Connections to pods through the API server, as `kubectl port-forward` makes them; no port of this machine is opened.
+//! Connects to pods through the API server, as `kubectl port-forward` does, but without opening a
+//! local port.
 
 use std::fmt;
 use std::io;
@@ -32,15 +33,15 @@ impl Forward {
         }
     }
 
-    /// What the API server said when it last refused: the connection that was not made can only say that it was not.
+    /// Returns the API server's last error. The gRPC client only reports that it could not connect.
     pub fn failure(&self) -> Option<Arc<kube::Error>> {
         let failure = self.failure.lock();
         failure.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn note(&self, failure: &Arc<kube::Error>) {
-        let noted = self.failure.lock();
-        *noted.unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(failure));
+    fn record_failure(&self, failure: &Arc<kube::Error>) {
+        let slot = self.failure.lock();
+        *slot.unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(failure));
     }
 }
 
@@ -48,32 +49,34 @@ impl Dial for Forward {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<DuplexStream>> {
         let forward = self.clone();
         Box::pin(async move {
-            let malformed = || io::Error::other(format!("{address} is no address of a pod"));
+            let malformed = || io::Error::other(format!("{address} is not a pod address"));
             let (pod, port) = pod_and_port(&address).ok_or_else(malformed)?;
             let mut forwarder = match forward.pods.portforward(pod, &[port]).await {
                 Ok(forwarder) => forwarder,
                 Err(error) => {
                     let error = Arc::new(error);
-                    forward.note(&error);
+                    forward.record_failure(&error);
                     return Err(io::Error::other(error));
                 }
             };
             if let Some(ended) = forwarder.take_error(port) {
                 let pod = pod.to_owned();
                 tokio::spawn(async move {
-                    if let Some(why) = ended.await {
-                        tracing::debug!(pod, port, why, "a forwarded connection ended");
+                    if let Some(reason) = ended.await {
+                        tracing::debug!(pod, port, reason, "port-forward closed");
                     }
                 });
             }
-            // The task that carries the bytes ends with the stream.
+            // The forwarding task exits when the stream is dropped.
             let stream = forwarder.take_stream(port);
-            stream.ok_or_else(|| io::Error::other(format!("nothing was forwarded to {address}")))
+            stream.ok_or_else(|| {
+                io::Error::other(format!("the port-forward to {address} has no stream"))
+            })
         })
     }
 }
 
-/// The pod that a node's address within the cluster names, and the port there.
+/// Extracts the pod name and port from a node's in-cluster address.
 fn pod_and_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let pod = host.split('.').next().filter(|pod| !pod.is_empty())?;
@@ -103,7 +106,7 @@ mod tests {
     use crate::platform::pki::{Authority, Pair, Subject};
 
     #[test]
-    fn the_address_of_a_node_names_its_pod() {
+    fn extracts_pod_and_port_from_a_node_address() {
         let address = names::addresses("there", "rides", "rides-3").peer;
         assert_eq!(pod_and_port(&address), Some(("rides-3-0", 7001)));
         for wrong in ["", "rides-3-0", ".svc:7001", "rides-3-0:many"] {
@@ -111,9 +114,9 @@ mod tests {
         }
     }
 
-    const LIFE: Duration = Duration::from_secs(3_600);
+    const VALIDITY: Duration = Duration::from_secs(3_600);
 
-    /// Serves port-forwards to one pod as an API server does; the other end of each is a connection to the node.
+    /// Serves port-forwards to one pod, like an API server. Sends the other end of each to `node`.
     async fn serve(listener: TcpListener, node: UnboundedSender<io::Result<DuplexStream>>) {
         while let Ok((stream, _)) = listener.accept().await {
             let choose = |request: &Request, mut response: Response| {
@@ -127,12 +130,13 @@ mod tests {
             let socket = accept_hdr_async(stream, choose).await.expect("a socket");
             let (here, there) = tokio::io::duplex(1 << 16);
             node.unbounded_send(Ok(there)).expect("a node");
-            tokio::spawn(carry(socket, here));
+            tokio::spawn(relay(socket, here));
         }
     }
 
-    /// The first byte of each message is its channel: 0 has the bytes, 1 is for what goes wrong. Each begins with the port.
-    async fn carry(socket: WebSocketStream<TcpStream>, node: DuplexStream) {
+    /// Relays a port-forward. The first byte of each message is its channel: 0 for data, 1 for
+    /// errors. Each channel starts with the port number.
+    async fn relay(socket: WebSocketStream<TcpStream>, node: DuplexStream) {
         let (mut sink, mut source) = socket.split();
         let [low, high] = 7001_u16.to_le_bytes();
         for channel in [0, 1] {
@@ -164,9 +168,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_is_reached_through_the_api_server_and_trusted_for_its_certificate() {
-        let (authority, ca) = Authority::generate("c-1", LIFE).expect("a CA");
-        let node = authority.issue("c-1", Subject::Node(1, "rides-1"), LIFE);
+    async fn connects_through_the_api_server_with_mutual_tls() {
+        let (authority, ca) = Authority::generate("c-1", VALIDITY).expect("a CA");
+        let node = authority.issue("c-1", Subject::Node(1, "rides-1"), VALIDITY);
         let node = node.expect("a certificate");
         let tls = ServerTlsConfig::new()
             .identity(Identity::from_pem(&node.cert, &node.key))
@@ -183,24 +187,26 @@ mod tests {
         let client = Client::try_from(config).expect("a client");
         let forward = Forward::new(Api::namespaced(client, "there"));
         let address = [names::addresses("there", "rides", "rides-1").peer];
-        let ask = async |tls: ClientTls| {
+        let call = async |tls: ClientTls| {
             let mut clients =
                 AdminClients::forwarded(tls, Transport::Over(Arc::new(forward.clone())));
-            let said = clients.top(&address, GetTopRequest::default()).await;
-            said.expect_err("it serves nothing")
+            let error = clients.top(&address, GetTopRequest::default()).await;
+            error.expect_err("the node has no services")
         };
         let operator = authority
-            .issue("c-1", Subject::Operator, LIFE)
+            .issue("c-1", Subject::Operator, VALIDITY)
             .expect("issued");
-        let said = ask(certificates(&ca, operator)).await;
+        let error = call(certificates(&ca, operator)).await;
         assert!(
-            matches!(&said, Error::Call { source, .. } if source.code() == tonic::Code::Unimplemented),
-            "{said:?}"
+            matches!(&error, Error::Call { source, .. } if source.code() == tonic::Code::Unimplemented),
+            "{error:?}"
         );
-        let (other, other_ca) = Authority::generate("c-1", LIFE).expect("a CA");
-        let stranger = other.issue("c-1", Subject::Operator, LIFE).expect("issued");
-        let said = ask(certificates(&other_ca, stranger)).await;
-        assert!(matches!(said, Error::Connect(_)), "{said:?}");
-        assert!(forward.failure().is_none(), "the API server did its part");
+        let (other, other_ca) = Authority::generate("c-1", VALIDITY).expect("a CA");
+        let untrusted = other
+            .issue("c-1", Subject::Operator, VALIDITY)
+            .expect("issued");
+        let error = call(certificates(&other_ca, untrusted)).await;
+        assert!(matches!(error, Error::Connect(_)), "{error:?}");
+        assert!(forward.failure().is_none(), "the port-forward succeeded");
     }
 }

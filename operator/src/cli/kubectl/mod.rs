@@ -3,28 +3,28 @@
 //! - `status` reads the status that the operator wrote, and compares it with the pods.
 //! - The other commands read the client certificate from the identity Secret, list the cluster's
 //!   objects, and call the nodes through port-forwards, ready pods first.
-//! - `restart`, `drain`, `replace` and `give-up` also patch the annotation `ringkv.dev/orders`,
-//!   which the operator reads.
+//! - `restart`, `drain`, `replace` and `reinitialize` also patch an annotation with the operation
+//!   requests, which the operator reads.
 //!
 //! The API server only relays bytes. Nodes are authenticated by mutual TLS, as within the cluster.
 //!
 //! # Modules
-//! - `args`: the command line. [`ask`]: the commands.
-//! - `reach`, `proxy`: the connection to the API server. `choose`: selects the cluster.
+//! - `args`: the command line. [`handlers`]: the commands.
+//! - `server`, `proxy`: the connection to the API server. `select`: selects the cluster.
 //! - `observe`, `forward`: observe the cluster through port-forwards.
 //! - `operations`: writes the annotation.
 
 pub(super) mod args;
-pub mod ask;
-mod choose;
 mod error;
 mod forward;
+pub mod handlers;
 mod observe;
 mod operations;
 mod proxy;
-mod reach;
+mod select;
+mod server;
 #[cfg(test)]
 mod tests;
 
 pub use error::Error;
-pub use reach::Reach;
+pub use server::Options;

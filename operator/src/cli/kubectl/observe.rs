@@ -1,4 +1,5 @@
-//! A look at a running cluster from outside: its objects by the API server, its nodes through it.
+//! Observes a cluster from outside Kubernetes: reads its objects from the API server, and queries
+//! its nodes through port-forwards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use kv_ring::NodeId;
 
 use super::Error;
 use super::forward::Forward;
-use super::reach::Server;
+use super::server::Server;
 use crate::admin_client::dial::Transport;
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
-use crate::cli::commands::Seen;
+use crate::cli::commands::ObservedCluster;
 use crate::crd::KvCluster;
 use crate::error_chain::chain;
 use crate::metrics::Metrics;
@@ -24,20 +25,25 @@ use crate::platform::kubernetes::desired::{Desired, NodeDefaults};
 use crate::platform::kubernetes::identity::IdentitySecret;
 use crate::platform::kubernetes::{Cache, Caches, DEFAULTS, Observer, names, pod_state};
 
-/// How many nodes are asked, besides the leader of the metadata, where any of them will do: all know the cluster.
+/// The number of nodes to query, besides the metadata leader, when only the cluster metadata is
+/// needed. Every node has it.
 pub const ANY: usize = 3;
-/// Where it counts what each says of its disk, all are. The clients ask some at a time.
+/// Query all nodes, for commands that need each node's disk usage. The clients limit concurrency.
 pub const ALL: usize = usize::MAX;
 
-/// Looks at a cluster, and asks so many of its nodes.
-pub async fn observe(server: &Server, object: &KvCluster, asked_max: usize) -> Result<Seen, Error> {
+/// Observes a cluster by querying up to `nodes_max` nodes, plus the metadata leader.
+pub async fn observe(
+    server: &Server,
+    object: &KvCluster,
+    nodes_max: usize,
+) -> Result<ObservedCluster, Error> {
     let name = object.name_any();
-    let kept = identity(server, object).await?;
-    let certificates = kept.operator();
+    let stored = identity(server, object).await?;
+    let certificates = stored.operator();
     let (stateful_sets, pods, volumes) = tokio::try_join!(
-        stored(server, "statefulsets.apps", &name),
-        stored::<Pod>(server, "pods", &name),
-        stored(server, "persistentvolumeclaims", &name),
+        list_owned(server, "statefulsets.apps", &name),
+        list_owned::<Pod>(server, "pods", &name),
+        list_owned(server, "persistentvolumeclaims", &name),
     )?;
     let ready: BTreeSet<String> = { pods.iter() }
         .filter(|pod| pod_state::is_ready(pod))
@@ -47,20 +53,20 @@ pub async fn observe(server: &Server, object: &KvCluster, asked_max: usize) -> R
         stateful_sets: Cache::of(stateful_sets),
         pods: Cache::of(pods),
         volumes: Cache::of(volumes),
-        // Nobody asks for those who only looks.
+        // The inventory does not use Services or disruption budgets.
         services: Cache::of([]),
         budgets: Cache::of([]),
     };
     let reader = Reader::new(server.client.clone(), &server.namespace, Metrics::default());
     let cluster = validate(object, DEFAULTS).map_err(crate::cli::commands::Error::from)?;
     let desired = Desired::new(&cluster, &NodeDefaults::default());
-    let inventory = Observer::with_identity(caches, reader, desired, kept).inventory();
+    let inventory = Observer::with_identity(caches, reader, desired, stored).inventory();
     let forward = Forward::new(server.api());
     let mut clients =
         AdminClients::forwarded(certificates, Transport::Over(Arc::new(forward.clone())));
-    let mut targets = targets(&inventory, &ready, asked_max);
+    let mut targets = targets(&inventory, &ready, nodes_max);
     let mut view = clients.observe(&targets).await;
-    // It alone knows how the groups are.
+    // Only the metadata leader knows the health of the partitions.
     let leader = view.cluster.as_ref().map(|known| NodeId(known.meta_leader));
     let leader = leader.and_then(|id| inventory.nodes.get(&id));
     if let Some(leader) = leader.filter(|node| is_running(node))
@@ -70,16 +76,16 @@ pub async fn observe(server: &Server, object: &KvCluster, asked_max: usize) -> R
         targets.addresses.insert(leader.id, address);
         view = clients.observe(&targets).await;
     }
-    let mut advice = "see `kubectl ringkv status`, and whether its pods are Ready".to_owned();
+    let mut advice = "run `kubectl ringkv status` and check that the pods are Ready".to_owned();
     if let Some(failure) = forward.failure().filter(|_| view.nodes.is_empty()) {
-        // Older API servers ask for the one, newer ones for both.
-        match server.refused("get and create", "pods/portforward", failure) {
+        // Older API servers require one of these verbs, and newer ones require both.
+        match server.api_error("get and create", "pods/portforward", failure) {
             error @ Error::Forbidden { .. } => return Err(error),
             error => advice = format!("{advice}; {}", chain(&error)),
         }
     }
-    Ok(Seen {
-        place: format!("{name} in namespace {}", server.namespace),
+    Ok(ObservedCluster {
+        location: format!("{name} in namespace {}", server.namespace),
         advice,
         inventory,
         view,
@@ -87,28 +93,28 @@ pub async fn observe(server: &Server, object: &KvCluster, asked_max: usize) -> R
     })
 }
 
-/// The identity of the cluster, with the operator's certificate.
+/// Reads the cluster's identity Secret, which contains the operator's certificate.
 async fn identity(server: &Server, object: &KvCluster) -> Result<IdentitySecret, Error> {
     let (name, secret) = (object.name_any(), names::identity(&object.name_any()));
     let api = server.api::<Secret>();
     let resource = format!("secrets/{secret}");
     let found = server.call("get", resource, api.get_opt(&secret)).await?;
     let Some(found) = found else {
-        return Err(Error::NotMade { name, secret });
+        return Err(Error::NotCreated { name, secret });
     };
-    let kept = IdentitySecret::read(found)?;
-    if Some(&kept.owner_uid) != object.metadata.uid.as_ref() {
+    let stored = IdentitySecret::read(found)?;
+    if Some(&stored.owner_uid) != object.metadata.uid.as_ref() {
         return Err(Error::Orphaned {
             name,
             secret,
-            found: kept.file.cluster_id,
+            found: stored.file.cluster_id,
         });
     }
-    Ok(kept)
+    Ok(stored)
 }
 
-/// All objects of a kind that belong to the cluster.
-pub async fn stored<K: Kind>(
+/// Lists the objects of one kind that belong to the cluster.
+pub async fn list_owned<K: Kind>(
     server: &Server,
     resource: &str,
     cluster: &str,
@@ -119,8 +125,8 @@ pub async fn stored<K: Kind>(
     Ok(list.items)
 }
 
-/// Whom to ask: nodes that run, at most so many, those whose pods are ready first.
-fn targets(inventory: &Inventory, ready: &BTreeSet<String>, asked_max: usize) -> Targets {
+/// Selects up to `nodes_max` running nodes to query, preferring those whose pods are ready.
+fn targets(inventory: &Inventory, ready: &BTreeSet<String>, nodes_max: usize) -> Targets {
     let running = inventory.nodes.values().filter(|node| is_running(node));
     let mut nodes: Vec<&NodeObject> = running.collect();
     nodes.sort_by_key(|node| (!ready.contains(&names::pod(&node.name)), node.id));
@@ -131,7 +137,7 @@ fn targets(inventory: &Inventory, ready: &BTreeSet<String>, asked_max: usize) ->
             .unwrap_or_default(),
         addresses: nodes
             .into_iter()
-            .take(asked_max)
+            .take(nodes_max)
             .map(|node| (node.id, node.addresses.peer.clone()))
             .collect(),
     }
@@ -167,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn few_are_asked_and_who_is_ready_first_unless_all_count() {
+    fn limits_targets_and_prefers_ready_pods() {
         let nodes = (1..=7).map(|id| node(id, Phase::Running));
         let mut inventory = Inventory {
             nodes: nodes.collect(),
@@ -177,12 +183,12 @@ mod tests {
         let ready = ["rides-5-0", "rides-6-0", "rides-7-0"].map(String::from);
         let ready = ready.into();
         let all = targets(&inventory, &ready, ALL).addresses;
-        assert_eq!(all.len(), 6, "all that run");
-        let asked = targets(&inventory, &ready, ANY).addresses;
-        let ids: Vec<u64> = asked.keys().map(|id| id.0).collect();
+        assert_eq!(all.len(), 6, "all running nodes");
+        let queried = targets(&inventory, &ready, ANY).addresses;
+        let ids: Vec<u64> = queried.keys().map(|id| id.0).collect();
         assert_eq!(ids, [1, 5, 7]);
         assert_eq!(
-            asked[&NodeId(5)],
+            queried[&NodeId(5)],
             Addresses::clone(&inventory.nodes[&NodeId(5)].addresses).peer
         );
     }

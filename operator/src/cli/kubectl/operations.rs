@@ -1,25 +1,26 @@
-//! A person's orders on Kubernetes: the annotation `ringkv.dev/orders` of the `KvCluster`. Commands write it, the operator only reads it;
-//! orders that are carried out are dropped by the next command that writes.
+//! Stores operation requests in an annotation of the `KvCluster`. Commands write it, and the
+//! operator only reads it. Each write also removes completed requests.
 
 use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 
 use super::Error;
-use super::choose::{self, RESOURCE};
-use super::reach::Server;
+use super::select::{self, RESOURCE};
+use super::server::Server;
 use crate::cli::commands::operation::PreparedOperation;
 use crate::crd::KvCluster;
 use crate::model::operations::OperationRequests;
 use crate::platform::kubernetes::names;
 
-/// Who the API server says has written them.
+/// The field manager of the annotation.
 const MANAGER: &str = "kubectl-ringkv";
-/// How often it is tried to write over somebody else's change; the operator writes the status once a second at most.
-const TRIES_MAX: usize = 10;
+/// The maximum number of attempts after conflicts. The operator writes the status at most once per
+/// second.
+const ATTEMPTS_MAX: usize = 10;
 
-/// The orders in force.
-pub fn of(object: &KvCluster) -> Result<OperationRequests, Error> {
+/// Returns the active operation requests.
+pub fn read(object: &KvCluster) -> Result<OperationRequests, Error> {
     let Some(text) = names::annotation(&object.metadata, names::OPERATIONS) else {
         return Ok(OperationRequests::default());
     };
@@ -30,7 +31,7 @@ pub fn of(object: &KvCluster) -> Result<OperationRequests, Error> {
     })
 }
 
-/// Adds an order to those in force. What others write at the same time is kept.
+/// Adds an operation to the active requests, preserving concurrent updates.
 pub async fn write(
     server: &Server,
     object: KvCluster,
@@ -43,7 +44,7 @@ pub async fn write(
         ..PatchParams::default()
     };
     let mut object = object;
-    for _ in 0..TRIES_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let Some(patch) = patch(&object, |operations| prepared.apply(operations))? else {
             return Ok(());
         };
@@ -53,23 +54,24 @@ pub async fn write(
             Err(Error::Api { source, .. }) if is_conflict(&source) => {}
             result => return result.map(|_| ()),
         }
-        object = choose::find(server, Some(&name)).await?;
+        object = select::find(server, Some(&name)).await?;
         if object.metadata.uid != uid {
             break;
         }
     }
     Err(Error::Conflict {
         name,
-        tries: TRIES_MAX,
+        attempts: ATTEMPTS_MAX,
     })
 }
 
-/// What changes the orders of just this object as it was read; nothing if they are so already.
+/// Returns a merge patch that applies `change` to this version of the object, or `None` if nothing
+/// changes.
 fn patch(
     object: &KvCluster,
     change: impl FnOnce(&mut OperationRequests),
 ) -> Result<Option<Value>, Error> {
-    let before = of(object)?;
+    let before = read(object)?;
     let mut operations = before.clone();
     change(&mut operations);
     if operations == before {
@@ -80,7 +82,7 @@ fn patch(
     } else {
         Value::from(serde_json::to_string(&operations).map_err(Error::Json)?)
     };
-    // With it the API server refuses what was made of an older object.
+    // The API server rejects the patch if the object has changed since this version.
     let version = object.metadata.resource_version.as_ref();
     Ok(Some(json!({
         "metadata": {"resourceVersion": version, "annotations": {names::OPERATIONS: text}}
@@ -107,14 +109,14 @@ mod tests {
     }
 
     #[test]
-    fn an_order_joins_those_in_force_at_the_version_that_was_read() {
+    fn patch_merges_requests_at_the_observed_version() {
         let object = cluster(Some(r#"{"restart": {"1": 4}}"#));
         let sent = patch(&object, |operations| _ = operations.drain.insert(2));
         let sent = sent.expect("readable").expect("a change");
         assert_eq!(sent["metadata"]["resourceVersion"], "7");
         let text = sent["metadata"]["annotations"][names::OPERATIONS].as_str();
         let operations: OperationRequests =
-            serde_json::from_str(text.expect("a text")).expect("orders");
+            serde_json::from_str(text.expect("a text")).expect("valid JSON");
         let expected = OperationRequests {
             restart: [(1, 4)].into(),
             drain: [2].into(),
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_so_already_is_not_sent_and_nothing_leaves_no_annotation() {
+    fn skips_no_ops_and_removes_an_empty_annotation() {
         let object = cluster(Some(r#"{"drain": [2]}"#));
         let same = patch(&object, |operations| _ = operations.drain.insert(2));
         assert_eq!(same.expect("readable"), None);
@@ -137,12 +139,12 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_read_is_never_written_over() {
+    fn never_overwrites_a_malformed_annotation() {
         for text in ["{", r#"{"rotate": true}"#] {
-            let refused = patch(&cluster(Some(text)), |operations| {
+            let result = patch(&cluster(Some(text)), |operations| {
                 _ = operations.drain.insert(2)
             });
-            let error = refused.expect_err("unreadable");
+            let error = result.expect_err("unreadable");
             assert!(error.to_string().contains("ringkv.dev/orders"), "{error}");
             assert_eq!(error.exit(), crate::exit::Exit::DataError);
         }

@@ -1,32 +1,36 @@
-//! Which proxy leads to the API server, as kubectl finds it: the kubeconfig's in any case; else the environment's, but not to this machine nor to
-//! what `NO_PROXY` names (Go's `golang.org/x/net/http/httpproxy`).
+//! Selects the proxy for the API server as kubectl does (Go's `golang.org/x/net/http/httpproxy`).
+//! The kubeconfig's proxy always applies. Otherwise the environment's proxy applies, except for
+//! loopback addresses and hosts that match `NO_PROXY`.
 
 use std::net::IpAddr;
 
 use hyper::Uri;
 use hyper::http::uri::InvalidUri;
 
-/// The proxy for a server, if there is one. `named` is the kubeconfig's, `environment` has variables by name.
+/// Returns the proxy for `server`, if any. `configured` is the kubeconfig's `proxy-url`, and
+/// `environment` looks up environment variables.
 pub fn proxy(
-    named: Option<&str>,
+    configured: Option<&str>,
     server: &Uri,
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<Uri>, InvalidUri> {
-    let says = |name: &str| {
+    let variable = |name: &str| {
         let mut values = [name.to_uppercase(), name.to_owned()].into_iter();
         values.find_map(|name| environment(&name).filter(|value| !value.is_empty()))
     };
-    let said = || {
+    let from_environment = || {
         let scheme = server.scheme_str().unwrap_or("https");
-        let proxy = says(&format!("{scheme}_proxy"))?;
-        let is_direct = is_direct(server, &says("no_proxy").unwrap_or_default());
+        let proxy = variable(&format!("{scheme}_proxy"))?;
+        let is_direct = is_direct(server, &variable("no_proxy").unwrap_or_default());
         (!is_direct).then_some(proxy)
     };
-    let named = named.filter(|named| !named.is_empty()).map(str::to_owned);
-    let Some(proxy) = named.or_else(said) else {
+    let configured = configured
+        .filter(|configured| !configured.is_empty())
+        .map(str::to_owned);
+    let Some(proxy) = configured.or_else(from_environment) else {
         return Ok(None);
     };
-    // Many leave the scheme out.
+    // The scheme is often omitted.
     let proxy = if proxy.contains("://") {
         proxy
     } else {
@@ -47,34 +51,35 @@ fn is_direct(server: &Uri, no_proxy: &str) -> bool {
     let mut entries = no_proxy.split(',').map(|entry| entry.trim().to_lowercase());
     host == "localhost"
         || ip.is_some_and(|ip| ip.is_loopback())
-        || entries.any(|entry| names(&entry, &host, ip, port))
+        || entries.any(|entry| entry_matches(&entry, &host, ip, port))
 }
 
-/// Whether an entry of `NO_PROXY` names a host: `*`, a network, an address, or a domain with all below it; the last two perhaps with a port.
-fn names(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
+/// Returns whether a `NO_PROXY` entry matches a host. An entry is `*`, a CIDR range, an IP address,
+/// or a domain with its subdomains. The last two may have a port.
+fn entry_matches(entry: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
     if entry == "*" {
         return true;
     }
     if let Some((net, bits)) = entry.split_once('/') {
         return ip.is_some_and(|ip| is_within(ip, net, bits));
     }
-    let (name, of_port) = match entry.rsplit_once(':') {
-        // Other colons are those of an IPv6 address.
+    let (name, entry_port) = match entry.rsplit_once(':') {
+        // Any other colon is part of an IPv6 address.
         Some((name, port)) if !name.contains(':') || name.ends_with(']') => {
             (name, port.parse().ok())
         }
         _ => (entry, None),
     };
-    if of_port.is_some_and(|of: u16| of != port) {
+    if entry_port.is_some_and(|expected_port: u16| expected_port != port) {
         return false;
     }
     let name = name.trim_matches(['[', ']']);
     if let Some(ip) = ip {
         return name.parse() == Ok(ip);
     }
-    let below = name.strip_prefix('*').unwrap_or(name);
-    match below.strip_prefix('.') {
-        Some(_) => host.ends_with(below),
+    let suffix = name.strip_prefix('*').unwrap_or(name);
+    match suffix.strip_prefix('.') {
+        Some(_) => host.ends_with(suffix),
         None => !name.is_empty() && (host == name || host.ends_with(&format!(".{name}"))),
     }
 }
@@ -83,7 +88,8 @@ fn is_within(ip: IpAddr, net: &str, bits: &str) -> bool {
     let Ok(bits) = bits.parse::<u32>() else {
         return false;
     };
-    // What is left of the difference once the host's own bits are shifted out; of none at all nothing is left.
+    // Shift out the host bits and compare the rest. A prefix length of 0 overflows the shift, and
+    // matches every address.
     match (ip, net.parse()) {
         (IpAddr::V4(ip), Ok(IpAddr::V4(net))) if bits <= 32 => {
             let differs = ip.to_bits() ^ net.to_bits();
@@ -101,19 +107,23 @@ fn is_within(ip: IpAddr, net: &str, bits: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn found(named: Option<&str>, server: &str, environment: &[(&str, &str)]) -> Option<String> {
+    fn found(
+        configured: Option<&str>,
+        server: &str,
+        environment: &[(&str, &str)],
+    ) -> Option<String> {
         let server: Uri = server.parse().expect("a URL");
-        let says = |name: &str| {
+        let variable = |name: &str| {
             let mut all = environment.iter();
             all.find(|(key, _)| *key == name)
                 .map(|(_, value)| (*value).to_owned())
         };
-        let proxy = proxy(named, &server, says).expect("a URL");
+        let proxy = proxy(configured, &server, variable).expect("a URL");
         proxy.map(|proxy| proxy.to_string())
     }
 
     #[test]
-    fn the_kubeconfigs_proxy_counts_before_the_environments() {
+    fn kubeconfig_proxy_overrides_the_environment() {
         let server = "https://k8s.corp:6443";
         let environment = [("HTTPS_PROXY", "proxy.corp:3128"), ("NO_PROXY", "*")];
         assert_eq!(
@@ -121,9 +131,12 @@ mod tests {
             Some("http://proxy.corp:3128/")
         );
         assert_eq!(found(None, server, &environment), None);
-        let named = Some("socks5://127.0.0.1:1080");
-        let found_named = found(named, server, &environment);
-        assert_eq!(found_named.as_deref(), Some("socks5://127.0.0.1:1080/"));
+        let configured = Some("socks5://127.0.0.1:1080");
+        let configured_proxy = found(configured, server, &environment);
+        assert_eq!(
+            configured_proxy.as_deref(),
+            Some("socks5://127.0.0.1:1080/")
+        );
         assert_eq!(found(Some(""), server, &[]), None);
         let lower = [("https_proxy", "http://a:1"), ("http_proxy", "http://b:2")];
         assert_eq!(found(None, server, &lower).as_deref(), Some("http://a:1/"));
@@ -134,21 +147,21 @@ mod tests {
     }
 
     #[test]
-    fn no_proxy_and_this_machine_are_held_against_the_server() {
+    fn bypasses_the_proxy_for_loopback_and_no_proxy() {
         let is_direct = |server: &str, no_proxy: &str| {
-            // As many have it: the proxy itself is on this machine.
+            // A common setup: the proxy itself runs on this machine.
             let environment = [
                 ("HTTPS_PROXY", "http://127.0.0.1:3128"),
                 ("NO_PROXY", no_proxy),
             ];
             found(None, server, &environment).is_none()
         };
-        for here in [
+        for loopback in [
             "https://127.0.0.1:40321",
             "https://localhost:6443",
             "https://[::1]:6443",
         ] {
-            assert!(is_direct(here, ""), "{here}");
+            assert!(is_direct(loopback, ""), "{loopback}");
         }
         for (server, no_proxy, expected) in [
             ("https://10.1.2.3:6443", "127.0.0.1,localhost", false),

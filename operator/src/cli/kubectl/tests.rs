@@ -1,4 +1,4 @@
-//! The plugin against an API server that answers as one does, as far as it is asked.
+//! Tests of the plugin against a fake API server.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,13 +12,13 @@ use kv_proto::admin::{GetClusterReply, GetIdentityReply, Node};
 use kv_ring::NodeId;
 use serde_json::{Value, json};
 
-use super::ask::unnoted;
-use super::choose::find;
+use super::handlers::stale_status_warning;
 use super::observe::{ANY, observe};
-use super::reach::Server;
+use super::select::find;
+use super::server::Server;
 use super::{Error, operations};
 use crate::admin_client::{AdminClients, TlsSource};
-use crate::cli::commands::Seen;
+use crate::cli::commands::ObservedCluster;
 use crate::cli::commands::operation::{self, Operation, PreparedOperation};
 use crate::crd::KvCluster;
 use crate::exit::Exit;
@@ -26,18 +26,18 @@ use crate::model::operations::OperationRequests;
 use crate::model::{ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Phase};
 use crate::platform::kubernetes::{DEFAULTS, names};
 
-/// A server whose answers `answer` makes, of method, path and body.
+/// Returns a fake API server. `respond` receives each request's method, path and body.
 fn server(
-    answer: impl Fn(&str, &str, Value) -> (StatusCode, Value) + Clone + Send + 'static,
+    respond: impl Fn(&str, &str, Value) -> (StatusCode, Value) + Clone + Send + 'static,
 ) -> Server {
     let service = tower::service_fn(move |request: Request<Body>| {
-        let answer = answer.clone();
+        let respond = respond.clone();
         async move {
             let (head, body) = request.into_parts();
             let body = body.collect().await?.to_bytes();
             let body = serde_json::from_slice(&body).unwrap_or_default();
-            let (status, told) = answer(head.method.as_str(), head.uri.path(), body);
-            let mut response = Response::new(Full::new(Bytes::from(told.to_string())));
+            let (status, body) = respond(head.method.as_str(), head.uri.path(), body);
+            let mut response = Response::new(Full::new(Bytes::from(body.to_string())));
             *response.status_mut() = status;
             Ok::<_, tower::BoxError>(response)
         }
@@ -48,7 +48,7 @@ fn server(
     }
 }
 
-fn refusal(code: StatusCode, reason: &str) -> (StatusCode, Value) {
+fn error_response(code: StatusCode, reason: &str) -> (StatusCode, Value) {
     let status = json!({
         "apiVersion": "v1", "kind": "Status", "status": "Failure", "code": code.as_u16(),
         "reason": reason, "message": format!("the server says {reason}"), "metadata": {}
@@ -74,19 +74,19 @@ fn cluster(value: Value) -> KvCluster {
     serde_json::from_value(value).expect("a KvCluster")
 }
 
-fn prepared(seen: &Seen, wanted: Operation) -> PreparedOperation {
+fn prepared(observed: &ObservedCluster, requested: Operation) -> PreparedOperation {
     let object = cluster(object(1, None));
     let defaults = DEFAULTS;
     let prepared = operation::operation(
-        seen,
+        observed,
         &object,
         defaults,
         &OperationRequests::default(),
-        wanted,
+        requested,
     );
     prepared
         .map_err(|error| error.to_string())
-        .expect("it can be")
+        .expect("a valid operation")
 }
 
 fn reinitialized() -> PreparedOperation {
@@ -95,8 +95,8 @@ fn reinitialized() -> PreparedOperation {
         is_formed: true,
         founders: [].into(),
     };
-    let seen = Seen {
-        place: "there".into(),
+    let observed = ObservedCluster {
+        location: "there".into(),
         advice: "wait".into(),
         inventory: Inventory {
             identity: Some(identity),
@@ -105,10 +105,10 @@ fn reinitialized() -> PreparedOperation {
         view: ClusterView::default(),
         clients: AdminClients::with(TlsSource::Nothing),
     };
-    prepared(&seen, Operation::Reinitialize("c-1".into()))
+    prepared(&observed, Operation::Reinitialize("c-1".into()))
 }
 
-/// The order to drain one of two nodes.
+/// Returns a request to drain one of two nodes.
 fn drained() -> PreparedOperation {
     let name = |id: u64| format!("rides-{id}");
     let node = |id| Node {
@@ -120,7 +120,7 @@ fn drained() -> PreparedOperation {
         nodes: vec![node(1), node(9)],
         ..GetClusterReply::default()
     };
-    let answer = NodeView {
+    let node_view = NodeView {
         identity: GetIdentityReply {
             joined: true,
             ..GetIdentityReply::default()
@@ -142,72 +142,72 @@ fn drained() -> PreparedOperation {
         trouble: None,
         is_retired: false,
     };
-    let seen = Seen {
-        place: "there".into(),
+    let observed = ObservedCluster {
+        location: "there".into(),
         advice: "wait".into(),
         inventory: Inventory {
             nodes: [(object.id, object)].into(),
             ..Inventory::default()
         },
         view: ClusterView {
-            nodes: [(NodeId(1), answer)].into(),
+            nodes: [(NodeId(1), node_view)].into(),
             cluster: Some(known),
             progress: None,
         },
         clients: AdminClients::with(TlsSource::Nothing),
     };
-    prepared(&seen, Operation::Drain(name(1)))
+    prepared(&observed, Operation::Drain(name(1)))
 }
 
 #[tokio::test]
-async fn orders_that_somebody_else_gives_at_the_same_time_are_kept() {
+async fn preserves_concurrent_requests() {
     let read = cluster(object(1, None));
-    // Since it was read somebody has drained a node.
-    let kept = Arc::new(Mutex::new((2, Some(r#"{"drain": [9]}"#.to_owned()))));
-    let at_work = Arc::clone(&kept);
+    // Another user has drained a node since the object was read.
+    let stored = Arc::new(Mutex::new((2, Some(r#"{"drain": [9]}"#.to_owned()))));
+    let shared = Arc::clone(&stored);
     let server = server(move |method, path, body| {
         assert!(
             path.ends_with("/namespaces/there/kvclusters/rides"),
             "{path}"
         );
-        let mut kept = at_work.lock().expect("no panic");
+        let mut stored = shared.lock().expect("no panic");
         let meta = &body["metadata"];
         if method == "PATCH" {
-            let version = kept.0.to_string();
+            let version = stored.0.to_string();
             if meta["resourceVersion"].as_str() != Some(version.as_str()) {
-                return refusal(StatusCode::CONFLICT, "Conflict");
+                return error_response(StatusCode::CONFLICT, "Conflict");
             }
             let text = meta["annotations"][names::OPERATIONS].as_str();
-            *kept = (kept.0 + 1, text.map(str::to_owned));
+            *stored = (stored.0 + 1, text.map(str::to_owned));
         }
-        (StatusCode::OK, object(kept.0, kept.1.as_deref()))
+        (StatusCode::OK, object(stored.0, stored.1.as_deref()))
     });
     let prepared = drained();
     operations::write(&server, read, &prepared)
         .await
         .expect("written");
-    let (version, text) = kept.lock().expect("no panic").clone();
-    let after = operations::of(&cluster(object(version, text.as_deref()))).expect("readable");
+    let (version, text) = stored.lock().expect("no panic").clone();
+    let after = operations::read(&cluster(object(version, text.as_deref()))).expect("readable");
     assert_eq!((version, after.drain), (3, [1, 9].into()));
 }
 
 #[tokio::test]
-async fn a_cluster_that_always_changes_is_given_up_after_some_tries() {
+async fn fails_after_repeated_conflicts() {
     let server = server(|method, _, _| match method {
-        "PATCH" => refusal(StatusCode::CONFLICT, "Conflict"),
+        "PATCH" => error_response(StatusCode::CONFLICT, "Conflict"),
         _ => (StatusCode::OK, object(7, None)),
     });
     let read = cluster(object(1, None));
     let error = operations::write(&server, read, &reinitialized()).await;
-    let error = error.expect_err("always another version");
+    let error = error.expect_err("every patch conflicts");
     assert_eq!(error.exit(), Exit::TemporaryFailure, "{error}");
 }
 
 #[tokio::test]
-async fn who_may_not_read_the_secret_is_told_which_permission_is_missing() {
+async fn names_the_missing_secret_permission() {
     let server = server(|_, path, _| {
         assert!(path.ends_with("/secrets/rides-identity"), "{path}");
-        refusal(StatusCode::FORBIDDEN, "Forbidden")
+        error_response(StatusCode::FORBIDDEN, "Forbidden")
     });
     let error = observe(&server, &cluster(object(1, None)), ANY).await;
     let error = error.expect_err("forbidden");
@@ -220,10 +220,10 @@ async fn who_may_not_read_the_secret_is_told_which_permission_is_missing() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_not_made_yet_and_a_missing_definition_are_told() {
-    let nothing = server(|_, _, _| refusal(StatusCode::NOT_FOUND, "NotFound"));
+async fn reports_a_missing_identity_or_crd() {
+    let nothing = server(|_, _, _| error_response(StatusCode::NOT_FOUND, "NotFound"));
     let error = observe(&nothing, &cluster(object(1, None)), ANY).await;
-    assert!(matches!(error, Err(Error::NotMade { .. })), "{error:?}");
+    assert!(matches!(error, Err(Error::NotCreated { .. })), "{error:?}");
     let error = find(&nothing, Some("rides")).await;
     assert!(matches!(error, Err(Error::NotInstalled)), "{error:?}");
     let error = find(&nothing, None).await;
@@ -231,7 +231,7 @@ async fn a_cluster_that_is_not_made_yet_and_a_missing_definition_are_told() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_wrong_is_answered_with_those_there_are() {
+async fn lists_available_clusters_for_an_unknown_name() {
     let server = server(|_, path, _| {
         if path.ends_with("/kvclusters") {
             let list = json!({
@@ -240,25 +240,25 @@ async fn a_name_that_is_wrong_is_answered_with_those_there_are() {
             });
             return (StatusCode::OK, list);
         }
-        refusal(StatusCode::NOT_FOUND, "NotFound")
+        error_response(StatusCode::NOT_FOUND, "NotFound")
     });
     let error = find(&server, Some("ride")).await.expect_err("a typo");
     assert_eq!(
         error.to_string(),
-        "there is no KvCluster ride in namespace there: there is rides"
+        "KvCluster ride not found in namespace there; available clusters: rides"
     );
     let found = find(&server, None).await.expect("the only one");
     assert_eq!(found.metadata.name.as_deref(), Some("rides"));
 }
 
 #[tokio::test]
-async fn pods_that_are_away_tell_that_the_status_is_old() {
+async fn unready_pods_reveal_a_stale_status() {
     let pod = |id: u64, ready: &str, since: &str| {
         let condition = json!({"type": "Ready", "status": ready, "lastTransitionTime": since});
         json!({"metadata": {"name": format!("rides-{id}-0")}, "status": {"conditions": [condition]}})
     };
     let long_ago = "2026-01-01T00:00:00Z";
-    // The second has just gone, which an operator may note any moment. Of the fourth there is no pod.
+    // Pod 2 has only just become unready, so the operator may still record that. Pod 4 is missing.
     let just_now = jiff::Timestamp::now().to_string();
     let pods = json!({"apiVersion": "v1", "kind": "PodList", "metadata": {}, "items": [
         pod(1, "False", long_ago), pod(2, "False", &just_now), pod(3, "True", long_ago), pod(5, "Unknown", long_ago)
@@ -271,15 +271,17 @@ async fn pods_that_are_away_tell_that_the_status_is_old() {
     let nodes = [1, 2, 3, 4, 5].map(node);
     value["status"] = json!({"nodes": nodes});
     let rides = cluster(value);
-    let shown = server(move |_, path, _| {
+    let with_pods = server(move |_, path, _| {
         assert!(path.ends_with("/namespaces/there/pods"), "{path}");
         (StatusCode::OK, pods.clone())
     });
-    let told = unnoted(&shown, &rides).await;
+    let warning = stale_status_warning(&with_pods, &rides).await;
     assert_eq!(
-        told.as_deref(),
-        Some("the operator has not noted that rides-1, rides-4 are not Ready: does it run?")
+        warning.as_deref(),
+        Some(
+            "warning: the status is stale, because rides-1, rides-4 are not Ready; check that the operator is running"
+        )
     );
-    let forbidden = server(|_, _, _| refusal(StatusCode::FORBIDDEN, "Forbidden"));
-    assert_eq!(unnoted(&forbidden, &rides).await, None);
+    let forbidden = server(|_, _, _| error_response(StatusCode::FORBIDDEN, "Forbidden"));
+    assert_eq!(stale_status_warning(&forbidden, &rides).await, None);
 }

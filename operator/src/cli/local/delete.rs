@@ -1,4 +1,4 @@
-//! `kv-operator local delete`: removes a cluster that is stopped, with all its data.
+//! `kv-operator local delete`: deletes a stopped cluster and all its data.
 
 use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
@@ -7,10 +7,11 @@ use super::{Error, shutdown, status};
 use crate::cli::commands;
 use crate::platform::local;
 
-/// Deletes the cluster of a directory, and the directory unless others have files in it. Asks first in a terminal, unless `yes`.
+/// Deletes the cluster in `root`, and the directory itself unless it contains unrelated files.
+/// Without `yes`, it asks for confirmation in a terminal.
 ///
 /// # Errors
-/// There is no cluster, it still runs, or nobody said yes.
+/// Fails if there is no cluster, the cluster is running, or the user does not confirm.
 pub fn delete(root: &Path, yes: bool) -> Result<(), Error> {
     let (dir, name) = status::find(root)?;
     let _lock = dir.lock()?;
@@ -22,7 +23,7 @@ pub fn delete(root: &Path, yes: bool) -> Result<(), Error> {
         }
         .into());
     }
-    if !yes && !ask(&name, dir.root()).map_err(commands::Error::Output)? {
+    if !yes && !confirm(&name, dir.root()).map_err(commands::Error::Output)? {
         return Err(Error::NotConfirmed {
             dir: dir.root().to_owned(),
         });
@@ -30,7 +31,7 @@ pub fn delete(root: &Path, yes: bool) -> Result<(), Error> {
     Ok(dir.delete(&name)?)
 }
 
-fn ask(name: &str, dir: &Path) -> std::io::Result<bool> {
+fn confirm(name: &str, dir: &Path) -> std::io::Result<bool> {
     let input = std::io::stdin();
     if !input.is_terminal() {
         return Ok(false);
@@ -38,11 +39,11 @@ fn ask(name: &str, dir: &Path) -> std::io::Result<bool> {
     let mut terminal = std::io::stderr();
     write!(
         terminal,
-        "Delete cluster {name} with all its data in {}? Type its name to go on: ",
+        "This permanently deletes cluster {name} and all its data in {}. Type the cluster's name to confirm: ",
         dir.display()
     )?;
     terminal.flush()?;
-    let mut answer = String::new();
-    input.lock().read_line(&mut answer)?;
-    Ok(answer.trim() == name)
+    let mut line = String::new();
+    input.lock().read_line(&mut line)?;
+    Ok(line.trim() == name)
 }

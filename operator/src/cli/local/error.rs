@@ -1,4 +1,4 @@
-//! What ends a `local` command.
+//! The errors of `kv-operator local`.
 
 use std::path::PathBuf;
 
@@ -8,52 +8,52 @@ use crate::exit::Exit;
 use crate::model::validate;
 use crate::platform::local;
 
-/// Why a command ended.
+/// An error from a `local` command.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The directory or its processes.
+    /// An error in the cluster's directory or processes.
     #[error(transparent)]
     Platform(#[from] local::Error),
     /// The stored spec is invalid.
     #[error(transparent)]
     Invalid(#[from] validate::Error),
-    /// What does not depend on where the cluster is.
+    /// An error from a shared command.
     #[error(transparent)]
     Command(#[from] commands::Error),
-    /// Signals can't be caught.
-    #[error("can't catch signals")]
+    /// The signal handlers cannot be installed.
+    #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
-    /// Nobody said yes.
-    #[error("nothing was deleted: say --yes to delete {} with all data of its cluster", dir.display())]
+    /// The user did not confirm the deletion.
+    #[error("nothing was deleted; pass --yes to delete the cluster in {} and all its data", dir.display())]
     NotConfirmed {
-        /// The directory.
+        /// The cluster's directory.
         dir: PathBuf,
     },
-    /// Whoever works there did not end in time.
+    /// The process that holds the directory lock did not exit in time.
     #[error(
-        "another kv-operator{} still works on {} after {seconds} s: look at its terminal",
+        "another kv-operator{} is still using {} after {seconds} s; check its output",
         pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(), dir.display()
     )]
-    StillWorking {
-        /// The directory.
+    LockTimeout {
+        /// The cluster's directory.
         dir: PathBuf,
-        /// Its pid, if it is the operator that looks after the cluster.
+        /// The lock holder's PID, if it is the cluster's operator.
         pid: Option<u32>,
-        /// How long was waited.
+        /// The timeout, in seconds.
         seconds: u64,
     },
-    /// Left by a second Ctrl-C.
-    #[error("left without waiting: {} may still run; `{} local stop --dir {}` ends them", nodes.join(", "), program(), dir.display())]
+    /// A second Ctrl-C interrupted the shutdown.
+    #[error("shutdown interrupted: {} may still be running; run `{} local stop --dir {}` to finish it", nodes.join(", "), program(), dir.display())]
     Interrupted {
-        /// The nodes that were not seen to end.
+        /// The nodes that had not exited yet.
         nodes: Vec<String>,
-        /// The directory.
+        /// The cluster's directory.
         dir: PathBuf,
     },
 }
 
 impl Error {
-    /// What to do, where the text does not say it yet.
+    /// Returns the next step for the user, if the error message does not include one.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         match self {
@@ -62,7 +62,7 @@ impl Error {
         }
     }
 
-    /// The exit status that ends the program with this error.
+    /// Returns the exit status for this error.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
@@ -71,7 +71,7 @@ impl Error {
             Self::Invalid(_) => Exit::DataError,
             Self::Signals(_) => Exit::System,
             Self::NotConfirmed { .. } => Exit::Usage,
-            Self::StillWorking { .. } => Exit::TemporaryFailure,
+            Self::LockTimeout { .. } => Exit::TemporaryFailure,
             Self::Interrupted { .. } => Exit::Interrupted,
         }
     }

@@ -3,9 +3,9 @@
 //!
 //! - [`run`]: the main loop, with `watch` (the manifest), `signals` and `terminal`.
 //! - [`object`], [`operations`]: store the `KvCluster` and the operation requests.
-//! - [`status`], [`ask`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
+//! - [`status`], [`admin`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
 
-pub mod ask;
+pub mod admin;
 pub mod delete;
 pub mod error;
 pub mod object;
@@ -20,7 +20,8 @@ mod watch;
 
 pub use error::Error;
 
-/// This program as it was started, for commands to paste: it need not be in PATH.
+/// Returns the path by which this program was started. Suggested commands use it, because the
+/// program may not be in `PATH`.
 fn program() -> String {
     let program = std::env::args_os().next().unwrap_or_default();
     program.to_string_lossy().into_owned()

@@ -1,4 +1,5 @@
-//! `status.json`: the `KvCluster` as an API server would hold it: spec in force, generation, status. Written on change only.
+//! `status.json`: the `KvCluster` as an API server would store it, with the applied spec, its
+//! generation and the status. The file is written only when it changes.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,7 +8,7 @@ use crate::crd::{KvCluster, KvClusterStatus};
 use crate::platform::local::Error;
 use crate::platform::local::dir::{Dir, read_file, write_file};
 
-/// The object of one directory.
+/// Stores the `KvCluster` of one directory.
 #[derive(Debug)]
 pub struct Store {
     dir: Dir,
@@ -15,31 +16,32 @@ pub struct Store {
 }
 
 impl Store {
-    /// Reads the object of a directory, if there is one.
+    /// Opens the store and reads the object, if there is one.
     ///
     /// # Errors
-    /// The file is damaged.
+    /// Fails if the file is unreadable or corrupt.
     pub fn open(dir: Dir) -> Result<Self, Error> {
         let path = dir.status();
         let object = match read_file(&path)? {
             Some(text) => Some(
-                serde_json::from_str(&text).map_err(|source| Error::Damaged { path, source })?,
+                serde_json::from_str(&text).map_err(|source| Error::Corrupt { path, source })?,
             ),
             None => None,
         };
         Ok(Self { dir, object })
     }
 
-    /// The object, if one was ever applied.
+    /// Returns the object, if one was ever applied.
     #[must_use]
     pub const fn get(&self) -> Option<&KvCluster> {
         self.object.as_ref()
     }
 
-    /// Takes a valid new object: its generation grows if its spec differs. Answers whether it does.
+    /// Stores a validated object. Returns whether its spec changed, which increments the
+    /// generation.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if the file cannot be written.
     pub fn apply(&mut self, new: KvCluster, now: Timestamp) -> Result<bool, Error> {
         let mut next = new;
         let old = self.object.as_ref();
@@ -54,10 +56,10 @@ impl Store {
         Ok(changed)
     }
 
-    /// Takes a new status.
+    /// Stores a new status.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if the file cannot be written.
     pub fn set_status(&mut self, status: KvClusterStatus) -> Result<(), Error> {
         let Some(old) = &self.object else {
             return Ok(());
@@ -72,18 +74,19 @@ impl Store {
             return Ok(());
         }
         let path = self.dir.status();
-        let damaged = |source| Error::Damaged {
+        let corrupt = |source| Error::Corrupt {
             path: path.clone(),
             source,
         };
-        let text = serde_json::to_vec_pretty(&next).map_err(damaged)?;
+        let text = serde_json::to_vec_pretty(&next).map_err(corrupt)?;
         write_file(&path, &text)?;
         self.object = Some(next);
         Ok(())
     }
 }
 
-/// Kubernetes keeps whole seconds; so do we, or a time read back would differ from the one written.
+/// Truncates a time to whole seconds. Kubernetes timestamps are serialized in seconds, so a more
+/// precise time would change when it is read back.
 #[must_use]
 pub fn seconds(now: Timestamp) -> Timestamp {
     Timestamp::from_second(now.as_second()).unwrap_or(now)
@@ -100,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_generation_grows_with_the_spec_and_survives_a_restart() {
+    fn generation_follows_the_spec_and_survives_a_restart() {
         let root = tempfile::tempdir().expect("directory");
         let dir = Dir::create(root.path()).expect("created");
         let mut store = Store::open(dir.clone()).expect("empty");
@@ -110,7 +113,7 @@ mod tests {
             nodes_up: 3,
             ..KvClusterStatus::default()
         };
-        store.set_status(status.clone()).expect("kept");
+        store.set_status(status.clone()).expect("stored");
         let mut store = Store::open(dir).expect("read");
         assert!(!store.apply(cluster("{nodes: 3}"), now).expect("applied"));
         assert!(
@@ -118,7 +121,7 @@ mod tests {
                 .apply(cluster("{nodes: 3, auth: {mode: None}}"), now)
                 .expect("applied")
         );
-        let object = store.get().expect("there");
+        let object = store.get().expect("an object");
         assert_eq!(
             (object.metadata.generation, object.status.as_ref()),
             (Some(2), Some(&status))

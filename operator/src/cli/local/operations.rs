@@ -1,5 +1,5 @@
-//! `orders.json`: what a person ordered beside the spec. Commands write it, the operator only reads it; orders that are carried out are
-//! dropped by the next command that writes.
+//! Stores the operation requests in a file. Commands write it, and the operator only reads it. Each
+//! write also removes completed requests.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
@@ -10,23 +10,23 @@ use crate::model::operations::OperationRequests;
 use crate::platform::local::Error;
 use crate::platform::local::dir::{Dir, read_file, write_file};
 
-/// The orders of a directory.
+/// Reads the active operation requests.
 ///
 /// # Errors
-/// The file is damaged.
+/// Fails if the file is unreadable or corrupt.
 pub fn read(dir: &Dir) -> Result<OperationRequests, Error> {
     let path = dir.operations();
     match read_file(&path)? {
-        Some(text) => serde_json::from_str(&text).map_err(|source| Error::Damaged { path, source }),
+        Some(text) => serde_json::from_str(&text).map_err(|source| Error::Corrupt { path, source }),
         None => Ok(OperationRequests::default()),
     }
 }
 
-/// Changes the orders; one command at a time.
+/// Updates the operation requests under an exclusive lock.
 ///
 /// # Errors
-/// The file is damaged, or what the system says.
-pub fn change(dir: &Dir, change: impl FnOnce(&mut OperationRequests)) -> Result<(), Error> {
+/// Fails if the file is corrupt, or on an I/O error.
+pub fn update(dir: &Dir, change: impl FnOnce(&mut OperationRequests)) -> Result<(), Error> {
     let path = dir.operations();
     let lock_path = dir.operations_lock();
     let opened = OpenOptions::new()
@@ -44,12 +44,12 @@ pub fn change(dir: &Dir, change: impl FnOnce(&mut OperationRequests)) -> Result<
     if operations == before {
         return Ok(());
     }
-    let damaged = |source| Error::Damaged {
+    let corrupt = |source| Error::Corrupt {
         path: path.clone(),
         source,
     };
     write_file(
         &path,
-        &serde_json::to_vec_pretty(&operations).map_err(damaged)?,
+        &serde_json::to_vec_pretty(&operations).map_err(corrupt)?,
     )
 }

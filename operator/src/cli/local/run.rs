@@ -1,10 +1,10 @@
-//! `kv-operator local -f FILE`: the loop in the foreground.
+//! `kv-operator local -f FILE`: the operator's main loop, which runs in the foreground.
 //!
 //! ```text
-//! every 100 ms ──► did the file change? ──► admission ──► spec in force (status.json)
+//! every 100 ms ──► manifest changed? ──► validate ──► applied spec (status.json)
 //!       │
-//! SIGCHLD ───────► a round of reconcile ──► status.json, terminal
-//! SIGINT, SIGTERM, SIGHUP ► stop all nodes in order ──► exit 0          (a second SIGINT: leave)
+//! SIGCHLD ───────► reconcile ──► status.json, terminal
+//! SIGINT, SIGTERM, SIGHUP ──► stop all nodes in order ──► exit 0  (second SIGINT: exit at once)
 //! ```
 
 use std::collections::BTreeMap;
@@ -29,37 +29,39 @@ use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
 use crate::error_chain::chain;
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, Lock};
-use crate::platform::local::launch::Programs;
+use crate::platform::local::launch::Binaries;
 use crate::platform::local::ports::Preference;
 use crate::platform::local::{self, LocalPlatform, Options, identity, tls};
 use crate::reconcile::status::RejectedSpec;
 use crate::reconcile::{self, Outcome};
 
-/// How often the file is looked at; and the cluster, while it comes up.
+/// The poll interval of the manifest, and the reconcile interval while the cluster is starting or
+/// changing.
 const TICK: Duration = Duration::from_millis(100);
-/// How often a cluster is looked at that is ready.
-const CALM: Duration = Duration::from_secs(1);
-/// And one that has not been ready for longer than [`EAGER_FOR`].
-const PATIENT: Duration = Duration::from_millis(500);
-const EAGER_FOR: Duration = Duration::from_secs(10);
+/// The reconcile interval of a ready, idle cluster.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+/// The reconcile interval once the cluster has been unready or busy for [`SLOW_DOWN_AFTER`].
+const SLOW_INTERVAL: Duration = Duration::from_millis(500);
+const SLOW_DOWN_AFTER: Duration = Duration::from_secs(10);
 
-/// What the command line says.
+/// The command-line arguments.
 #[derive(Clone, Debug)]
 pub struct Arguments {
-    /// The `KvCluster`.
+    /// The `KvCluster` manifest.
     pub file: PathBuf,
-    /// Where the cluster lives, if not beside the file.
+    /// The cluster's directory. Defaults to `.ringkv/<name>` next to the manifest.
     pub dir: Option<PathBuf>,
-    /// The program that runs nodes, if not found by itself.
+    /// The `kv-node` binary. By default, it is searched for.
     pub node_binary: Option<PathBuf>,
     /// Which ports are tried first.
     pub ports: Preference,
 }
 
-/// Runs until told to stop.
+/// Runs the cluster until a signal stops it.
 ///
 /// # Errors
-/// The file is wrong from the start, the directory can't be used, or it was left by a second Ctrl-C.
+/// Fails if the initial manifest is invalid, the directory is unusable, or a second Ctrl-C
+/// interrupts the shutdown.
 pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let mut operator = Operator::open(arguments)?;
     let mut signals = Signals::new().map_err(Error::Signals)?;
@@ -67,7 +69,8 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        // A round that is dropped half-way is a crash between two steps: the next one goes on from what is there.
+        // Cancelling a reconcile is as safe as a crash between two steps: the next one continues
+        // from the observed state.
         let is_stop = tokio::select! {
             biased;
             () = signals.stop() => true,
@@ -81,27 +84,27 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
             break;
         }
         let watched = operator.watch_file();
-        operator.judge(Task::File, watched)?;
+        operator.handle_result(Task::File, watched)?;
         if !operator.is_due() {
             continue;
         }
         tokio::select! {
             biased;
             () = signals.stop() => break,
-            result = operator.reconcile() => operator.judge(Task::Reconcile, result)?,
+            result = operator.reconcile() => operator.handle_result(Task::Reconcile, result)?,
         }
     }
     operator.stop(&mut signals).await
 }
 
-/// What is done again and again.
+/// A recurring task of the main loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
     File,
     Reconcile,
 }
 
-/// All that the loop owns.
+/// The state of the main loop.
 struct Operator {
     file: PathBuf,
     dir: Dir,
@@ -111,11 +114,11 @@ struct Operator {
     platform: LocalPlatform,
     dataplane: AdminClients,
     terminal: Terminal,
-    refused: Option<RejectedSpec>,
+    rejected: Option<RejectedSpec>,
     last_reconcile: Option<Instant>,
     not_ready_since: Option<Instant>,
-    told: KvClusterStatus,
-    /// Of each task that fails, how it did the last time.
+    last_status: KvClusterStatus,
+    /// The last error message of each task that is failing.
     failures: BTreeMap<Task, String>,
 }
 
@@ -130,17 +133,17 @@ impl Operator {
         let text = manifest_file::read(&file)?;
         let object = parse(&file, &text, None)?;
         let name = object.metadata.name.clone().unwrap_or_default();
-        let programs = Programs::find(node_binary.as_deref())?;
+        let binaries = Binaries::find(node_binary.as_deref())?;
         let dir = Dir::create(&dir.unwrap_or_else(|| default_dir(&file, &name)))?;
         let lock = dir.lock_as_operator()?;
         check_owner(&dir, &name)?;
         let mut store = Store::open(dir.clone())?;
-        // What may not change is checked against what is in force.
+        // Parse again to check immutable fields against the applied spec.
         let object = parse(&file, &text, store.get())?;
         store.apply(object, Timestamp::now())?;
         let options = Options {
             cluster_name: name.clone(),
-            programs,
+            binaries,
             ports,
         };
         let terminal = Terminal::new();
@@ -154,36 +157,32 @@ impl Operator {
             _lock: lock,
             store,
             terminal,
-            refused: None,
+            rejected: None,
             last_reconcile: None,
             not_ready_since: None,
-            told: KvClusterStatus::default(),
+            last_status: KvClusterStatus::default(),
             failures: BTreeMap::new(),
         })
     }
 
-    /// A file that was saved is applied, or refused while the spec before it stays in force.
+    /// Applies a changed manifest. If it is invalid, the previous spec remains in effect.
     fn watch_file(&mut self) -> Result<(), Error> {
         let file = self.file.display().to_string();
         let (reason, message) = match self.watch.poll() {
             Change::None => return Ok(()),
-            Change::Gone => (
-                Reason::InvalidSpec,
-                format!("{file} is gone; the cluster stays as it is"),
-            ),
-            Change::Unreadable(error) => (
-                Reason::InvalidSpec,
-                format!("{file} can't be read: {error}"),
-            ),
+            Change::Missing => (Reason::InvalidSpec, format!("{file} no longer exists")),
+            Change::Unreadable(error) => {
+                (Reason::InvalidSpec, format!("cannot read {file}: {error}"))
+            }
             Change::Text(text) => match parse(&self.file, &text, self.store.get()) {
                 Ok(object) => {
                     let applied = self.store.apply(object, Timestamp::now());
-                    let is_new = applied.inspect_err(|_| self.watch.forget())?;
-                    let was_refused = self.refused.take().is_some();
+                    let is_new = applied.inspect_err(|_| self.watch.reset())?;
+                    let was_rejected = self.rejected.take().is_some();
                     if is_new {
                         self.terminal.print_line(&format!("{file} applied"));
-                    } else if was_refused {
-                        self.terminal.print_line(&format!("{file} is right again"));
+                    } else if was_rejected {
+                        self.terminal.print_line(&format!("{file} is valid again"));
                     }
                     self.last_reconcile = None;
                     return Ok(());
@@ -192,39 +191,40 @@ impl Operator {
             },
         };
         self.terminal
-            .print_line(&format!("{message}\nthe cluster stays as it is"));
-        self.refused = Some(RejectedSpec { reason, message });
+            .print_line(&format!("{message}\nkeeping the last valid spec"));
+        self.rejected = Some(RejectedSpec { reason, message });
         self.last_reconcile = None;
         Ok(())
     }
 
-    /// Whether it is time for a round.
+    /// Returns whether the next reconcile is due.
     fn is_due(&self) -> bool {
-        let pace = match self.not_ready_since {
-            None => CALM,
-            Some(since) if since.elapsed() > EAGER_FOR => PATIENT,
+        let period = match self.not_ready_since {
+            None => IDLE_INTERVAL,
+            Some(since) if since.elapsed() > SLOW_DOWN_AFTER => SLOW_INTERVAL,
             Some(_) => TICK,
         };
         self.last_reconcile
-            .is_none_or(|last| last.elapsed() + TICK / 2 >= pace)
+            .is_none_or(|last| last.elapsed() + TICK / 2 >= period)
     }
 
-    /// What goes wrong before the first status ends the program; later on it is told once and tried again, since an operator
-    /// that leaves its nodes alone for a full disk helps nobody.
-    fn judge(&mut self, task: Task, result: Result<(), Error>) -> Result<(), Error> {
+    /// Handles the result of a task. Before the first status, an error is fatal. After that, it is
+    /// printed once and the task is retried, so that a problem such as a full disk does not leave
+    /// the nodes unsupervised.
+    fn handle_result(&mut self, task: Task, result: Result<(), Error>) -> Result<(), Error> {
         match result {
             Ok(()) => {
                 self.failures.remove(&task);
             }
-            Err(error) if self.told.observed_generation.is_none() => return Err(error),
+            Err(error) if self.last_status.observed_generation.is_none() => return Err(error),
             Err(error) => {
                 let advice = error
                     .advice()
                     .map(|advice| format!("; {advice}"))
                     .unwrap_or_default();
                 let failure = format!("{}{advice}", chain(&error));
-                if !self.failures.values().any(|told| *told == failure) {
-                    self.terminal.print_line(&format!("{failure}; tried again"));
+                if !self.failures.values().any(|last| *last == failure) {
+                    self.terminal.print_line(&format!("{failure}; retrying"));
                 }
                 self.failures.insert(task, failure);
             }
@@ -243,7 +243,7 @@ impl Operator {
             cluster: &cluster,
             object: &object,
             operations: &operations::read(&self.dir)?,
-            refused: self.refused.as_ref(),
+            refused: self.rejected.as_ref(),
             now: seconds(Timestamp::now()),
         };
         let result = reconcile::run(&mut self.platform, &mut self.dataplane, &request).await;
@@ -259,7 +259,8 @@ impl Operator {
             volumes_grow: _,
             observed: _,
         } = result?;
-        self.terminal.status(&self.told, &status, self.dir.root());
+        self.terminal
+            .status(&self.last_status, &status, self.dir.root());
         self.terminal.moves(&moves, status.plan.as_ref());
         let is_ready = condition::holds(&status.conditions, ConditionType::Ready);
         self.not_ready_since = if is_ready && !is_busy {
@@ -267,7 +268,7 @@ impl Operator {
         } else {
             self.not_ready_since.or_else(|| Some(Instant::now()))
         };
-        self.told = status.clone();
+        self.last_status = status.clone();
         self.store.set_status(status)?;
         self.platform.trim_logs();
         Ok(())
@@ -275,34 +276,35 @@ impl Operator {
 
     async fn stop(mut self, signals: &mut Signals) -> Result<(), Error> {
         self.terminal
-            .print_line("stopping all nodes; a second Ctrl-C leaves at once");
+            .print_line("stopping all nodes; press Ctrl-C again to exit without waiting");
         let terminal = &self.terminal;
-        let left = tokio::select! {
+        let is_interrupted = tokio::select! {
             biased;
-            () = signals.hurry() => true,
+            () = signals.second_interrupt() => true,
             result = shutdown::stop_all(&self.dir, GRACE, |progress| terminal.shutdown(&progress)) => {
                 result?;
                 false
             }
         };
         self.terminal.close();
-        if left {
+        if is_interrupted {
             return Err(Error::Interrupted {
                 nodes: shutdown::names(&shutdown::running(&self.dir)?),
                 dir: self.dir.root().to_owned(),
             });
         }
-        self.platform.end_strays()?;
-        status::note_stopped(&self.dir).await;
+        self.platform.stop_orphans()?;
+        status::record_stopped(&self.dir).await;
         self.terminal.print_line(&format!(
-            "stopped; the data stay in {}",
+            "stopped; the data remains in {}",
             self.dir.root().display()
         ));
         Ok(())
     }
 }
 
-/// Reads the file, with what the local platform has no means for on top of the rules of the CRD.
+/// Parses the manifest. In addition to the CRD's rules, it rejects features that the local platform
+/// does not support.
 pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Error> {
     let object = manifest_file::parse(file, text, old)?;
     let spec = &object.spec;
@@ -314,31 +316,31 @@ pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<
         .tls
         .as_ref()
         .is_some_and(|tls| tls.secret_name.is_some());
-    let (place, message) = if wants_keys {
+    let (field, message) = if wants_keys {
         (
             "spec.auth.mode",
-            "must be None on the local platform, which has no Secrets; it listens on this machine only, got Secret",
+            "must be None on the local platform, which has no Secrets and listens only on this machine, got Secret",
         )
     } else if wants_ca {
         (
             "spec.tls.secretName",
-            "must be left out on the local platform, which has no Secrets; it makes a CA of its own",
+            "must be omitted on the local platform, which has no Secrets and generates its own CA",
         )
     } else {
         return Ok(object);
     };
-    Err(commands::Error::Mistakes {
+    Err(commands::Error::InvalidManifest {
         file: file.to_owned(),
-        mistakes: vec![Mistake::at(text, place, message, Reason::InvalidSpec)],
+        errors: vec![Mistake::at(text, field, message, Reason::InvalidSpec)],
     }
     .into())
 }
 
 fn reason_of(error: &Error) -> Reason {
     match error {
-        Error::Command(commands::Error::Mistakes { mistakes, .. }) => mistakes
+        Error::Command(commands::Error::InvalidManifest { errors, .. }) => errors
             .first()
-            .map_or(Reason::InvalidSpec, |mistake| mistake.reason),
+            .map_or(Reason::InvalidSpec, |first| first.reason),
         _ => Reason::InvalidSpec,
     }
 }
@@ -357,7 +359,7 @@ fn check_owner(dir: &Dir, name: &str) -> Result<(), Error> {
             Err(local::Error::OtherCluster {
                 dir,
                 found: identity.name,
-                wanted: name.to_owned(),
+                expected: name.to_owned(),
             }
             .into())
         }
@@ -369,9 +371,9 @@ fn check_owner(dir: &Dir, name: &str) -> Result<(), Error> {
 mod tests {
     use super::*;
 
-    /// It holds the key of the cluster's CA.
+    /// The directory contains the private key of the cluster's CA.
     #[test]
-    fn the_directory_of_a_cluster_beside_its_file_is_never_committed() {
+    fn default_directory_is_ignored_by_git() {
         let ignored = include_str!("../../../../.gitignore");
         let dir = default_dir(Path::new("examples/cluster.yaml"), "rides");
         assert_eq!(dir, Path::new("examples/.ringkv/rides"));

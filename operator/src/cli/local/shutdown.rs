@@ -1,6 +1,8 @@
-//! Stops nodes in order: the last one first, each asked, waited for, and only then ended by force.
+//! Stops the nodes one at a time, in descending order of ID. Each node receives SIGINT, and then
+//! SIGKILL if it does not exit in time.
 //!
-//! Whether a node runs is told by the lock of its folder ([`launch`]) and by nothing else, so that damaged files keep no cluster from being stopped.
+//! Only the lock on a node's directory ([`launch`]) determines whether the node is running, so a
+//! cluster with corrupt files can still be stopped.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,67 +15,67 @@ use crate::platform::local::dir::{Dir, NodeDir};
 use crate::platform::local::process::Process;
 use crate::platform::local::{self, launch};
 
-/// How long a node may take to end by itself.
+/// The time that a node has to exit before it is killed.
 pub const GRACE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
 
-/// What a shutdown reports.
+/// A progress event of a shutdown. Each variant holds the node's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// A node was asked to end.
-    Asked(String),
-    /// It did.
-    Ended(String),
-    /// It did not within [`GRACE`], and is ended by force.
+    /// The node is being asked to exit.
+    Stopping(String),
+    /// The node has exited.
+    Stopped(String),
+    /// The node did not exit within [`GRACE`], and is being killed.
     Killed(String),
 }
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Asked(name) => write!(f, "{name}: asked to stop"),
-            Self::Ended(name) => write!(f, "{name}: stopped"),
+            Self::Stopping(name) => write!(f, "{name}: stopping"),
+            Self::Stopped(name) => write!(f, "{name}: stopped"),
             Self::Killed(name) => {
                 let seconds = GRACE.as_secs();
                 write!(
                     f,
-                    "{name}: did not stop in {seconds} s, ended by force; it recovers at its next start"
+                    "{name}: killed because it did not stop within {seconds} s; it will recover at its next start"
                 )
             }
         }
     }
 }
 
-/// The nodes that run. For who holds the lock of the cluster.
+/// Returns the running nodes. The caller must hold the cluster's lock.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error.
 pub fn running(dir: &Dir) -> Result<Vec<NodeDir>, Error> {
     let mut running = Vec::new();
     for node in dir.node_dirs()? {
-        if launch::is_held(&node)? {
+        if launch::is_locked(&node)? {
             running.push(node);
         }
     }
     Ok(running)
 }
 
-/// The names of nodes.
+/// Returns the names of the nodes.
 #[must_use]
 pub fn names(nodes: &[NodeDir]) -> Vec<String> {
     nodes.iter().map(|node| node.name().to_owned()).collect()
 }
 
-/// Stops all nodes. May be dropped at any time and begun again.
+/// Stops all nodes. It is safe to cancel this at any point and call it again.
 ///
 /// # Errors
-/// What the system says, or a node's process can't be found or signalled.
+/// Fails on an I/O error, or if a node's process cannot be found or signalled.
 pub async fn stop_all(
     dir: &Dir,
     grace: Duration,
     mut report: impl FnMut(Progress),
 ) -> Result<(), Error> {
-    // One that started since the last look is found by the next one.
+    // List the nodes again each time, in case one has started in the meantime.
     while let Some(node) = running(dir)?.pop() {
         stop(&node, grace, &mut report).await?;
     }
@@ -86,20 +88,21 @@ async fn stop(
     report: &mut impl FnMut(Progress),
 ) -> Result<(), Error> {
     let name = || node.name().to_owned();
-    report(Progress::Asked(name()));
+    report(Progress::Stopping(name()));
     let deadline = Instant::now() + grace;
     let mut process = None;
     let mut is_killed = false;
-    while launch::is_held(node)? || process.as_ref().is_some_and(Process::is_ending) {
+    while launch::is_locked(node)? || process.as_ref().is_some_and(Process::is_exiting) {
         if process.is_none() {
             process = Process::of_node(node);
-            // All end: there is no other node that clients could find while this one serves on.
+            // Use SIGINT to skip the drain period. All nodes are stopping, so clients have no other
+            // node to move to.
             signal(node, process.as_ref(), Signal::INT)?;
         }
         if Instant::now() >= deadline && !is_killed {
             if process.is_none() {
                 let dir = node.root().to_owned();
-                return Err(local::Error::NodeRuns { dir, pid: None }.into());
+                return Err(local::Error::NodeLocked { dir, pid: None }.into());
             }
             report(Progress::Killed(name()));
             signal(node, process.as_ref(), Signal::KILL)?;
@@ -107,19 +110,19 @@ async fn stop(
         }
         tokio::time::sleep(POLL).await;
     }
-    report(Progress::Ended(name()));
+    report(Progress::Stopped(name()));
     Ok(())
 }
 
-/// Signals a node's process. One that has just been made is not known yet.
+/// Signals a node's process. `process` is `None` if it was just spawned and cannot be found yet.
 fn signal(node: &NodeDir, process: Option<&Process>, signal: Signal) -> Result<(), local::Error> {
     let Some(process) = process else {
         return Ok(());
     };
-    let refused = |source| local::Error::Signal {
+    let failed = |source| local::Error::Signal {
         node: node.name().to_owned(),
         pid: process.pid,
         source,
     };
-    process.signal(signal).map_err(refused)
+    process.signal(signal).map_err(failed)
 }

@@ -1,10 +1,10 @@
-//! Who wants the operator to end, and who won't wait for it.
+//! The signals that stop the operator or interrupt its shutdown.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// What is listened for.
+/// Listeners for SIGINT, SIGTERM and SIGHUP.
 #[derive(Debug)]
 pub struct Signals {
     interrupt: Signal,
@@ -14,14 +14,14 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Listens from now on.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if `/proc/self/status` cannot be read or a handler cannot be installed.
     pub fn new() -> io::Result<Self> {
         let kind = SignalKind::hangup();
         let status = std::fs::read_to_string("/proc/self/status")?;
-        // `nohup` has it ignored, so that the program outlives its terminal.
+        // Keep ignoring SIGHUP under `nohup`, so that the program outlives its terminal.
         let hangup = (!ignores(&status, kind))
             .then(|| signal(kind))
             .transpose()?;
@@ -33,17 +33,18 @@ impl Signals {
         })
     }
 
-    /// Waits until somebody wants the end.
+    /// Waits for a signal that requests a shutdown.
     pub async fn stop(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => self.interrupts += 1,
             _ = self.terminate.recv() => {}
-            () = heard(self.hangup.as_mut()) => {}
+            () = receive(self.hangup.as_mut()) => {}
         }
     }
 
-    /// Waits for a second Ctrl-C. Other signals come from programs that want the same end once more: a test harness, a shell that goes, `local stop`.
-    pub async fn hurry(&mut self) {
+    /// Waits for a second Ctrl-C. Other signals do not count, because programs such as a test
+    /// harness, an exiting shell or `local stop` only repeat the shutdown request.
+    pub async fn second_interrupt(&mut self) {
         while self.interrupts < 2 {
             self.interrupt.recv().await;
             self.interrupts += 1;
@@ -51,15 +52,15 @@ impl Signals {
     }
 }
 
-/// Waits for a signal, for ever if it is not listened for.
-async fn heard(signal: Option<&mut Signal>) {
+/// Waits for a signal, or forever if `signal` is `None`.
+async fn receive(signal: Option<&mut Signal>) {
     match signal {
         Some(signal) => _ = signal.recv().await,
         None => std::future::pending().await,
     }
 }
 
-/// Whether a process ignores a signal, by its `/proc/<pid>/status`.
+/// Returns whether a process ignores a signal, given its `/proc/<pid>/status`.
 fn ignores(status: &str, kind: SignalKind) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
@@ -71,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_ignored_is_read_from_the_mask() {
+    fn reads_ignored_signals_from_the_mask() {
         let status = "Name:\tkv-operator\nSigBlk:\tffffffffffffffff\nSigIgn:\t0000000000001001\n";
         assert!(ignores(status, SignalKind::hangup()));
         assert!(ignores(status, SignalKind::pipe()));

@@ -1,4 +1,5 @@
-//! `kv-operator local status`: looks for itself, whether an operator works there or not, and changes nothing.
+//! `kv-operator local status`: observes the cluster directly, so it works without a running
+//! operator. It changes nothing.
 
 use std::path::Path;
 
@@ -16,10 +17,10 @@ use crate::platform::local::{self, LocalPlatform, identity, node_config, tls};
 use crate::reconcile;
 use crate::reconcile::apply::DryRun;
 
-/// The text to print.
+/// Returns the cluster's current status, formatted for printing.
 ///
 /// # Errors
-/// There is no cluster in the directory.
+/// Fails if the directory contains no cluster.
 pub async fn status(dir: &Path, format: Format) -> Result<String, Error> {
     let (dir, mut object) = open(dir)?;
     let mode = if dir.operator().is_some() {
@@ -33,11 +34,11 @@ pub async fn status(dir: &Path, format: Format) -> Result<String, Error> {
         return Ok(text);
     }
     let (program, root) = (program(), dir.root().display());
-    let command = |words: &str| format!("{program} local {words} --dir {root}");
-    Ok(text + &operation::in_force(&operations::read(&dir)?, &object, command))
+    let command = |arguments: &str| format!("{program} local {arguments} --dir {root}");
+    Ok(text + &operation::describe_active(&operations::read(&dir)?, &object, command))
 }
 
-/// The object of a directory.
+/// Opens a cluster's directory and reads its `KvCluster`.
 pub(super) fn open(root: &Path) -> Result<(Dir, KvCluster), Error> {
     let dir = open_dir(root)?;
     let object = Store::open(dir.clone())?.get().cloned();
@@ -45,18 +46,19 @@ pub(super) fn open(root: &Path) -> Result<(Dir, KvCluster), Error> {
     Ok((dir, object))
 }
 
-/// A directory that has something of a cluster, and the cluster's name. Who stops or deletes it needs no file in particular, and none that is damaged.
+/// Opens a cluster's directory and finds the cluster's name in any intact file. This lets `stop`
+/// and `delete` work when other files are missing or corrupt.
 pub(super) fn find(root: &Path) -> Result<(Dir, String), Error> {
     let dir = open_dir(root)?;
     let nodes = dir.node_dirs()?;
-    let of_object = || Store::open(dir.clone()).ok()?.get()?.metadata.name.clone();
-    let of_identity = || Some(identity::read(&dir.identity()).ok()??.name);
-    let of_node = |node: &NodeDir| {
+    let from_object = || Store::open(dir.clone()).ok()?.get()?.metadata.name.clone();
+    let from_identity = || Some(identity::read(&dir.identity()).ok()??.name);
+    let from_node = |node: &NodeDir| {
         node_config::read(&node.config()).ok()??;
         Some(node.name().rsplit_once('-')?.0.to_owned())
     };
-    let name = of_object().or_else(of_identity);
-    let name = name.or_else(|| nodes.iter().find_map(of_node));
+    let name = from_object().or_else(from_identity);
+    let name = name.or_else(|| nodes.iter().find_map(from_node));
     let name = name.ok_or_else(|| no_cluster(root))?;
     Ok((dir, name))
 }
@@ -76,9 +78,10 @@ fn open_dir(root: &Path) -> Result<Dir, local::Error> {
     })
 }
 
-/// Notes in the status that no node runs. They are stopped, too, where that can't be written.
-pub(super) async fn note_stopped(dir: &Dir) {
-    let note = async {
+/// Records in the status that no node is running. A failure is only logged, because the nodes have
+/// stopped regardless.
+pub(super) async fn record_stopped(dir: &Dir) {
+    let record = async {
         let mut store = Store::open(dir.clone())?;
         if let Some(object) = store.get().cloned() {
             let after = dry_run(dir, &object, DryRun::WithoutOperator).await?;
@@ -86,15 +89,15 @@ pub(super) async fn note_stopped(dir: &Dir) {
         }
         Ok::<_, Error>(())
     };
-    if let Err(error) = note.await {
+    if let Err(error) = record.await {
         tracing::warn!(
             error = &error as &dyn std::error::Error,
-            "all nodes are stopped, but the status can't say so"
+            "all nodes are stopped, but the status could not be updated"
         );
     }
 }
 
-/// What is the case now.
+/// Computes the current status without changing anything.
 pub(super) async fn dry_run(
     dir: &Dir,
     object: &KvCluster,

@@ -1,4 +1,4 @@
-//! `kv-operator local stop`: asks the operator that works there to stop, or stops the nodes itself.
+//! `kv-operator local stop`: signals the running operator to stop, or stops the nodes directly.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,48 +11,52 @@ use super::{Error, status};
 use crate::platform::local;
 use crate::platform::local::dir::{Dir, Lock};
 
-/// Beyond what each node may take.
+/// Extra time to wait for the lock, on top of the grace periods of all nodes.
 const SLACK: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Stops a cluster; `report` hears of each node that this very process stops.
+/// Stops a cluster. `report` receives the progress of the nodes that this process stops itself.
 ///
 /// # Errors
-/// There is no cluster, or it does not stop in time.
+/// Fails if there is no cluster or it does not stop in time.
 pub async fn stop(root: &Path, report: impl FnMut(Progress)) -> Result<(), Error> {
     let (dir, _) = status::find(root)?;
     let _lock = lock(&dir).await?;
-    // What the operator left, if there was one.
+    // Stop any nodes that an operator left running.
     shutdown::stop_all(&dir, GRACE, report).await?;
-    status::note_stopped(&dir).await;
+    status::record_stopped(&dir).await;
     Ok(())
 }
 
-/// Waits for the lock. The operator that looks after the cluster is asked to stop; a delete, or another stop, ends by itself.
+/// Waits for the directory lock. If the operator holds it, sends it SIGTERM. A `delete` or another
+/// `stop` releases the lock without a signal.
 async fn lock(dir: &Dir) -> Result<Lock, Error> {
     let nodes = u32::try_from(dir.node_dirs()?.len()).unwrap_or(u32::MAX);
-    let patience = GRACE.saturating_mul(nodes) + SLACK;
-    let deadline = Instant::now() + patience;
-    let mut asked = None;
+    let timeout = GRACE.saturating_mul(nodes) + SLACK;
+    let deadline = Instant::now() + timeout;
+    let mut signalled = None;
     loop {
         let pid = match dir.lock() {
             Err(local::Error::Locked { pid, .. }) => pid,
             result => return Ok(result?),
         };
-        if let Some(operator) = dir.operator().filter(|found| asked.as_ref() != Some(found)) {
-            let refused = |source| local::Error::Signal {
+        if let Some(operator) = dir
+            .operator()
+            .filter(|found| signalled.as_ref() != Some(found))
+        {
+            let failed = |source| local::Error::Signal {
                 node: "kv-operator".into(),
                 pid: operator.pid,
                 source,
             };
-            operator.signal(Signal::TERM).map_err(refused)?;
-            asked = Some(operator);
+            operator.signal(Signal::TERM).map_err(failed)?;
+            signalled = Some(operator);
         }
         if Instant::now() >= deadline {
-            return Err(Error::StillWorking {
+            return Err(Error::LockTimeout {
                 dir: dir.root().to_owned(),
                 pid,
-                seconds: patience.as_secs(),
+                seconds: timeout.as_secs(),
             });
         }
         tokio::time::sleep(POLL).await;

@@ -1,4 +1,5 @@
-//! What a person sees: lines as things happen, and in a terminal a spinner below them that says what is waited for.
+//! The operator's progress output: one line per event and, in a terminal, a spinner that shows what
+//! the operator is waiting for.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr};
@@ -15,10 +16,10 @@ use crate::crd::condition::{self, ConditionType};
 use crate::crd::{KvClusterStatus, NodeState, PlanStatus};
 use crate::platform::local::Event;
 
-/// How many bars are shown at a time.
+/// The maximum number of progress bars.
 const BARS_MAX: usize = 8;
 
-/// Where lines go.
+/// Prints progress to standard error.
 #[derive(Debug)]
 pub struct Terminal {
     spinner: Option<ProgressBar>,
@@ -30,7 +31,7 @@ pub struct Terminal {
 }
 
 impl Terminal {
-    /// A terminal on standard error; time counts from now.
+    /// Creates the output, and starts measuring the time until the cluster is ready.
     #[must_use]
     pub fn new() -> Self {
         let all = MultiProgress::new();
@@ -52,7 +53,7 @@ impl Terminal {
         }
     }
 
-    /// A line.
+    /// Prints a line above the spinner and progress bars.
     pub fn print_line(&self, line: &str) {
         match &self.spinner {
             Some(_) => self.all.suspend(|| print(line)),
@@ -60,7 +61,7 @@ impl Terminal {
         }
     }
 
-    /// What is waited for.
+    /// Sets the spinner's message, or hides the spinner.
     fn wait_for(&self, what: Option<&str>) {
         if let Some(spinner) = &self.spinner {
             spinner.set_message(what.unwrap_or("").to_owned());
@@ -74,48 +75,40 @@ impl Terminal {
         }
     }
 
-    /// Something that the platform did or found.
+    /// Prints a platform event.
     pub fn event(&mut self, event: &Event) {
         match event {
-            Event::CertificatesMade => self.print_line("certificates made"),
+            Event::CertificatesCreated => self.print_line("created certificates"),
             Event::Started { name, pid } => self.print_line(&format!("{name} started (pid {pid})")),
-            Event::Adopted { name, pid } => {
-                self.print_line(&format!("{name} was running already (pid {pid}), adopted"))
-            }
-            Event::Ended {
-                name,
-                how,
-                again_in,
-            } => {
+            Event::Adopted { name, pid } => self.print_line(&format!(
+                "{name} is already running (pid {pid}); adopted it"
+            )),
+            Event::Terminated { name, cause, delay } => {
                 self.print_line(&format!(
-                    "{name} ended: {how}; started again in {}",
-                    span(*again_in)
+                    "{name} terminated: {cause}; restarting in {}",
+                    format_duration(*delay)
                 ));
             }
-            Event::PutAside { name, to } => {
+            Event::Archived { name, to } => {
                 self.print_line(&format!(
-                    "{name} has left; what it kept lies in {}",
+                    "{name} was decommissioned; its files were moved to {}",
                     to.display()
                 ));
             }
-            Event::Deleted { name } => {
-                self.print_line(&format!("{name} has left; what it kept is deleted"))
-            }
+            Event::Deleted { name } => self.print_line(&format!(
+                "{name} was decommissioned; its files were deleted"
+            )),
             Event::Stopped { name } => self.print_line(&format!("{name} stopped")),
-            Event::CannotStart {
-                name,
-                why,
-                again_in,
-            } => {
+            Event::CannotStart { name, error, delay } => {
                 self.print_line(&format!(
-                    "{name} can't be started: {why}; tried again in {}",
-                    span(*again_in)
+                    "cannot start {name}: {error}; retrying in {}",
+                    format_duration(*delay)
                 ));
             }
         }
     }
 
-    /// What is new in a status; `dir` is where to look for more.
+    /// Prints the changes between two statuses. `dir` is the cluster's directory.
     pub fn status(&mut self, before: &KvClusterStatus, after: &KvClusterStatus, dir: &Path) {
         for node in &after.nodes {
             let was = before
@@ -128,14 +121,13 @@ impl Terminal {
             }
             match node.state {
                 NodeState::Up => self.print_line(&format!("{} joined", node.name)),
-                NodeState::Draining => {
-                    self.print_line(&format!("{} gives its data away", node.name))
+                NodeState::Draining => self.print_line(&format!("{} is draining", node.name)),
+                NodeState::Removed => {
+                    self.print_line(&format!("{} was removed from the cluster", node.name))
                 }
-                NodeState::Removed => self.print_line(&format!("{} is removed", node.name)),
-                NodeState::Unresponsive => self.print_line(&format!(
-                    "{} does not answer, though its process runs",
-                    node.name
-                )),
+                NodeState::Unresponsive => {
+                    self.print_line(&format!("{} is running but not responding", node.name))
+                }
                 NodeState::Joining
                 | NodeState::Starting
                 | NodeState::Stopping
@@ -149,7 +141,7 @@ impl Terminal {
                 condition::find(&before.conditions, type_).is_none_or(|b| b.reason != text)
             };
             if let Some(now) = now.filter(|now| now.status == "True" && is_new(&now.reason)) {
-                // Ends and failed starts have been told as events.
+                // Exits and failed starts were already printed as events.
                 if !matches!(
                     now.reason.as_str(),
                     "NodesDown" | "CannotStart" | "NodesUnresponsive" | "StepFailed"
@@ -163,7 +155,7 @@ impl Terminal {
             (false, true) => {
                 self.print_line(&format!(
                     "leaders elected, ready in {}",
-                    span(self.since.elapsed())
+                    format_duration(self.since.elapsed())
                 ));
                 self.print_line(&hints(after, dir, &program()));
             }
@@ -179,7 +171,7 @@ impl Terminal {
         );
     }
 
-    /// A bar a move, the first few of them; lines of a plan as it goes on.
+    /// Prints the plan when its step changes, and shows progress bars for the first few moves.
     pub fn moves(&mut self, moves: &[Move], plan: Option<&PlanStatus>) {
         let line = plan.map(show::plan_line);
         let step = plan.map(|plan| (plan.step.clone(), plan.waiting_for.clone()));
@@ -187,7 +179,7 @@ impl Terminal {
             if let Some(line) = &line {
                 self.print_line(line);
             } else if self.step.is_some() {
-                self.print_line("done: all is where it should be");
+                self.print_line("done: the cluster matches the spec");
             }
             self.step = step;
         }
@@ -196,11 +188,11 @@ impl Terminal {
         }
         let shown: Vec<&Move> = moves.iter().take(BARS_MAX).collect();
         self.bars.retain(|group, bar| {
-            let is_there = shown.iter().any(|it| it.group == *group);
-            if !is_there {
+            let is_shown = shown.iter().any(|it| it.group == *group);
+            if !is_shown {
                 bar.finish_and_clear();
             }
-            is_there
+            is_shown
         });
         for it in shown {
             let bar = self
@@ -221,13 +213,13 @@ impl Terminal {
         }
     }
 
-    /// A step of the shutdown.
+    /// Prints a step of the shutdown.
     pub fn shutdown(&self, progress: &Progress) {
         self.wait_for(None);
         self.print_line(&progress.to_string());
     }
 
-    /// Leaves the terminal as it was.
+    /// Removes the spinner and progress bars.
     pub fn close(&self) {
         for bar in self.bars.values() {
             bar.finish_and_clear();
@@ -254,12 +246,12 @@ fn new_bar() -> ProgressBar {
     bar
 }
 
-/// A terminal that is gone must not end an operator that is about to stop its nodes.
+/// Ignores write errors, so that a closed terminal cannot abort the shutdown of the nodes.
 fn print(line: &str) {
     let _ = writeln!(stderr(), "{line}");
 }
 
-fn span(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{} ms", time.as_millis())
     } else if time.subsec_millis() == 0 {
@@ -269,7 +261,7 @@ fn span(time: Duration) -> String {
     }
 }
 
-/// The endpoints, and commands to paste, each list by itself.
+/// Returns the endpoints and example commands. The AWS CLI and curl examples are independent.
 fn hints(status: &KvClusterStatus, dir: &Path, program: &str) -> String {
     let urls: Vec<&str> = status
         .endpoints
@@ -300,7 +292,7 @@ With curl:
     -H 'X-Amz-Target: DynamoDB_20120810.GetItem' -d '{{"TableName": "rides", "Key": {{"id": {{"S": "2"}}}}, "ConsistentRead": true}}'
 
 Status: {program} local status --dir {dir}
-Ctrl-C stops all nodes; their data stay in {dir}
+Ctrl-C stops all nodes; their data remains in {dir}
 "#
     )
 }
@@ -310,11 +302,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_to_be_pasted_names_this_program_and_makes_the_table_it_uses() {
-        let told = hints(&KvClusterStatus::default(), Path::new("dir"), "build/op");
-        assert!(told.contains("build/op local status --dir dir\n"), "{told}");
-        let (_, curl) = told.split_once("With curl:\n").expect("a list of its own");
-        let at = |operation: &str| curl.find(operation).expect("told");
-        assert!(at(".CreateTable'") < at(".PutItem'"), "{told}");
+    fn hints_use_this_program_and_create_the_table_first() {
+        let text = hints(&KvClusterStatus::default(), Path::new("dir"), "build/op");
+        assert!(text.contains("build/op local status --dir dir\n"), "{text}");
+        let (_, curl) = text.split_once("With curl:\n").expect("a curl section");
+        let at = |operation: &str| curl.find(operation).expect("an example");
+        assert!(at(".CreateTable'") < at(".PutItem'"), "{text}");
     }
 }

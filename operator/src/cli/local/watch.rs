@@ -1,4 +1,5 @@
-//! Watches the file of a cluster by looking at it: editors replace files in too many ways for anything finer.
+//! Watches the manifest by polling. Editors replace files in too many ways for file system
+//! notifications to be reliable.
 
 use std::fs::Metadata;
 use std::io;
@@ -9,32 +10,32 @@ use jiff::Timestamp;
 
 use crate::cli::commands::manifest_file::is_stdin;
 
-/// What was found the last time.
+/// The state of the manifest at the last poll.
 #[derive(Debug)]
 pub struct Watch {
     path: PathBuf,
-    /// A pipe (`-f <(…)`, `-f -`) has its text once.
+    /// A pipe (`-f <(…)` or `-f -`) can be read only once.
     is_pipe: bool,
-    stamp: Option<Stamp>,
+    fingerprint: Option<Fingerprint>,
     text: Option<String>,
 }
 
-/// What a look found.
+/// The result of a poll.
 #[derive(Debug)]
 pub enum Change {
-    /// The text is as before.
+    /// Nothing has changed.
     None,
-    /// The text is another one.
+    /// The file has new content.
     Text(String),
-    /// The file is gone, for the first time.
-    Gone,
-    /// The file can't be read, for the first time.
+    /// The file has disappeared. This is reported once.
+    Missing,
+    /// The file has become unreadable. This is reported once.
     Unreadable(io::Error),
 }
 
-/// What becomes another when the text does, or when a link leads to another file.
+/// File metadata that changes with the content, or when a symlink points to another file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Stamp {
+struct Fingerprint {
     file: (u64, u64),
     bytes: u64,
     modified: (i64, i64),
@@ -42,30 +43,36 @@ struct Stamp {
 }
 
 impl Watch {
-    /// Watches a file whose text is known.
+    /// Starts watching a file whose current content is `text`.
     #[must_use]
     pub fn new(path: &Path, text: String) -> Self {
         let found = std::fs::metadata(path).ok();
         Self {
             path: path.to_owned(),
             is_pipe: is_stdin(path) || found.as_ref().is_some_and(|found| !found.is_file()),
-            stamp: found.as_ref().map(Stamp::of),
+            fingerprint: found.as_ref().map(Fingerprint::of),
             text: Some(text),
         }
     }
 
-    /// Looks.
+    /// Checks the file for changes.
     pub fn poll(&mut self) -> Change {
         if self.is_pipe {
             return Change::None;
         }
-        let stamp = std::fs::metadata(&self.path).ok().as_ref().map(Stamp::of);
-        if self.text.is_some() && stamp.is_some_and(Stamp::is_old) && stamp == self.stamp {
+        let fingerprint = std::fs::metadata(&self.path)
+            .ok()
+            .as_ref()
+            .map(Fingerprint::of);
+        if self.text.is_some()
+            && fingerprint.is_some_and(Fingerprint::is_old)
+            && fingerprint == self.fingerprint
+        {
             return Change::None;
         }
         match std::fs::read_to_string(&self.path) {
             Ok(text) => {
-                self.stamp = stamp;
+                self.fingerprint = fingerprint;
                 if self.text.as_ref() == Some(&text) {
                     return Change::None;
                 }
@@ -76,7 +83,7 @@ impl Watch {
             Err(error) => {
                 self.text = None;
                 if error.kind() == io::ErrorKind::NotFound {
-                    Change::Gone
+                    Change::Missing
                 } else {
                     Change::Unreadable(error)
                 }
@@ -84,13 +91,13 @@ impl Watch {
         }
     }
 
-    /// Has the next look find the text anew: nothing came of it.
-    pub fn forget(&mut self) {
+    /// Makes the next poll report the content again, because it could not be applied.
+    pub fn reset(&mut self) {
         self.text = None;
     }
 }
 
-impl Stamp {
+impl Fingerprint {
     fn of(found: &Metadata) -> Self {
         Self {
             file: (found.dev(), found.ino()),
@@ -100,7 +107,8 @@ impl Stamp {
         }
     }
 
-    /// A file may change twice within the clock's grain: a stamp alone is trusted only if it is older than that.
+    /// Returns whether the timestamps are old enough to trust. A file can change twice within the
+    /// granularity of its timestamps.
     fn is_old(self) -> bool {
         let last = self.modified.0.max(self.changed.0);
         Timestamp::now().as_second() - last >= 2
@@ -114,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_once() {
+    fn reports_each_change_once() {
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path().join("cluster.yaml");
         std::fs::write(&path, "a").expect("written");
@@ -123,17 +131,17 @@ mod tests {
         std::fs::write(&path, "b").expect("written");
         assert!(matches!(watch.poll(), Change::Text(text) if text == "b"));
         assert!(matches!(watch.poll(), Change::None));
-        watch.forget();
+        watch.reset();
         assert!(matches!(watch.poll(), Change::Text(text) if text == "b"));
         std::fs::remove_file(&path).expect("removed");
-        assert!(matches!(watch.poll(), Change::Gone));
+        assert!(matches!(watch.poll(), Change::Missing));
         assert!(matches!(watch.poll(), Change::None));
         std::fs::write(&path, "b").expect("written");
         assert!(matches!(watch.poll(), Change::Text(_)));
     }
 
     #[test]
-    fn a_link_to_another_file_is_a_change_though_both_look_alike() {
+    fn detects_a_retargeted_symlink() {
         let dir = tempfile::tempdir().expect("directory");
         let long_ago = SystemTime::now() - Duration::from_secs(3600);
         for name in ["a", "b"] {
@@ -151,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_file_is_read_once() {
+    fn does_not_poll_pipes_or_devices() {
         for path in ["/dev/null", "-"] {
             let mut watch = Watch::new(Path::new(path), "a".into());
             assert!(matches!(watch.poll(), Change::None), "{path}");

@@ -1,27 +1,29 @@
-//! When to start a dead process again: 100 ms, then twice as long each time up to 30 s; afresh after it lived for ten.
+//! The restart delay of a process. It starts at 100 ms, doubles up to 30 s, and resets once the
+//! process has run for 10 s.
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(100);
-const LAST: Duration = Duration::from_secs(30);
-/// A cluster can do without a node that ends that seldom; one that waits for half a minute each time can be its majority.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+const DELAY_MAX: Duration = Duration::from_secs(30);
+/// The uptime after which the delay resets. The cluster tolerates a node that crashes this rarely,
+/// but may need it for a quorum, so it must not wait 30 s each time.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
-/// The delays of one process.
+/// The backoff state of one process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backoff {
     failures: u32,
 }
 
 impl Backoff {
-    /// Notes an end after a life of so long, and says how long to wait.
-    pub fn failed(&mut self, lived: Duration) -> Duration {
-        if lived >= HEALTHY_AFTER {
+    /// Records an exit after `uptime`, and returns the delay before the next start.
+    pub fn failed(&mut self, uptime: Duration) -> Duration {
+        if uptime >= HEALTHY_AFTER {
             self.failures = 0;
         }
-        let delay = FIRST
+        let delay = DELAY_MIN
             .saturating_mul(1_u32.checked_shl(self.failures).unwrap_or(u32::MAX))
-            .min(LAST);
+            .min(DELAY_MAX);
         self.failures = self.failures.saturating_add(1);
         delay
     }
@@ -32,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn delays_double_up_to_thirty_seconds_and_start_afresh_after_a_life_of_ten() {
+    fn delay_doubles_up_to_the_maximum_and_resets() {
         let mut backoff = Backoff::default();
         let mut delays: Vec<u128> = (0..11)
             .map(|_| backoff.failed(Duration::ZERO).as_millis())
@@ -44,7 +46,7 @@ mod tests {
                 100, 200, 400, 800, 1600, 3200, 6400, 12800, 25600, 30000, 30000, 100
             ]
         );
-        let mut worn = Backoff { failures: u32::MAX };
-        assert_eq!(worn.failed(Duration::ZERO), LAST);
+        let mut saturated = Backoff { failures: u32::MAX };
+        assert_eq!(saturated.failed(Duration::ZERO), DELAY_MAX);
     }
 }

@@ -1,16 +1,16 @@
-//! The directory of a local cluster: what lies where, who may touch it, and how files are written.
+//! The directory of a local cluster: its layout, its lock, and helpers that read and write files.
 //!
 //! ```text
-//! DIR/lock              held by the one command that may change what is here; names the operator that looks after the cluster
-//! DIR/cluster.json      the identity, on disk before any node hears of it
-//! DIR/status.json       the KvCluster with its spec in force and its status
-//! DIR/orders.json       what a person ordered beside the spec
-//! DIR/retired/<id>/     what is left of removed nodes, and of clusters that were given up, by cluster id
-//! DIR/tls/              CA, and the operator's certificate
-//! DIR/nodes/<name>/     node.json, place.json, tls files, pid, log, log.1, data/
+//! DIR/lock           held by the command that may change the directory; identifies the operator
+//! DIR/cluster.json   the cluster's identity, written before any node learns it
+//! DIR/status.json    the KvCluster with its applied spec and its status
+//! DIR/orders.json    the operation requests
+//! DIR/retired/<id>/  the files of removed nodes and of reinitialized clusters, by cluster ID
+//! DIR/tls/           the CA and the operator's certificate
+//! DIR/nodes/<name>/  node.json, place.json, TLS files, pid, log, log.1, data/
 //! ```
 //!
-//! What else lies in one of these directories is somebody else's, and is left alone.
+//! Any other files in these directories are left untouched.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -25,35 +25,35 @@ use super::process::Process;
 use super::{Error, tls};
 
 const RETIRED: &str = "retired";
-/// What is added to the name of a file while its next text is written.
-const NEXT: &str = "new";
+/// The extension of the temporary file that [`write_file`] renames into place.
+const TEMPORARY_EXTENSION: &str = "new";
 
-/// Paths below one cluster's directory.
+/// The paths in one cluster's directory.
 #[derive(Clone, Debug)]
 pub struct Dir {
     root: PathBuf,
 }
 
-/// The right to change what lies in a directory; given back when dropped or when the process ends, however it ends.
+/// The exclusive lock on a cluster's directory. It is released on drop or when the process exits.
 #[derive(Debug)]
 pub struct Lock {
     _file: File,
 }
 
 impl Dir {
-    /// Makes the directory unless it is there.
+    /// Opens the directory, creating it if necessary.
     ///
     /// # Errors
-    /// It can't be made, or is no directory.
+    /// Fails if the path cannot be created or is not a directory.
     pub fn create(root: &Path) -> Result<Self, Error> {
-        make_dir(root)?;
+        create_dir(root)?;
         Self::open(root)
     }
 
-    /// A directory that is there.
+    /// Opens an existing directory.
     ///
     /// # Errors
-    /// It is not there.
+    /// Fails if it does not exist.
     pub fn open(root: &Path) -> Result<Self, Error> {
         let root = root.canonicalize().map_err(Error::io("open", root))?;
         Ok(Self { root })
@@ -65,49 +65,49 @@ impl Dir {
         &self.root
     }
 
-    /// The cluster's identity.
+    /// The file with the cluster's identity.
     #[must_use]
     pub fn identity(&self) -> PathBuf {
         self.root.join("cluster.json")
     }
 
-    /// The object with its status.
+    /// The file with the `KvCluster` and its status.
     #[must_use]
     pub fn status(&self) -> PathBuf {
         self.root.join("status.json")
     }
 
-    /// What a person ordered.
+    /// The file with the operation requests.
     #[must_use]
     pub fn operations(&self) -> PathBuf {
         self.root.join("orders.json")
     }
 
-    /// Held by who changes them.
+    /// The lock file that serializes updates of the operation requests.
     #[must_use]
     pub fn operations_lock(&self) -> PathBuf {
         self.root.join("orders.json.lock")
     }
 
-    /// What is left of nodes and clusters that are no more.
+    /// The directory for the files of a cluster's removed nodes, or of a reinitialized cluster.
     #[must_use]
     pub fn retired(&self, cluster_id: &str) -> PathBuf {
         self.root.join(RETIRED).join(cluster_id)
     }
 
-    /// CA and operator certificate.
+    /// The directory with the CA and the operator's certificate.
     #[must_use]
     pub fn tls(&self) -> PathBuf {
         self.root.join("tls")
     }
 
-    /// All nodes.
+    /// The parent of the node directories.
     #[must_use]
     pub fn nodes(&self) -> PathBuf {
         self.root.join("nodes")
     }
 
-    /// One node.
+    /// The directory of one node.
     #[must_use]
     pub fn node(&self, name: &str) -> NodeDir {
         NodeDir {
@@ -115,10 +115,11 @@ impl Dir {
         }
     }
 
-    /// The folders of nodes, by the numbers in their names. A disk of its own has `lost+found` beside them, and people put files there.
+    /// Lists the node directories, sorted by the number at the end of their names. Other entries,
+    /// such as `lost+found` or the user's files, are skipped.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if the directory cannot be read.
     pub fn node_dirs(&self) -> Result<Vec<NodeDir>, Error> {
         let nodes = entries(&self.nodes())?.into_iter().map(NodeDir::at);
         let mut found = BTreeMap::new();
@@ -136,7 +137,8 @@ impl Dir {
         self.root.join("lock")
     }
 
-    /// Takes the lock. It writes nothing, so that a cluster can be stopped whose disk is full or read-only.
+    /// Acquires the lock. This writes no data, so that a cluster on a full or read-only disk can
+    /// still be stopped.
     ///
     /// # Errors
     /// [`Error::Locked`] if another process holds it.
@@ -164,41 +166,42 @@ impl Dir {
         }
     }
 
-    /// Takes the lock for the operator that looks after the cluster, which is the one to ask for its end.
+    /// Acquires the lock and records this process as the operator, so that `stop` can signal it.
     ///
     /// # Errors
-    /// As [`Self::lock`], or what the system says.
+    /// Fails like [`Self::lock`], or if the lock file cannot be written.
     pub fn lock_as_operator(&self) -> Result<Lock, Error> {
         let lock = self.lock()?;
         Process::current()?.write(&self.lock_file())?;
         Ok(lock)
     }
 
-    /// The operator that looks after the cluster, if one does.
+    /// Returns the cluster's operator process, if one is running.
     #[must_use]
     pub fn operator(&self) -> Option<Process> {
-        let noted = Process::read(&self.lock_file()).ok().flatten();
-        noted.filter(Process::is_alive)
+        let recorded = Process::read(&self.lock_file()).ok().flatten();
+        recorded.filter(Process::is_alive)
     }
 
-    /// Deletes the cluster of this name, and directories that are empty then. What says that there is one goes last: cut short, this can be done again.
+    /// Deletes the files of the named cluster, and any directories that become empty. The files
+    /// that identify the cluster are deleted last, so an interrupted deletion can be repeated.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails on an I/O error.
     pub fn delete(&self, cluster: &str) -> Result<(), Error> {
         let is_node = |node: &&NodeDir| {
             let name = node.name().rsplit_once('-');
             name.is_some_and(|(name, _)| name == cluster)
         };
         for node in self.node_dirs()?.iter().filter(is_node) {
-            remove_if_there(node.root())?;
+            remove_if_exists(node.root())?;
         }
         let retired = self.root.join(RETIRED);
         for path in entries(&retired)? {
             let name = path.file_name().and_then(|name| name.to_str());
-            // By cluster id.
+            // Only directories that are named after a cluster ID are ours.
             if name.is_some_and(|name| Uuid::try_parse(name).is_ok()) {
-                remove_if_there(&path)?;
+                remove_if_exists(&path)?;
             }
         }
         let mut files = tls::files(self).to_vec();
@@ -209,26 +212,26 @@ impl Dir {
             self.status(),
         ]);
         for file in files {
-            remove_if_there(&file.with_added_extension(NEXT))?;
-            remove_if_there(&file)?;
+            remove_if_exists(&file.with_added_extension(TEMPORARY_EXTENSION))?;
+            remove_if_exists(&file)?;
         }
-        remove_if_there(&self.lock_file())?;
-        for folder in [&self.nodes(), &retired, &self.tls(), &self.root] {
-            // Others' files may be in it, or a disk be mounted there.
-            let _ = fs::remove_dir(folder);
+        remove_if_exists(&self.lock_file())?;
+        for dir_path in [&self.nodes(), &retired, &self.tls(), &self.root] {
+            // This fails if the directory contains unrelated files or is a mount point.
+            let _ = fs::remove_dir(dir_path);
         }
         Ok(())
     }
 }
 
-/// Paths of one node.
+/// The paths in one node's directory.
 #[derive(Clone, Debug)]
 pub struct NodeDir {
     root: PathBuf,
 }
 
 impl NodeDir {
-    /// The paths below a node's directory.
+    /// Wraps the path of a node's directory.
     #[must_use]
     pub const fn at(root: PathBuf) -> Self {
         Self { root }
@@ -247,37 +250,37 @@ impl NodeDir {
         name.unwrap_or_default()
     }
 
-    /// What the node is told.
+    /// The node's configuration file.
     #[must_use]
     pub fn config(&self) -> PathBuf {
         self.root.join("node.json")
     }
 
-    /// What the operator notes of it.
+    /// The operator's metadata about the node.
     #[must_use]
-    pub fn place(&self) -> PathBuf {
+    pub fn meta(&self) -> PathBuf {
         self.root.join("place.json")
     }
 
-    /// What the node keeps.
+    /// The node's data directory.
     #[must_use]
     pub fn data(&self) -> PathBuf {
         self.root.join("data")
     }
 
-    /// What the node writes to its standard output and error.
+    /// The file that receives the node's standard output and standard error.
     #[must_use]
     pub fn log(&self) -> PathBuf {
         self.root.join("log")
     }
 
-    /// The log before that.
+    /// The previous, rotated log.
     #[must_use]
     pub fn old_log(&self) -> PathBuf {
         self.root.join("log.1")
     }
 
-    /// The node's process.
+    /// The node's PID file.
     #[must_use]
     pub fn pid(&self) -> PathBuf {
         self.root.join("pid")
@@ -289,14 +292,14 @@ impl NodeDir {
         self.root.join("node.crt")
     }
 
-    /// Its key.
+    /// The node's private key.
     #[must_use]
     pub fn key(&self) -> PathBuf {
         self.root.join("node.key")
     }
 }
 
-/// What lies in a directory; nothing if there is none.
+/// Lists a directory. Returns an empty list if it does not exist.
 fn entries(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let all = fs::read_dir(path).and_then(|all| all.map(|one| Ok(one?.path())).collect());
     match all {
@@ -305,11 +308,11 @@ fn entries(path: &Path) -> Result<Vec<PathBuf>, Error> {
     }
 }
 
-/// Makes a directory for its owner alone, and those above it.
+/// Creates a directory and its parents with mode 0700.
 ///
 /// # Errors
-/// What the system says.
-pub fn make_dir(path: &Path) -> Result<(), Error> {
+/// Fails on an I/O error.
+pub fn create_dir(path: &Path) -> Result<(), Error> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -317,11 +320,11 @@ pub fn make_dir(path: &Path) -> Result<(), Error> {
         .map_err(Error::io("create", path))
 }
 
-/// Moves a file or directory, if it is there.
+/// Moves a file or directory, if it exists.
 ///
 /// # Errors
-/// What the system says.
-pub fn move_if_there(from: &Path, to: &Path) -> Result<(), Error> {
+/// Fails on an I/O error.
+pub fn move_if_exists(from: &Path, to: &Path) -> Result<(), Error> {
     match fs::rename(from, to) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(Error::io("move", from)(error))
@@ -330,11 +333,11 @@ pub fn move_if_there(from: &Path, to: &Path) -> Result<(), Error> {
     }
 }
 
-/// Removes a file or directory with all that is in it, if it is there.
+/// Removes a file, or a directory with its contents, if it exists.
 ///
 /// # Errors
-/// What the system says.
-pub fn remove_if_there(path: &Path) -> Result<(), Error> {
+/// Fails on an I/O error.
+pub fn remove_if_exists(path: &Path) -> Result<(), Error> {
     let removed = if path.is_dir() {
         fs::remove_dir_all(path)
     } else {
@@ -348,13 +351,13 @@ pub fn remove_if_there(path: &Path) -> Result<(), Error> {
     }
 }
 
-/// Replaces a file whole: after a crash there is the old text or the new one, and once this has returned the new one. Only
-/// its owner may read it.
+/// Replaces a file atomically and durably, with mode 0600. After a crash, the file has either the
+/// old or the new content.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error.
 pub fn write_file(path: &Path, text: &[u8]) -> Result<(), Error> {
-    let temporary = path.with_added_extension(NEXT);
+    let temporary = path.with_added_extension(TEMPORARY_EXTENSION);
     let write = || -> io::Result<()> {
         let mut file = OpenOptions::new()
             .write(true)
@@ -373,11 +376,13 @@ pub fn write_file(path: &Path, text: &[u8]) -> Result<(), Error> {
     write().map_err(Error::io("write", path))
 }
 
-/// Writes over a file in its place, which takes no room that it has not: for what a node needs to start on a full disk, and what may be found torn.
+/// Overwrites a file in place, which needs no additional disk space but is not atomic. Use it for
+/// files that must be written to start a node on a full disk, and whose readers tolerate torn
+/// writes.
 ///
 /// # Errors
-/// What the system says.
-pub fn write_over(path: &Path, text: &[u8]) -> Result<(), Error> {
+/// Fails on an I/O error.
+pub fn overwrite_in_place(path: &Path, text: &[u8]) -> Result<(), Error> {
     let write = || -> io::Result<()> {
         let mut file = OpenOptions::new()
             .write(true)
@@ -387,16 +392,16 @@ pub fn write_over(path: &Path, text: &[u8]) -> Result<(), Error> {
             .open(path)?;
         file.write_all(text)?;
         file.set_len(text.len() as u64)?;
-        // Of a disk that fails later only what has reached it can still be read.
+        // If the disk fails later, only synced data can still be read.
         file.sync_all()
     };
     write().map_err(Error::io("write", path))
 }
 
-/// A file's text, or `None` if there is no such file. Refuses what no file of ours is as long as.
+/// Reads a text file. Returns `None` if it does not exist.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error, or if the file exceeds 4 MiB, which none of our files does.
 pub fn read_file(path: &Path) -> Result<Option<String>, Error> {
     const BYTES_MAX: u64 = 4 << 20;
     let read = || -> io::Result<String> {
@@ -407,7 +412,7 @@ pub fn read_file(path: &Path) -> Result<Option<String>, Error> {
         if text.len() as u64 > BYTES_MAX {
             return Err(io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                "longer than 4 MiB",
+                "the file is larger than 4 MiB",
             ));
         }
         Ok(text)
@@ -424,7 +429,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_the_clusters_outlives_it() {
+    fn delete_keeps_unrelated_files() {
         let root = tempfile::tempdir().expect("directory");
         let dir = Dir::create(root.path()).expect("created");
         let id = Uuid::new_v4().to_string();
@@ -448,7 +453,7 @@ mod tests {
         ];
         for file in ours.iter().chain(&others) {
             let path = root.path().join(file);
-            fs::create_dir_all(path.parent().expect("a folder")).expect("created");
+            fs::create_dir_all(path.parent().expect("a parent")).expect("created");
             fs::write(path, "").expect("written");
         }
         let nodes = dir.node_dirs().expect("read");

@@ -1,185 +1,188 @@
-//! What the local platform runs into. Every text is a sentence that says what to do, or the system's own words.
+//! The errors of the local platform, with advice for the user.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::exit::Exit;
 
-/// Why something could not be done.
+/// An error from the local platform.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file or directory.
-    #[error("can't {verb} {}", path.display())]
+    /// An operation on a file or directory failed.
+    #[error("cannot {verb} {}", path.display())]
     Io {
-        /// What was tried.
+        /// The operation, such as "open".
         verb: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Another operator works here.
+    /// Another `kv-operator` holds the directory lock.
     #[error(
-        "{} is in use by another kv-operator{}: stop that one first (Ctrl-C there, or `kv-operator local stop --dir {}`)",
+        "{} is in use by another kv-operator{}; stop it first with Ctrl-C or `kv-operator local stop --dir {}`",
         dir.display(), pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(), dir.display()
     )]
     Locked {
         /// The cluster's directory.
         dir: PathBuf,
-        /// Who holds the lock.
+        /// The lock holder's PID, if it is the cluster's operator.
         pid: Option<u32>,
     },
-    /// A second process for a node, or one that can't be found to be stopped.
-    #[error("another process{} runs the node in {}", pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(), dir.display())]
-    NodeRuns {
+    /// A node's directory is locked by a process that this operator does not supervise or cannot
+    /// find.
+    #[error("another process{} is running the node in {}; stop that process first", pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(), dir.display())]
+    NodeLocked {
         /// The node's directory.
         dir: PathBuf,
-        /// Who holds its lock.
+        /// The lock holder's PID, if known.
         pid: Option<u32>,
     },
-    /// A file of ours that is not as we write it.
-    #[error("{} is damaged: {}", path.display(), remedy(path))]
-    Damaged {
+    /// A file cannot be parsed.
+    #[error("{} is corrupt ({})", path.display(), remedy(path))]
+    Corrupt {
         /// The file.
         path: PathBuf,
-        /// Where.
+        /// The parse error.
         source: serde_json::Error,
     },
-    /// A file of a newer operator.
-    #[error("{} has format {found}, this kv-operator knows formats up to {known}: use the newer kv-operator", path.display())]
-    Newer {
+    /// A file was written by a newer operator.
+    #[error("{} has format {found}, but this kv-operator supports only formats up to {supported}; use a newer kv-operator", path.display())]
+    UnsupportedFormat {
         /// The file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u32,
-        /// Ours.
-        known: u32,
+        /// The newest supported format version.
+        supported: u32,
     },
-    /// The directory belongs to a cluster of another name.
-    #[error("{} holds cluster {found:?}, not {wanted:?}: choose another --dir, or put the name back", dir.display())]
+    /// The directory belongs to a cluster with another name.
+    #[error("{} holds cluster {found:?}, not {expected:?}; choose another --dir, or restore metadata.name", dir.display())]
     OtherCluster {
         /// The directory.
         dir: PathBuf,
-        /// The cluster that lives there.
+        /// The name of the cluster in the directory.
         found: String,
-        /// The cluster that was asked for.
-        wanted: String,
+        /// The name in the manifest.
+        expected: String,
     },
-    /// An identity is never replaced.
-    #[error("{} already holds the identity of another cluster: choose another --dir", path.display())]
-    IdentityTaken {
+    /// The directory already has another cluster ID, which is never overwritten.
+    #[error("{} already holds the identity of another cluster; choose another --dir", path.display())]
+    IdentityConflict {
         /// The file.
         path: PathBuf,
     },
-    /// A step came before the identity.
-    #[error("{} is missing: put it back from a backup; without it nothing is known of the cluster", path.display())]
+    /// A step needs the identity file, which does not exist.
+    #[error("{} is missing; it holds the cluster's identity, so restore it from a backup", path.display())]
     IdentityMissing {
         /// The file.
         path: PathBuf,
     },
-    /// A certificate can't be made.
-    #[error("can't make the certificate {}", path.display())]
+    /// A certificate cannot be generated.
+    #[error("cannot generate the certificate {}", path.display())]
     Certificate {
         /// The file.
         path: PathBuf,
-        /// What the library says.
+        /// The underlying error.
         source: rcgen::Error,
     },
-    /// Another program listens where a node should.
+    /// Another program is listening on a node's port.
     #[error(
-        "port {port} of {node} is taken by another program: end that one; {node} then starts by itself"
+        "port {port} of {node} is in use by another program; stop that program, and {node} will start automatically"
     )]
-    PortTaken {
+    PortInUse {
         /// The node.
         node: String,
         /// The port.
         port: u16,
     },
-    /// No port is left.
-    #[error("no free port was found on 127.0.0.1")]
+    /// No port is free.
+    #[error("cannot find a free port on 127.0.0.1")]
     NoFreePort(#[source] io::Error),
-    /// The program that runs nodes is not there.
+    /// The `kv-node` binary was not found.
     #[error(
-        "kv-node was not found beside kv-operator nor in PATH: build it (`cargo build -p kv-node`) or say --node-binary PATH"
+        "kv-node was not found next to kv-operator or in PATH; build it with `cargo build -p kv-node`, or pass --node-binary"
     )]
     NoNodeBinary,
-    /// What was named as the program that runs nodes is none.
-    #[error("{} is not a program: say --node-binary with the path of kv-node", path.display())]
-    NotAProgram {
-        /// What was named.
+    /// The `--node-binary` path is not an executable file.
+    #[error("{} is not an executable file; pass the path of kv-node to --node-binary", path.display())]
+    NotExecutable {
+        /// The path that the user gave.
         path: PathBuf,
     },
-    /// Nodes run that should not.
-    #[error("{} still runs: stop the cluster first with `kv-operator local stop --dir {}`", nodes.join(", "), dir.display())]
+    /// The command requires a stopped cluster.
+    #[error("nodes are still running: {}; stop the cluster first with `kv-operator local stop --dir {}`", nodes.join(", "), dir.display())]
     StillRunning {
-        /// Their names.
+        /// The names of the running nodes.
         nodes: Vec<String>,
         /// The cluster's directory.
         dir: PathBuf,
     },
-    /// No cluster lives there.
-    #[error("{} holds no cluster: give the directory that `kv-operator local` printed", dir.display())]
+    /// The directory contains no cluster.
+    #[error("{} contains no cluster; set --dir to the directory that `kv-operator local` printed at startup", dir.display())]
     NoCluster {
         /// The directory.
         dir: PathBuf,
     },
-    /// A process can't be signalled.
-    #[error("can't signal {node} (pid {pid})")]
+    /// A process cannot be signalled.
+    #[error("cannot signal {node} (pid {pid})")]
     Signal {
         /// The node.
         node: String,
-        /// Its process.
+        /// The process ID.
         pid: u32,
-        /// What the system says.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
-/// What to do about a file of ours that is damaged. Only the identity can't do without a backup.
+/// Returns the remedy for a corrupt file. Only the identity cannot be recovered without a backup.
 fn remedy(path: &Path) -> &'static str {
     match path.file_name().and_then(|name| name.to_str()) {
-        Some("status.json" | "orders.json" | "place.json") => "move it away, and it is made anew",
+        Some("status.json" | "orders.json" | "place.json") => {
+            "move it away, and it will be recreated"
+        }
         Some("authorities.json") => {
-            "stop the cluster and move the folder that it is in away: certificates are made anew"
+            "stop the cluster and move the file's directory away, and the certificates will be recreated"
         }
         Some("node.json") => {
-            "restore it from a backup, or move the folder that it is in away and `replace` the node"
+            "restore it from a backup, or move the file's directory away and `replace` the node"
         }
-        _ => "restore it from a backup, or delete the cluster and make it anew",
+        _ => "restore it from a backup, or delete the cluster and create it again",
     }
 }
 
 impl Error {
-    /// Makes an I/O error of the system's word.
+    /// Returns a function that wraps an I/O error with the operation and its path.
     pub fn io(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io { verb, path, source }
     }
 
-    /// The exit status that ends the program with this error.
+    /// Returns the exit status for this error.
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
             Self::Io { source, .. } => Exit::from_io(source),
-            Self::Locked { .. } | Self::NodeRuns { .. } | Self::StillRunning { .. } => {
+            Self::Locked { .. } | Self::NodeLocked { .. } | Self::StillRunning { .. } => {
                 Exit::TemporaryFailure
             }
-            Self::Damaged { .. } => Exit::DataError,
-            Self::Newer { .. }
+            Self::Corrupt { .. } => Exit::DataError,
+            Self::UnsupportedFormat { .. }
             | Self::OtherCluster { .. }
-            | Self::IdentityTaken { .. }
+            | Self::IdentityConflict { .. }
             | Self::IdentityMissing { .. } => Exit::Configuration,
             Self::Certificate { .. } => Exit::Software,
-            Self::PortTaken { .. }
+            Self::PortInUse { .. }
             | Self::NoFreePort(_)
             | Self::NoNodeBinary
-            | Self::NotAProgram { .. } => Exit::Unavailable,
+            | Self::NotExecutable { .. } => Exit::Unavailable,
             Self::NoCluster { .. } => Exit::NoInput,
             Self::Signal { .. } => Exit::NoPermission,
         }
     }
 
-    /// What to do, where the text does not say it yet.
+    /// Returns the next step for the user, if the error message does not include one.
     #[must_use]
     pub fn advice(&self) -> Option<&'static str> {
         let Self::Io { source, .. } = self else {
@@ -190,14 +193,14 @@ impl Error {
                 Some("free some space on that disk and try again")
             }
             io::ErrorKind::PermissionDenied => {
-                Some("give this user the right to it, or choose another --dir")
+                Some("grant this user access to it, or choose another --dir")
             }
-            io::ErrorKind::ReadOnlyFilesystem => Some("choose a --dir that can be written"),
+            io::ErrorKind::ReadOnlyFilesystem => Some("choose a writable --dir"),
             io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
                 Some("choose a --dir that is a directory")
             }
             io::ErrorKind::NotFound => Some("check the path"),
-            _ => Some("check the disk and the kernel's log"),
+            _ => Some("check the disk and the kernel log"),
         }
     }
 }
@@ -207,11 +210,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_is_told_to_delete_a_cluster_for_a_file_that_is_made_anew() {
-        let said = |path: &str| {
-            let source = serde_json::from_str::<u8>("{").expect_err("no number");
+    fn never_advises_deleting_the_cluster_for_a_recoverable_file() {
+        let message = |path: &str| {
+            let source = serde_json::from_str::<u8>("{").expect_err("invalid JSON");
             let path = path.into();
-            Error::Damaged { path, source }.to_string()
+            Error::Corrupt { path, source }.to_string()
         };
         for path in [
             "status.json",
@@ -220,9 +223,12 @@ mod tests {
             "nodes/rides-1/node.json",
             "nodes/rides-1/place.json",
         ] {
-            let said = said(path);
-            assert!(said.contains("away") && !said.contains("delete"), "{said}");
+            let message = message(path);
+            assert!(
+                message.contains("away") && !message.contains("delete"),
+                "{message}"
+            );
         }
-        assert!(said("cluster.json").contains("restore it from a backup"));
+        assert!(message("cluster.json").contains("restore it from a backup"));
     }
 }

@@ -1,4 +1,4 @@
-//! `cluster.json`: the identity that is chosen once and outlives every node.
+//! `cluster.json`: the cluster's identity, which is generated once and outlives every node.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,22 +8,22 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use super::dir::{read_file, write_file};
 
-/// The newest format of `cluster.json` that is known here.
+/// The newest supported format version of `cluster.json`.
 pub const FORMAT: u32 = 2;
 
 /// The identity of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct IdentityFile {
-    /// Format of this file.
+    /// The format version of this file.
     pub format: u32,
-    /// The cluster's id, a UUID; never changes.
+    /// The cluster's ID, a UUID that never changes.
     pub cluster_id: String,
-    /// Its name, as in `metadata.name`.
+    /// The cluster's `metadata.name`.
     pub name: String,
-    /// Whether nodes may hold data: set before the one `Bootstrap` call.
+    /// Whether nodes may hold data. It is set before the `Bootstrap` call.
     pub is_formed: bool,
-    /// The nodes that the call names; empty until then, and in format 1.
+    /// The initial members in the `Bootstrap` call. Empty before that call, and in format 1.
     #[serde(default)]
     pub founders: BTreeSet<u64>,
 }
@@ -33,39 +33,39 @@ struct Format {
     format: u32,
 }
 
-/// The identity, or `None` if there is none yet.
+/// Reads the identity. Returns `None` if there is none yet.
 ///
 /// # Errors
-/// The file is damaged, or newer than this program.
+/// Fails if the file is unreadable, corrupt or in a newer format.
 pub fn read(path: &Path) -> Result<Option<IdentityFile>, Error> {
     let Some(text) = read_file(path)? else {
         return Ok(None);
     };
-    let damaged = |source| Error::Damaged {
+    let corrupt = |source| Error::Corrupt {
         path: path.to_owned(),
         source,
     };
-    let Format { format } = serde_json::from_str(&text).map_err(damaged)?;
+    let Format { format } = serde_json::from_str(&text).map_err(corrupt)?;
     if format > FORMAT {
-        return Err(Error::Newer {
+        return Err(Error::UnsupportedFormat {
             path: path.to_owned(),
             found: format,
-            known: FORMAT,
+            supported: FORMAT,
         });
     }
-    serde_json::from_str(&text).map(Some).map_err(damaged)
+    serde_json::from_str(&text).map(Some).map_err(corrupt)
 }
 
-/// Keeps an identity, in the newest format; it is on stable storage when this returns.
+/// Writes the identity durably, in the newest format.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error.
 pub fn write(path: &Path, identity: &IdentityFile) -> Result<(), Error> {
     let identity = IdentityFile {
         format: FORMAT,
         ..identity.clone()
     };
-    let text = serde_json::to_vec_pretty(&identity).map_err(|source| Error::Damaged {
+    let text = serde_json::to_vec_pretty(&identity).map_err(|source| Error::Corrupt {
         path: path.to_owned(),
         source,
     })?;
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_of_format_1_is_still_read() {
+    fn reads_format_1() {
         let text = "{\n  \"format\": 1,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true\n}";
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path().join("cluster.json");
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_of_format_2_is_frozen() {
+    fn format_2_is_frozen() {
         let text = "{\n  \"format\": 2,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true,\n  \"founders\": [\n    1,\n    3\n  ]\n}";
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path().join("cluster.json");
@@ -110,20 +110,20 @@ mod tests {
     }
 
     #[test]
-    fn newer_and_damaged_files_are_told_apart() {
+    fn distinguishes_newer_from_corrupt_files() {
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path().join("cluster.json");
         assert_eq!(read(&path).expect("no file"), None);
         std::fs::write(&path, "{\"format\": 3, \"whatever\": 1}").expect("written");
         assert!(matches!(
             read(&path),
-            Err(Error::Newer {
+            Err(Error::UnsupportedFormat {
                 found: 3,
-                known: 2,
+                supported: 2,
                 ..
             })
         ));
         std::fs::write(&path, "{\"format\": 1").expect("written");
-        assert!(matches!(read(&path), Err(Error::Damaged { .. })));
+        assert!(matches!(read(&path), Err(Error::Corrupt { .. })));
     }
 }

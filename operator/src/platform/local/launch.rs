@@ -1,12 +1,16 @@
-//! Starting a node's process so that it outlives the operator.
+//! Starts a node's process so that it outlives the operator.
 //!
 //! ```text
-//! kv-operator local ──lock, spawn──► kv-operator node-launcher ──setsid, pid file, exec──► kv-node run --config …
+//! kv-operator local ──lock, spawn──► kv-operator node-launcher ──setsid, PID file, exec──► kv-node
 //! ```
 //!
-//! The launcher becomes the node: same pid, same start time. It writes the pid file itself, so that an operator killed right
-//! after the spawn leaves no process that nobody knows of; and it inherits a lock on the node's folder that stays with the
-//! process for life. So a second process for the same node can't come up, and whoever finds the lock free knows that there is none.
+//! The launcher execs the node, so both have the same PID and start time. The launcher writes the
+//! PID file itself, so no untracked process remains if the operator is killed right after the
+//! spawn.
+//!
+//! The launcher also inherits a lock on the node's directory, which the process holds until it
+//! exits. This prevents a second process for the same node, and a free lock proves that none is
+//! running.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -20,75 +24,76 @@ use rustix::fs::FlockOperation;
 use rustix::io::{FdFlags, fcntl_setfd};
 
 use super::Error;
-use super::dir::{NodeDir, make_dir};
+use super::dir::{NodeDir, create_dir};
 use super::log;
 use super::process::Process;
 
-/// The hidden subcommand.
+/// The name of the launcher's hidden subcommand.
 pub const SUBCOMMAND: &str = "node-launcher";
 
-/// The programs that a start takes.
+/// The binaries needed to start a node.
 #[derive(Clone, Debug)]
-pub struct Programs {
+pub struct Binaries {
     /// `kv-node`.
     pub node: PathBuf,
     /// `kv-operator`, for its hidden subcommand.
     pub launcher: PathBuf,
 }
 
-impl Programs {
-    /// `kv-node` as named, or beside this program, or in `PATH`.
+impl Binaries {
+    /// Finds `kv-node` at the given path, or else next to this program or in `PATH`.
     ///
     /// # Errors
-    /// It is not there.
-    pub fn find(named: Option<&Path>) -> Result<Self, Error> {
-        // Still this very program when its file has been replaced.
+    /// Fails if there is no such executable.
+    pub fn find(explicit: Option<&Path>) -> Result<Self, Error> {
+        // This path refers to the running binary even after its file has been replaced.
         let launcher = PathBuf::from("/proc/self/exe");
-        if let Some(path) = named {
-            let not_one = || Error::NotAProgram {
+        if let Some(path) = explicit {
+            let not_executable = || Error::NotExecutable {
                 path: path.to_owned(),
             };
             let node = path
                 .canonicalize()
                 .ok()
-                .filter(|path| is_program(path))
-                .ok_or_else(not_one)?;
+                .filter(|path| is_executable(path))
+                .ok_or_else(not_executable)?;
             return Ok(Self { node, launcher });
         }
-        let beside = std::env::current_exe()
+        let sibling = std::env::current_exe()
             .ok()
             .and_then(|exe| Some(exe.parent()?.join("kv-node")));
         let paths = std::env::var_os("PATH").unwrap_or_default();
         let in_path = std::env::split_paths(&paths).map(|dir| dir.join("kv-node"));
-        let node = beside
+        let node = sibling
             .into_iter()
             .chain(in_path)
-            .find(|path| is_program(path))
+            .find(|path| is_executable(path))
             .ok_or(Error::NoNodeBinary)?;
         Ok(Self { node, launcher })
     }
 }
 
-fn is_program(path: &Path) -> bool {
+fn is_executable(path: &Path) -> bool {
     path.is_file() && rustix::fs::access(path, rustix::fs::Access::EXEC_OK).is_ok()
 }
 
-/// For how many processors a node has threads; whoever starts the operator may say it for all nodes.
+/// The environment variable with a node's core count. If it is set for the operator, it applies to
+/// all nodes.
 const THREADS: &str = "RINGKV_THREADS";
 
-/// The part of this machine's processors that each of so many nodes gets: with threads for all of them in each node, nodes would mostly wait for one
-/// another.
+/// Returns each node's share of this machine's cores. If every node used all cores, the nodes would
+/// mostly wait for one another.
 fn threads(nodes: usize) -> usize {
     let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
     processors.div_ceil(nodes.max(1))
 }
 
-/// Starts a node, one of so many here. Returns as soon as its launcher runs.
+/// Starts one of the `nodes` nodes on this machine. Returns as soon as the launcher is running.
 ///
 /// # Errors
-/// Another process runs this node, or what the system says.
-pub fn spawn(programs: &Programs, node: &NodeDir, nodes: usize) -> Result<Child, Error> {
-    make_dir(&node.data())?;
+/// Fails if another process is running this node, or on an I/O error.
+pub fn spawn(binaries: &Binaries, node: &NodeDir, nodes: usize) -> Result<Child, Error> {
+    create_dir(&node.data())?;
     log::rotate(node).map_err(Error::io("rotate", &node.log()))?;
     let log = File::options()
         .append(true)
@@ -97,33 +102,33 @@ pub fn spawn(programs: &Programs, node: &NodeDir, nodes: usize) -> Result<Child,
         .map_err(Error::io("open", &node.log()))?;
     let errors = log.try_clone().map_err(Error::io("open", &node.log()))?;
     let threads = std::env::var_os(THREADS).unwrap_or_else(|| threads(nodes).to_string().into());
-    // The child has it, too, and keeps it.
-    let _lock = hold(node)?;
-    Command::new(&programs.launcher)
+    // The child inherits the lock and keeps it.
+    let _lock = lock(node)?;
+    Command::new(&binaries.launcher)
         .env(THREADS, threads)
         .arg(SUBCOMMAND)
         .arg("--config")
         .arg(node.config())
         .arg("--node-binary")
-        .arg(&programs.node)
+        .arg(&binaries.node)
         .stdin(Stdio::null())
         .stdout(log)
         .stderr(errors)
         .current_dir(node.root())
         .spawn()
-        .map_err(Error::io("start", &programs.node))
+        .map_err(Error::io("start", &binaries.node))
 }
 
-/// The launcher: returns only if the node can't be started.
+/// Runs the launcher, which execs the node. Returns only on failure.
 ///
 /// # Errors
-/// The system refuses.
-pub fn become_node(config: &Path, node_binary: &Path) -> Result<Infallible, Error> {
+/// Fails if a system call fails.
+pub fn exec_node(config: &Path, node_binary: &Path) -> Result<Infallible, Error> {
     let root = config.parent().unwrap_or(Path::new("/"));
     let node = NodeDir::at(root.to_owned());
-    // In a session of its own a terminal's signals don't reach it.
+    // A new session shields the node from the terminal's signals.
     rustix::process::setsid()
-        .map_err(|errno| Error::io("leave the session of", root)(errno.into()))?;
+        .map_err(|errno| Error::io("create a session for", root)(errno.into()))?;
     Process::current()?.write(&node.pid())?;
     let error = Command::new(node_binary)
         .arg("run")
@@ -133,29 +138,32 @@ pub fn become_node(config: &Path, node_binary: &Path) -> Result<Infallible, Erro
     Err(Error::io("run", node_binary)(error))
 }
 
-/// Whether a process runs a node, or is about to. Only for who holds the lock of the cluster: a start at the same time would find the folder locked.
+/// Returns whether a process is running or starting the node. The caller must hold the cluster's
+/// lock, because this check briefly locks the node's directory and would make a concurrent start
+/// fail.
 ///
 /// # Errors
-/// What the system says.
-pub fn is_held(node: &NodeDir) -> Result<bool, Error> {
-    match hold(node) {
+/// Fails on an I/O error.
+pub fn is_locked(node: &NodeDir) -> Result<bool, Error> {
+    match lock(node) {
         Ok(_) => Ok(false),
-        Err(Error::NodeRuns { .. }) => Ok(true),
+        Err(Error::NodeLocked { .. }) => Ok(true),
         Err(Error::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
 }
 
-/// Locks a node's folder until this process and those that it starts meanwhile, whatever they become, have closed it or ended.
-fn hold(node: &NodeDir) -> Result<File, Error> {
+/// Locks a node's directory. Children spawned while the file is open inherit the lock, even across
+/// `exec`. It is released when all of them have closed the file or exited.
+fn lock(node: &NodeDir) -> Result<File, Error> {
     let root = node.root();
-    let folder = File::open(root).map_err(Error::io("open", root))?;
-    match rustix::fs::flock(&folder, FlockOperation::NonBlockingLockExclusive) {
+    let directory = File::open(root).map_err(Error::io("open", root))?;
+    match rustix::fs::flock(&directory, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
-            return Err(Error::NodeRuns {
+            return Err(Error::NodeLocked {
                 dir: root.to_owned(),
-                // Of a disk that fails it may not be readable, and the lock says enough.
+                // The PID file may be unreadable on a failing disk. The lock is proof enough.
                 pid: Process::read(&node.pid())
                     .ok()
                     .flatten()
@@ -164,8 +172,8 @@ fn hold(node: &NodeDir) -> Result<File, Error> {
         }
         Err(errno) => return Err(Error::io("lock", root)(errno.into())),
     }
-    // Open across exec, on purpose.
-    fcntl_setfd(&folder, FdFlags::empty())
-        .map_err(|errno| Error::io("keep open", root)(errno.into()))?;
-    Ok(folder)
+    // Clear close-on-exec, so that the node inherits the lock.
+    fcntl_setfd(&directory, FdFlags::empty())
+        .map_err(|errno| Error::io("clear close-on-exec for", root)(errno.into()))?;
+    Ok(directory)
 }

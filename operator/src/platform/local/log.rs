@@ -1,4 +1,4 @@
-//! What a node wrote: kept within a bound, and its last words.
+//! Rotates a node's log and reads its last line.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,17 +10,17 @@ use super::dir::NodeDir;
 
 /// A log longer than this becomes `log.1` when its node starts.
 const ROTATE_AT_START_BYTES: u64 = 1 << 20;
-/// A log longer than this is copied to `log.1` and emptied while its node runs.
+/// A log longer than this is copied to `log.1` and truncated while its node is running.
 const ROTATE_WHILE_RUNNING_BYTES: u64 = 64 << 20;
-/// Last words are looked for in this much of the end.
+/// The number of bytes at the end of the log in which to search for the last line.
 const TAIL_BYTES: u64 = 16 << 10;
-/// And cut after this many characters.
+/// The last line is truncated to this many characters.
 const LINE_CHARS_MAX: usize = 800;
 
-/// Makes room before a start.
+/// Rotates a long log before its node starts.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error.
 pub fn rotate(node: &NodeDir) -> io::Result<()> {
     if length(&node.log()) > ROTATE_AT_START_BYTES {
         fs::rename(node.log(), node.old_log())
@@ -29,10 +29,11 @@ pub fn rotate(node: &NodeDir) -> io::Result<()> {
     }
 }
 
-/// Makes room while the node runs. It appends, so that emptying the file is safe; lines written during the copy may be lost.
+/// Rotates a long log while its node is running. Truncation is safe because the node appends, but
+/// lines written during the copy may be lost.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error.
 pub fn trim(node: &NodeDir) -> io::Result<()> {
     if length(&node.log()) <= ROTATE_WHILE_RUNNING_BYTES {
         return Ok(());
@@ -45,7 +46,7 @@ fn length(path: &Path) -> u64 {
     fs::metadata(path).map_or(0, |metadata| metadata.len())
 }
 
-/// The last line that says something; of a line in JSON its message.
+/// Returns the last non-empty line of a log, or only its message if the line is JSON.
 #[must_use]
 pub fn last_line(path: &Path) -> Option<String> {
     let mut file = File::open(path).ok()?;
@@ -85,22 +86,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn last_words_are_found_in_text_and_json() {
+    fn finds_the_last_line_in_text_and_json() {
         let dir = tempfile::tempdir().expect("directory");
         let log = dir.path().join("log");
-        let words = |text: &str| {
+        let last = |text: &str| {
             fs::write(&log, text).expect("written");
             last_line(&log)
         };
-        assert_eq!(words(""), None);
+        assert_eq!(last(""), None);
         assert_eq!(
-            words("a\nkv-node: the disk is full\n\n").as_deref(),
+            last("a\nkv-node: the disk is full\n\n").as_deref(),
             Some("kv-node: the disk is full")
         );
         let json = "{\"level\":\"ERROR\",\"fields\":{\"message\":\"can't start\",\"error\":\"port taken\"}}\n";
-        assert_eq!(words(json).as_deref(), Some("can't start: port taken"));
+        assert_eq!(last(json).as_deref(), Some("can't start: port taken"));
         assert_eq!(
-            words(&"x".repeat(100_000)).map(|line| line.len()),
+            last(&"x".repeat(100_000)).map(|line| line.len()),
             Some(LINE_CHARS_MAX)
         );
     }

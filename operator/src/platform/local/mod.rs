@@ -4,10 +4,10 @@
 //! Nodes outlive the operator. The next operator finds them by their PID files and adopts them. At
 //! most one process runs for each node.
 //!
-//! - `platform`: [`LocalPlatform`]. `slot` supervises one node, with a restart [`backoff`].
+//! - `platform`: [`LocalPlatform`]. `supervisor` supervises one node, with a restart [`backoff`].
 //! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
-//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `place`, [`tls`] and `log` each
-//!   manage one kind of file in it.
+//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`] and `log`
+//!   each manage one kind of file in it.
 
 pub mod backoff;
 pub mod dir;
@@ -16,13 +16,13 @@ pub mod identity;
 pub mod launch;
 mod log;
 pub mod node_config;
-mod place;
+mod node_meta;
 mod platform;
 pub mod ports;
 pub mod process;
-mod slot;
+mod supervisor;
 pub mod tls;
 
 pub use error::Error;
 pub use platform::{DEFAULTS, LocalPlatform, Options};
-pub use slot::Event;
+pub use supervisor::Event;

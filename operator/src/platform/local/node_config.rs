@@ -1,4 +1,4 @@
-//! `node.json` in a node's folder.
+//! Reads and writes `node.json`, a node's configuration file.
 
 use std::path::Path;
 
@@ -6,33 +6,34 @@ use super::Error;
 use super::dir::{read_file, write_file};
 pub use crate::platform::node_config::NodeConfig;
 
-/// A node's configuration, or `None` if it has none yet.
+/// Reads a node's configuration. Returns `None` if it has none yet.
 ///
 /// # Errors
-/// The file is damaged.
+/// Fails if the file is unreadable or corrupt.
 pub fn read(path: &Path) -> Result<Option<NodeConfig>, Error> {
     let Some(text) = read_file(path)? else {
         return Ok(None);
     };
     serde_json::from_str(&text)
         .map(Some)
-        .map_err(|source| Error::Damaged {
+        .map_err(|source| Error::Corrupt {
             path: path.to_owned(),
             source,
         })
 }
 
-/// Writes a node's configuration, unless it says so already.
+/// Writes a node's configuration if it has changed.
 ///
 /// # Errors
-/// What the system says.
+/// Fails on an I/O error.
 pub fn write(path: &Path, config: &NodeConfig) -> Result<(), Error> {
-    let text = serde_json::to_vec_pretty(config).map_err(|source| Error::Damaged {
+    let text = serde_json::to_vec_pretty(config).map_err(|source| Error::Corrupt {
         path: path.to_owned(),
         source,
     })?;
-    let is_there = read_file(path).is_ok_and(|old| old.is_some_and(|old| old.as_bytes() == text));
-    if is_there {
+    let is_unchanged =
+        read_file(path).is_ok_and(|old| old.is_some_and(|old| old.as_bytes() == text));
+    if is_unchanged {
         Ok(())
     } else {
         write_file(path, &text)

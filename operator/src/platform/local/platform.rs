@@ -11,10 +11,10 @@ use rustix::process::Signal;
 
 use super::dir::Dir;
 use super::identity::IdentityFile;
-use super::launch::Programs;
-use super::place::Place;
+use super::launch::Binaries;
+use super::node_meta::NodeMeta;
 use super::ports::{Ports, Preference};
-use super::slot::Slot;
+use super::supervisor::Supervisor;
 use super::{Error, Event, dir, identity, launch, log, node_config, ports, tls};
 use crate::model::tls::Policy;
 use crate::model::{
@@ -24,11 +24,12 @@ use crate::model::{
 use crate::platform::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
 
-/// How long a node that is told to end may take beyond the time for which it serves on.
-const FORCE_AFTER: Duration = Duration::from_secs(30);
-/// How long a node that had started waits for its next start where another waits too.
+/// The time that a stopping node has to exit after its drain period, before it is killed.
+const KILL_AFTER: Duration = Duration::from_secs(30);
+/// The maximum restart delay of a crashed node while another node is also waiting to restart.
 const SHARED_DELAY_MAX: Duration = Duration::from_secs(2);
-/// Everyone on this machine is served, and nodes are dealt to three zones as if it had them.
+/// The local defaults: requests need no authentication, and nodes are spread over three simulated
+/// zones.
 pub const DEFAULTS: Defaults = Defaults {
     zones: &["a", "b", "c"],
     is_open: true,
@@ -36,53 +37,53 @@ pub const DEFAULTS: Defaults = Defaults {
 /// All nodes of a local cluster run on this machine.
 const HOST: &str = "localhost";
 
-/// What starting nodes takes.
+/// The settings needed to start nodes.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The cluster's name.
     pub cluster_name: String,
-    /// The programs.
-    pub programs: Programs,
+    /// The binaries to run.
+    pub binaries: Binaries,
     /// Which ports are tried first.
     pub ports: Preference,
 }
 
-/// A local cluster. With `options` it can start nodes, without it only looks and stops them.
+/// The platform of a local cluster. It is read-only unless it has [`Options`].
 #[derive(Debug)]
 pub struct LocalPlatform {
     dir: Dir,
     options: Option<Options>,
     policy: Option<Policy>,
-    slots: BTreeMap<NodeId, Slot>,
+    supervisors: BTreeMap<NodeId, Supervisor>,
     events: Vec<Event>,
 }
 
 impl LocalPlatform {
-    /// For who holds the lock of the directory.
+    /// Creates a platform that can change the cluster. The caller must hold the directory lock.
     #[must_use]
     pub const fn new(dir: Dir, options: Options) -> Self {
         Self {
             dir,
             options: Some(options),
             policy: None,
-            slots: BTreeMap::new(),
+            supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
     }
 
-    /// For who only looks, or stops.
+    /// Creates a read-only platform, which ignores actions.
     #[must_use]
     pub const fn reader(dir: Dir) -> Self {
         Self {
             dir,
             options: None,
             policy: None,
-            slots: BTreeMap::new(),
+            supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
     }
 
-    /// Takes what is wanted of certificates now.
+    /// Sets the certificate policy.
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = Some(policy);
     }
@@ -91,34 +92,36 @@ impl LocalPlatform {
         self.policy.clone().unwrap_or_default()
     }
 
-    /// What happened since the last call.
+    /// Returns the events since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
     }
 
-    /// Keeps logs within their bound.
+    /// Rotates the node logs that have grown too long.
     pub fn trim_logs(&self) {
-        for slot in self.slots.values() {
-            if let Err(error) = log::trim(&slot.dir) {
+        for supervisor in self.supervisors.values() {
+            if let Err(error) = log::trim(&supervisor.dir) {
                 tracing::warn!(
-                    node = slot.name,
+                    node = supervisor.name,
                     error = &error as &dyn std::error::Error,
-                    "can't trim the log"
+                    "cannot rotate the node's log"
                 );
             }
         }
     }
 
-    /// Tells processes to end whose folders somebody deleted: nobody else could find them any more.
+    /// Signals the nodes whose directories were deleted to exit. No later command could find them.
     ///
     /// # Errors
-    /// The system refuses.
-    pub fn end_strays(&mut self) -> Result<(), Error> {
-        let mut strays = { self.slots.values_mut() }.filter(|slot| !slot.dir.root().exists());
-        strays.try_for_each(|slot| slot.signal(Signal::INT))
+    /// Fails if a process cannot be signalled.
+    pub fn stop_orphans(&mut self) -> Result<(), Error> {
+        let mut orphans =
+            { self.supervisors.values_mut() }.filter(|supervisor| !supervisor.dir.root().exists());
+        orphans.try_for_each(|supervisor| supervisor.signal(Signal::INT))
     }
 
-    /// The configured nodes, by id. A folder whose configuration is another node's is a copy.
+    /// Returns the node configurations by ID. A directory whose name does not match its
+    /// configuration is a copy, and is skipped.
     fn configs(&self) -> Result<BTreeMap<NodeId, NodeConfig>, Error> {
         let mut configs = BTreeMap::new();
         for node in self.dir.node_dirs()? {
@@ -130,11 +133,11 @@ impl LocalPlatform {
         Ok(configs)
     }
 
-    fn keep_identity(&self, cluster_id: &str, name: &str) -> Result<(), Error> {
+    fn store_identity(&self, cluster_id: &str, name: &str) -> Result<(), Error> {
         let path = self.dir.identity();
         match identity::read(&path)? {
-            Some(there) if there.cluster_id == cluster_id => Ok(()),
-            Some(_) => Err(Error::IdentityTaken { path }),
+            Some(existing) if existing.cluster_id == cluster_id => Ok(()),
+            Some(_) => Err(Error::IdentityConflict { path }),
             None => {
                 let cluster_id = cluster_id.to_owned();
                 let format = identity::FORMAT;
@@ -152,20 +155,20 @@ impl LocalPlatform {
         }
     }
 
-    /// Puts aside what is left of a cluster whose data are lost, and keeps a new identity. The old one goes last: until then all of
-    /// this is done again.
+    /// Archives the files of a cluster that lost its data, and writes a new identity. The identity
+    /// is replaced last, so an interrupted call is repeated.
     fn reinitialize(&self, old_id: &str, cluster_id: &str) -> Result<(), Error> {
         let path = self.dir.identity();
         let Some(old) = identity::read(&path)? else {
             return Err(Error::IdentityMissing { path });
         };
         if old.cluster_id != old_id {
-            return Err(Error::IdentityTaken { path });
+            return Err(Error::IdentityConflict { path });
         }
-        let aside = self.dir.retired(old_id);
-        dir::make_dir(&aside)?;
-        dir::move_if_there(&self.dir.nodes(), &aside.join("nodes"))?;
-        dir::move_if_there(&self.dir.tls(), &aside.join("tls"))?;
+        let archive = self.dir.retired(old_id);
+        dir::create_dir(&archive)?;
+        dir::move_if_exists(&self.dir.nodes(), &archive.join("nodes"))?;
+        dir::move_if_exists(&self.dir.tls(), &archive.join("tls"))?;
         let cluster_id = cluster_id.to_owned();
         identity::write(
             &path,
@@ -193,7 +196,7 @@ impl LocalPlatform {
             let name = config.name.as_str();
             (id.0, name, self.dir.node(name))
         });
-        tls::certify(&self.dir, &cluster_id, &self.policy(), step, nodes)
+        tls::apply_step(&self.dir, &cluster_id, &self.policy(), step, nodes)
     }
 
     fn stop(&mut self, id: NodeId) -> Result<(), Error> {
@@ -201,40 +204,40 @@ impl LocalPlatform {
             .configs()?
             .get(&id)
             .map_or(0, |config| config.drain_seconds);
-        let Some(slot) = self.slots.get_mut(&id) else {
+        let Some(supervisor) = self.supervisors.get_mut(&id) else {
             return Ok(());
         };
-        slot.stop(Duration::from_secs(drain) + FORCE_AFTER)
+        supervisor.stop(Duration::from_secs(drain) + KILL_AFTER)
     }
 
-    /// Puts aside what is left of a node, or deletes it.
-    fn forget(&mut self, id: NodeId, deletes_disk: bool) -> Result<(), Error> {
+    /// Archives or deletes the directory of a removed node.
+    fn remove_node(&mut self, id: NodeId, deletes_disk: bool) -> Result<(), Error> {
         let Some(config) = self.configs()?.remove(&id) else {
             return Ok(());
         };
         let node = self.dir.node(&config.name);
-        if let Some(slot) = self.slots.get(&id)
-            && slot.pid().is_some()
+        if let Some(supervisor) = self.supervisors.get(&id)
+            && supervisor.pid().is_some()
         {
             return Ok(());
         }
         if deletes_disk {
-            // The configuration after the data: cut short, this is done again.
-            dir::remove_if_there(&node.data())?;
-            dir::remove_if_there(&node.config())?;
-            dir::remove_if_there(node.root())?;
+            // Delete the configuration after the data, so that an interrupted deletion is repeated.
+            dir::remove_if_exists(&node.data())?;
+            dir::remove_if_exists(&node.config())?;
+            dir::remove_if_exists(node.root())?;
             self.events.push(Event::Deleted { name: config.name });
         } else {
-            let aside = self.dir.retired(&config.cluster_id);
-            dir::make_dir(&aside)?;
-            let to = aside.join(&config.name);
-            dir::move_if_there(node.root(), &to)?;
-            self.events.push(Event::PutAside {
+            let archive = self.dir.retired(&config.cluster_id);
+            dir::create_dir(&archive)?;
+            let to = archive.join(&config.name);
+            dir::move_if_exists(node.root(), &to)?;
+            self.events.push(Event::Archived {
                 name: config.name,
                 to,
             });
         }
-        self.slots.remove(&id);
+        self.supervisors.remove(&id);
         Ok(())
     }
 
@@ -252,8 +255,8 @@ impl LocalPlatform {
         )
     }
 
-    /// Certificates, ports and configurations. Ports that a node has it keeps; paths are those of today, in case the directory
-    /// was moved.
+    /// Creates the members' certificates and configurations. Existing nodes keep their ports. Paths
+    /// are recomputed, in case the directory was moved.
     fn prepare(
         &mut self,
         cluster_id: &str,
@@ -267,15 +270,15 @@ impl LocalPlatform {
                 self.dir.node(&member.name),
             )
         });
-        if tls::make_all(&self.dir, cluster_id, &self.policy(), nodes)? {
-            self.events.push(Event::CertificatesMade);
+        if tls::ensure_all(&self.dir, cluster_id, &self.policy(), nodes)? {
+            self.events.push(Event::CertificatesCreated);
         }
-        let there = self.configs()?;
-        let mut taken: BTreeSet<u16> = there.values().flat_map(used_ports).collect();
+        let existing = self.configs()?;
+        let mut taken: BTreeSet<u16> = existing.values().flat_map(used_ports).collect();
         let mut ports = BTreeMap::new();
         for member in members {
             let index = u16::try_from(member.id.0.saturating_sub(1)).unwrap_or(u16::MAX);
-            let kept = there.get(&member.id).and_then(ports_of);
+            let kept = existing.get(&member.id).and_then(ports_of);
             let chosen = match kept {
                 Some(kept) => kept,
                 None => ports::choose(index, preference, &mut taken)?,
@@ -283,7 +286,7 @@ impl LocalPlatform {
             ports.insert(member.id, chosen);
         }
         let address = |port: u16| format!("127.0.0.1:{port}");
-        let mut seeds: BTreeMap<u64, String> = there
+        let mut seeds: BTreeMap<u64, String> = existing
             .values()
             .map(|config| (config.node_id, config.advertise.peer.clone()))
             .collect();
@@ -328,35 +331,42 @@ impl LocalPlatform {
                 },
                 seeds: seeds.clone(),
                 auth: AuthConfig::default(),
-                drain_seconds: there
+                drain_seconds: existing
                     .get(&member.id)
                     .map_or(0, |config| config.drain_seconds),
             };
-            let place = Place::read(&node.place())?;
-            Place {
+            let meta = NodeMeta::read(&node.meta())?;
+            NodeMeta {
                 group: member.group.clone(),
-                ..place
+                ..meta
             }
-            .write(&node.place())?;
+            .write(&node.meta())?;
             node_config::write(&node.config(), &config)?;
         }
         Ok(())
     }
 
-    /// A node that ends again and again may wait alone. Two that wait can be the majority that the others need.
-    fn hurry(&mut self, now: Instant) {
-        if self.slots.values().filter(|slot| slot.waits(now)).count() < 2 {
+    /// Caps the restart delays if two or more nodes are waiting, because the cluster may need them
+    /// for a quorum. A single crashing node gets the full backoff.
+    fn cap_restart_delays(&mut self, now: Instant) {
+        if self
+            .supervisors
+            .values()
+            .filter(|supervisor| supervisor.is_backing_off(now))
+            .count()
+            < 2
+        {
             return;
         }
-        for slot in self.slots.values_mut() {
-            if !slot.hurry(now, SHARED_DELAY_MAX) {
+        for supervisor in self.supervisors.values_mut() {
+            if !supervisor.cap_delay(now, SHARED_DELAY_MAX) {
                 continue;
             }
             for event in &mut self.events {
-                if let Event::Ended { name, again_in, .. } = event
-                    && *name == slot.name
+                if let Event::Terminated { name, delay, .. } = event
+                    && *name == supervisor.name
                 {
-                    *again_in = SHARED_DELAY_MAX;
+                    *delay = SHARED_DELAY_MAX;
                 }
             }
         }
@@ -372,11 +382,11 @@ impl LocalPlatform {
             return Ok(());
         };
         let node = self.dir.node(&config.name);
-        let slot = self
-            .slots
+        let supervisor = self
+            .supervisors
             .entry(id)
-            .or_insert_with(|| Slot::new(&config.name, node.clone()));
-        if !slot.may_start(Instant::now()) {
+            .or_insert_with(|| Supervisor::new(&config.name, node.clone()));
+        if !supervisor.may_start(Instant::now()) {
             return Ok(());
         }
         // The directory may have been moved since.
@@ -389,7 +399,7 @@ impl LocalPlatform {
         let own = (id.0, config.name.as_str(), node.clone());
         let give = Certify::Give([id].into());
         let policy = self.policy.clone().unwrap_or_default();
-        tls::certify(
+        tls::apply_step(
             &self.dir,
             &config.cluster_id,
             &policy,
@@ -398,40 +408,47 @@ impl LocalPlatform {
         )?;
         config.drain_seconds = u64::from(drain_seconds);
         node_config::write(&node.config(), &config)?;
-        // Before the process: one that was started by an operator that died just then must not count as something else.
-        let place = Place::read(&node.place())?;
-        Place {
+        // Record the revision before the spawn. Otherwise, if the operator died in between, the new
+        // process would appear to run the old revision.
+        let meta = NodeMeta::read(&node.meta())?;
+        NodeMeta {
             revision: Some(revision.to_owned()),
-            ..place
+            ..meta
         }
-        .write(&node.place())?;
+        .write(&node.meta())?;
         if let Some(port) = used_ports(&config)
             .into_iter()
             .find(|&port| !ports::is_free(port))
         {
-            let error = Error::PortTaken {
+            let error = Error::PortInUse {
                 node: config.name,
                 port,
             };
             self.events
-                .push(slot.cannot_start(Instant::now(), &error.to_string()));
+                .push(supervisor.cannot_start(Instant::now(), &error.to_string()));
             return Err(error);
         }
-        match launch::spawn(&options.programs, &node, nodes) {
+        match launch::spawn(&options.binaries, &node, nodes) {
             Ok(child) => {
-                self.events.push(slot.started(child, Instant::now()));
+                self.events.push(supervisor.started(child, Instant::now()));
                 Ok(())
             }
             Err(error) => {
-                self.events
-                    .push(slot.cannot_start(Instant::now(), &crate::error_chain::chain(&error)));
+                self.events.push(
+                    supervisor.cannot_start(Instant::now(), &crate::error_chain::chain(&error)),
+                );
                 Err(error)
             }
         }
     }
 
-    fn object(slot: &Slot, config: &NodeConfig, place: Place, phase: Phase) -> NodeObject {
-        let Place { group, revision } = place;
+    fn node_object(
+        supervisor: &Supervisor,
+        config: &NodeConfig,
+        meta: NodeMeta,
+        phase: Phase,
+    ) -> NodeObject {
+        let NodeMeta { group, revision } = meta;
         let Advertise { dynamo, kv, peer } = config.advertise.clone();
         NodeObject {
             id: NodeId(config.node_id),
@@ -442,16 +459,17 @@ impl LocalPlatform {
             host: config.host.clone(),
             addresses: Addresses { dynamo, kv, peer },
             phase,
-            disk: disk(&slot.dir.data()),
-            pid: slot.pid(),
-            runs_for: slot.runs_for(Instant::now()),
-            // One that was started again just now may end again at once: the slot tells when the trouble is over.
+            disk: disk(&supervisor.dir.data()),
+            pid: supervisor.pid(),
+            runs_for: supervisor.uptime(Instant::now()),
+            // A node that was just restarted may crash again, so the supervisor decides when the
+            // problem is resolved.
             trouble: if matches!(phase, Phase::Absent | Phase::Running) {
-                slot.trouble()
+                supervisor.trouble()
             } else {
                 None
             },
-            is_retired: slot.is_retired(),
+            is_retired: supervisor.is_retired(),
         }
     }
 }
@@ -485,17 +503,17 @@ impl Observe for LocalPlatform {
         };
         for (id, config) in self.configs()? {
             let node = self.dir.node(&config.name);
-            let slot = self
-                .slots
+            let supervisor = self
+                .supervisors
                 .entry(id)
-                .or_insert_with(|| Slot::new(&config.name, node));
-            let phase = slot.observe(Instant::now(), &mut self.events);
-            let place = Place::read(&slot.dir.place())?;
+                .or_insert_with(|| Supervisor::new(&config.name, node));
+            let phase = supervisor.observe(Instant::now(), &mut self.events);
+            let meta = NodeMeta::read(&supervisor.dir.meta())?;
             inventory
                 .nodes
-                .insert(id, Self::object(slot, &config, place, phase));
+                .insert(id, Self::node_object(supervisor, &config, meta, phase));
         }
-        self.hurry(Instant::now());
+        self.cap_restart_delays(Instant::now());
         Ok(inventory)
     }
 }
@@ -507,7 +525,7 @@ impl Platform for LocalPlatform {
         };
         match action {
             Action::KeepIdentity { cluster_id } => {
-                self.keep_identity(cluster_id, &options.cluster_name)
+                self.store_identity(cluster_id, &options.cluster_name)
             }
             Action::Prepare {
                 cluster_id,
@@ -519,9 +537,9 @@ impl Platform for LocalPlatform {
                 revision,
                 drain_seconds,
             } => self.start(*id, revision, *drain_seconds),
-            // What ended is found Absent and started as what is wanted then.
+            // The next reconcile finds the node absent, and starts it with the desired revision.
             Action::Stop(id) | Action::Restart { id, .. } => self.stop(*id),
-            Action::Forget { id, deletes_disk } => self.forget(*id, *deletes_disk),
+            Action::Forget { id, deletes_disk } => self.remove_node(*id, *deletes_disk),
             Action::MarkFormed { founders } => self.mark_formed(founders),
             Action::Certify(step) => self.certify(step),
         }

@@ -1,4 +1,4 @@
-//! Ports of nodes on loopback: chosen once, kept in `node.json`.
+//! Allocates the nodes' loopback ports. They are chosen once and stored in `node.json`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -24,16 +24,17 @@ pub struct Ports {
 /// Which ports are tried first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Preference {
-    /// 8000, 7000, 7001 and 9090 for the first node, ten more for each that follows.
+    /// 8000, 7000, 7001 and 9090 for the first node, plus 10 for each further node.
     WellKnown,
-    /// Whatever is free below those that the system gives to outgoing connections.
+    /// Any free ports below the ephemeral range.
     Any,
 }
 
-/// Chooses free ports for the node at `index` (from 0), none of them in `taken`, and adds them to it.
+/// Chooses free ports that are not in `taken` for the node at the zero-based `index`, and adds them
+/// to `taken`.
 ///
 /// # Errors
-/// The system has no free port.
+/// Fails if no port is free.
 pub fn choose(
     index: u16,
     preference: Preference,
@@ -61,14 +62,14 @@ pub fn choose(
     })
 }
 
-/// Whether nobody listens on a port of loopback.
+/// Returns whether a loopback port can be bound.
 #[must_use]
 pub fn is_free(port: u16) -> bool {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
-/// A free port that is nobody's by chance: the system gives the ports of its ephemeral range to outgoing connections, so one of these could be taken
-/// while its node is down, and the node would not come up again until that connection ends.
+/// Picks a free port below the ephemeral range. An outgoing connection could take an ephemeral port
+/// while its node is down, which would block the node's restart until that connection closes.
 fn any_free(taken: &mut BTreeSet<u16>) -> Result<u16, Error> {
     let below = ephemeral_from().min(EPHEMERAL_FROM);
     let tries = (0..TRIES).map(|_| rand::rng().random_range(ANY_FROM..below));
@@ -82,7 +83,8 @@ fn any_free(taken: &mut BTreeSet<u16>) -> Result<u16, Error> {
     Err(Error::NoFreePort(io::ErrorKind::AddrInUse.into()))
 }
 
-/// Where the ports of outgoing connections begin, if that leaves room below.
+/// Returns the start of the system's ephemeral range, or the default if the configured range leaves
+/// too few ports below it.
 fn ephemeral_from() -> u16 {
     let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
     range
@@ -92,11 +94,11 @@ fn ephemeral_from() -> u16 {
         .unwrap_or(EPHEMERAL_FROM)
 }
 
-/// Above the ports that services are known by.
+/// The lowest random port, which is above the ports of common services.
 const ANY_FROM: u16 = 10_000;
-/// As Linux ships; RFC 6335 has 49152.
+/// The start of Linux's default ephemeral range. RFC 6335 specifies 49152.
 const EPHEMERAL_FROM: u16 = 32_768;
-/// Random ports before all are gone through.
+/// The number of random attempts before all ports are scanned.
 const TRIES: u16 = 1_000;
 
 #[cfg(test)]
@@ -104,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_distinct_and_taken_ones_are_left_alone() {
+    fn ports_are_distinct_and_bound_ports_are_not_free() {
         let mut taken = BTreeSet::new();
         for index in 0..5 {
             choose(index, Preference::WellKnown, &mut taken).expect("free ports");
@@ -115,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn any_ports_are_none_of_those_of_outgoing_connections() {
+    fn random_ports_are_below_the_ephemeral_range() {
         let mut taken = BTreeSet::new();
         for index in 0..50 {
             choose(index, Preference::Any, &mut taken).expect("free ports");

@@ -1,6 +1,6 @@
-//! Processes by an identity that can't be mistaken: pid, start time, boot, and the folder of the node that they run.
+//! Identifies processes by PID, start time and boot ID, and nodes also by their directory.
 //!
-//! A pid alone is used again by the system; together with the start time since a boot it is not.
+//! The kernel reuses PIDs, but the combination with the start time and boot ID is unique.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -13,26 +13,26 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use super::dir::{NodeDir, read_file, write_over};
+use super::dir::{NodeDir, overwrite_in_place, read_file};
 
-/// A process, as it is noted in a node's pid file.
+/// The identity of a process, as stored in a PID file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Process {
-    /// Its number.
+    /// The process ID.
     pub pid: u32,
-    /// When it started, in clock ticks since boot: field 22 of `/proc/<pid>/stat`.
+    /// The start time in clock ticks since boot: field 22 of `/proc/<pid>/stat`.
     pub start_ticks: u64,
-    /// The boot that it belongs to.
+    /// The kernel's boot ID.
     pub boot_id: String,
 }
 
 impl Process {
-    /// The process of this number, if it is alive. One that ended but was not waited for is not.
+    /// Returns the process with this PID, if it is alive. A zombie does not count as alive.
     #[must_use]
     pub fn of(pid: u32) -> Option<Self> {
         Stat::of(pid)
-            .filter(|stat| !stat.is_over())
+            .filter(|stat| !stat.is_dead())
             .map(|stat| Self {
                 pid,
                 start_ticks: stat.start_ticks,
@@ -40,57 +40,58 @@ impl Process {
             })
     }
 
-    /// The process that runs this program.
+    /// Returns the current process.
     ///
     /// # Errors
-    /// The system does not show it.
+    /// Fails if `/proc` does not list it.
     pub fn current() -> Result<Self, Error> {
         let gone = || io::Error::from(io::ErrorKind::NotFound);
         let own = Self::of(std::process::id()).ok_or_else(gone);
         own.map_err(Error::io("read", Path::new("/proc/self/stat")))
     }
 
-    /// Whether this very process is alive.
+    /// Returns whether this process, and not just its PID, is alive.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         Self::of(self.pid).as_ref() == Some(self)
     }
 
-    /// Whether this very process is alive and runs the node of `config`.
+    /// Returns whether this process is alive and runs the node that `config` configures.
     #[must_use]
     pub fn is_node(&self, config: &Path) -> bool {
-        self.is_alive() && runs(self.pid, config)
+        self.is_alive() && runs_node(self.pid, config)
     }
 
-    /// The process that runs the node of `config`, though no pid file names it.
+    /// Scans `/proc` for the process of the node that `config` configures.
     #[must_use]
     pub fn find(config: &Path) -> Option<Self> {
         let all = fs::read_dir("/proc").ok()?.flatten();
         let mut pids = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        pids.find_map(|pid| Self::of(pid).filter(|_| runs(pid, config)))
+        pids.find_map(|pid| Self::of(pid).filter(|_| runs_node(pid, config)))
     }
 
-    /// The process that runs a node, by its pid file or, where that is old or gone, among all that there are.
+    /// Returns a node's process. Scans `/proc` if the PID file is stale or missing.
     #[must_use]
     pub fn of_node(node: &NodeDir) -> Option<Self> {
         let config = node.config();
-        let noted = Self::read(&node.pid()).ok().flatten();
-        let noted = noted.filter(|process| process.is_node(&config));
-        noted.or_else(|| Self::find(&config))
+        let recorded = Self::read(&node.pid()).ok().flatten();
+        let recorded = recorded.filter(|process| process.is_node(&config));
+        recorded.or_else(|| Self::find(&config))
     }
 
-    /// Whether this very process was killed and the system still takes its threads down: until then it holds its ports and files.
+    /// Returns whether this process was killed but still has threads. It holds its ports and files
+    /// until the kernel has removed them all.
     #[must_use]
-    pub fn is_ending(&self) -> bool {
+    pub fn is_exiting(&self) -> bool {
         self.boot_id == boot_id()
             && Stat::of(self.pid)
-                .is_some_and(|stat| stat.start_ticks == self.start_ticks && stat.is_ending())
+                .is_some_and(|stat| stat.start_ticks == self.start_ticks && stat.is_exiting())
     }
 
-    /// Sends a signal, if it is still this process.
+    /// Sends a signal if this process is still alive.
     ///
     /// # Errors
-    /// The system refuses. That the process has ended is no error.
+    /// Fails if `kill` fails. A process that has already exited is not an error.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         if !self.is_alive() {
             return Ok(());
@@ -102,44 +103,45 @@ impl Process {
         }
     }
 
-    /// Reads a pid file. One that is not there or half written names nobody.
+    /// Reads a PID file. Returns `None` if it is missing or partly written.
     ///
     /// # Errors
-    /// It can't be read.
+    /// Fails if the file cannot be read.
     pub fn read(path: &Path) -> Result<Option<Self>, Error> {
         Ok(read_file(path)?.and_then(|text| serde_json::from_str(&text).ok()))
     }
 
-    /// Writes a pid file.
+    /// Writes a PID file.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails on an I/O error.
     pub fn write(&self, path: &Path) -> Result<(), Error> {
-        let text = serde_json::to_vec(self).map_err(|source| Error::Damaged {
+        let text = serde_json::to_vec(self).map_err(|source| Error::Corrupt {
             path: path.to_owned(),
             source,
         })?;
-        write_over(path, &text)
+        overwrite_in_place(path, &text)
     }
 }
 
-/// Whether a process was started with `--config` for the node of this one. Its working directory is the node's folder, wherever that was moved since;
-/// the path on the command line counts where that can't be compared.
-fn runs(pid: u32, config: &Path) -> bool {
+/// Returns whether a process runs the node that `config` configures. It compares the process's
+/// working directory with the node's directory by inode, which still works after a move. If that is
+/// impossible, it compares the `--config` argument.
+fn runs_node(pid: u32, config: &Path) -> bool {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let mut arguments = line.split(|&byte| byte == 0);
-    let told = arguments.find(|argument| *argument == b"--config");
-    let Some(told) = told.and_then(|_| arguments.next()) else {
+    let given = arguments.find(|argument| *argument == b"--config");
+    let Some(given) = given.and_then(|_| arguments.next()) else {
         return false;
     };
-    let told = Path::new(OsStr::from_bytes(told));
-    let folder = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
-    let works_in = folder(Path::new(&format!("/proc/{pid}/cwd")));
-    match (works_in, config.parent().map(folder)) {
-        (Ok(works_in), Some(Ok(node))) => {
-            works_in == node && told.file_name() == config.file_name()
+    let given = Path::new(OsStr::from_bytes(given));
+    let inode = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
+    let working_dir = inode(Path::new(&format!("/proc/{pid}/cwd")));
+    match (working_dir, config.parent().map(inode)) {
+        (Ok(working_dir), Some(Ok(node))) => {
+            working_dir == node && given.file_name() == config.file_name()
         }
-        _ => told == config,
+        _ => given == config,
     }
 }
 
@@ -149,7 +151,7 @@ fn boot_id() -> String {
         .unwrap_or_default()
 }
 
-/// What `/proc/<pid>/stat` says of a process.
+/// The relevant fields of `/proc/<pid>/stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stat {
     state: char,
@@ -162,7 +164,8 @@ impl Stat {
         Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// The second field, the name, may hold blanks and parentheses: what counts stands after the last one.
+    /// The second field, the name, may contain spaces and parentheses, so parsing starts after the
+    /// last `)`.
     fn parse(stat: &str) -> Option<Self> {
         let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace();
         // The state is field 3, the number of threads field 20, the start time field 22.
@@ -176,13 +179,13 @@ impl Stat {
         })
     }
 
-    fn is_over(self) -> bool {
+    fn is_dead(self) -> bool {
         matches!(self.state, 'Z' | 'X' | 'x')
     }
 
-    /// The first thread is gone and others are not yet.
-    fn is_ending(self) -> bool {
-        self.is_over() && self.threads > 1
+    /// Returns whether the main thread has exited but other threads have not.
+    fn is_exiting(self) -> bool {
+        self.is_dead() && self.threads > 1
     }
 }
 
@@ -191,22 +194,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stat_is_read_past_names_with_parentheses() {
+    fn parses_stat_with_parentheses_in_the_name() {
         let of = |state, threads| {
             let stat = format!(
                 "42 (a) b (c) {state} 1 42 42 0 -1 4194304 1 0 0 0 0 0 0 0 20 0 {threads} 0 987654 1 1"
             );
-            Stat::parse(&stat).expect("whole")
+            Stat::parse(&stat).expect("valid")
         };
         assert_eq!(of('S', 3).start_ticks, 987_654);
-        assert!(!of('S', 3).is_over() && !of('S', 3).is_ending());
-        assert!(of('Z', 3).is_over() && of('Z', 3).is_ending());
-        assert!(of('Z', 1).is_over() && !of('Z', 1).is_ending());
+        assert!(!of('S', 3).is_dead() && !of('S', 3).is_exiting());
+        assert!(of('Z', 3).is_dead() && of('Z', 3).is_exiting());
+        assert!(of('Z', 1).is_dead() && !of('Z', 1).is_exiting());
         assert_eq!(Stat::parse("42 (a) S 1"), None);
         assert_eq!(Stat::parse(""), None);
     }
 
-    /// A process in the folder of a node, with the arguments of one. It ends when its input does.
+    /// Spawns a process with the directory and arguments of a node. It exits when its input closes.
     fn node(dir: &NodeDir) -> std::process::Child {
         fs::create_dir_all(dir.root()).expect("created");
         let mut command = std::process::Command::new("sh");
@@ -214,7 +217,7 @@ mod tests {
         command.arg(dir.config()).current_dir(dir.root());
         let child = command.stdin(std::process::Stdio::piped()).spawn();
         let child = child.expect("spawned");
-        // It runs a moment before the system shows its arguments.
+        // The arguments appear in `/proc` shortly after the spawn.
         let line = format!("/proc/{}/cmdline", child.id());
         while fs::read(&line).expect("alive").is_empty() {
             std::thread::yield_now();
@@ -223,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pid_that_is_used_again_is_another_process() {
+    fn a_reused_pid_is_another_process() {
         let root = tempfile::tempdir().expect("directory");
         let dir = NodeDir::at(root.path().join("rides-1"));
         let mut child = node(&dir);
@@ -240,13 +243,13 @@ mod tests {
         };
         assert!(!earlier.is_node(&config) && !rebooted.is_node(&config));
         let mine = Process::current().expect("alive");
-        assert!(!mine.is_node(&config), "it runs no node");
+        assert!(!mine.is_node(&config), "the test is not a node");
         drop(child.stdin.take());
         child.wait().expect("waited");
     }
 
     #[test]
-    fn a_node_is_found_without_its_pid_file_and_where_its_folder_was_moved_to() {
+    fn finds_a_node_without_a_pid_file_and_after_a_move() {
         let root = tempfile::tempdir().expect("directory");
         let dir = NodeDir::at(root.path().join("there/rides-1"));
         let other = NodeDir::at(root.path().join("there/rides-2"));
@@ -258,7 +261,7 @@ mod tests {
         let moved = NodeDir::at(root.path().join("away/rides-1"));
         assert!(process.is_node(&moved.config()));
         assert_eq!(Process::of_node(&moved), Some(process));
-        // Another cluster where this one was.
+        // Create another cluster at the old path.
         fs::create_dir_all(dir.root()).expect("created");
         assert_eq!(Process::of_node(&dir), None);
         for child in &mut children {
@@ -272,7 +275,10 @@ mod tests {
         let mut child = std::process::Command::new("true").spawn().expect("spawned");
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
         while Process::of(child.id()).is_some() {
-            assert!(std::time::Instant::now() < deadline, "it did not end");
+            assert!(
+                std::time::Instant::now() < deadline,
+                "the child did not exit"
+            );
             std::thread::yield_now();
         }
         child.wait().expect("waited");

@@ -1,7 +1,7 @@
-//! Certificates of a local cluster, as files ([`super::super::pki`]).
+//! Stores the certificates of a local cluster in files. [`crate::platform::pki`] generates them.
 //!
-//! `authorities.json` says which CAs there are ([`Authorities`]); `ca.crt`, which nodes read, and `ca.key` are made from it. A directory of
-//! before there were rotations has those two alone.
+//! `authorities.json` lists the CAs ([`Authorities`]). `ca.crt`, which the nodes read, and `ca.key`
+//! are derived from it. A directory that predates CA rotation has only those two files.
 
 use std::path::{Path, PathBuf};
 
@@ -9,17 +9,17 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::Error;
-use super::dir::{Dir, NodeDir, make_dir, read_file, write_file};
+use super::dir::{Dir, NodeDir, create_dir, read_file, write_file};
 use crate::admin_client::TlsPaths;
 use crate::model::Certify;
 use crate::model::tls::{Policy, Trust};
 use crate::platform::authorities::Authorities;
 use crate::platform::pki::{self, Pair, Subject};
 
-/// The newest format of `authorities.json` that is known here.
+/// The newest supported format version of `authorities.json`.
 const FORMAT: u32 = 1;
 
-/// `authorities.json`.
+/// The content of `authorities.json`.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Stored {
@@ -32,13 +32,13 @@ struct Format {
     format: u32,
 }
 
-/// Certificates of the CAs that are trusted.
+/// Returns the path of the trusted CA bundle.
 #[must_use]
 pub fn ca_path(dir: &Dir) -> PathBuf {
     dir.tls().join("ca.crt")
 }
 
-/// The operator's files.
+/// Returns the paths of the operator's TLS files.
 #[must_use]
 pub fn operator_paths(dir: &Dir) -> TlsPaths {
     let tls = dir.tls();
@@ -57,58 +57,58 @@ fn ca_key_path(dir: &Dir) -> PathBuf {
     dir.tls().join("ca.key")
 }
 
-/// All files that are made here but those of nodes.
+/// Returns the paths of all TLS files except those of the nodes.
 pub(super) fn files(dir: &Dir) -> [PathBuf; 5] {
     let TlsPaths { ca, cert, key } = operator_paths(dir);
     [ca, cert, key, ca_key_path(dir), authorities_path(dir)]
 }
 
-/// The CAs of a directory, if it has any.
+/// Reads the CAs. Returns `None` if there are none.
 fn read(dir: &Dir) -> Result<Option<Authorities>, Error> {
     let path = authorities_path(dir);
     let Some(text) = read_file(&path)? else {
         let current = read_pair(&ca_path(dir), &ca_key_path(dir))?;
         return Ok(current.map(Authorities::of));
     };
-    let damaged = |source| Error::Damaged {
+    let corrupt = |source| Error::Corrupt {
         path: path.clone(),
         source,
     };
-    let Format { format } = serde_json::from_str(&text).map_err(damaged)?;
+    let Format { format } = serde_json::from_str(&text).map_err(corrupt)?;
     if format > FORMAT {
-        return Err(Error::Newer {
+        return Err(Error::UnsupportedFormat {
             path,
             found: format,
-            known: FORMAT,
+            supported: FORMAT,
         });
     }
-    let Stored { authorities, .. } = serde_json::from_str(&text).map_err(damaged)?;
+    let Stored { authorities, .. } = serde_json::from_str(&text).map_err(corrupt)?;
     Ok(Some(authorities))
 }
 
-/// Keeps CAs, and then shows them to nodes.
-fn keep(dir: &Dir, authorities: &Authorities) -> Result<(), Error> {
+/// Stores the CAs, and then publishes them to the nodes.
+fn store(dir: &Dir, authorities: &Authorities) -> Result<(), Error> {
     let path = authorities_path(dir);
     let stored = Stored {
         format: FORMAT,
         authorities: authorities.clone(),
     };
-    let text = serde_json::to_string_pretty(&stored).map_err(|source| Error::Damaged {
+    let text = serde_json::to_string_pretty(&stored).map_err(|source| Error::Corrupt {
         path: path.clone(),
         source,
     })?;
-    make_dir(&dir.tls())?;
-    write_if_other(&path, &text)?;
-    show(dir, authorities)
+    create_dir(&dir.tls())?;
+    write_if_changed(&path, &text)?;
+    publish(dir, authorities)
 }
 
-fn show(dir: &Dir, authorities: &Authorities) -> Result<(), Error> {
-    write_if_other(&ca_key_path(dir), &authorities.current.key)?;
-    write_if_other(&ca_path(dir), &authorities.bundle())
+fn publish(dir: &Dir, authorities: &Authorities) -> Result<(), Error> {
+    write_if_changed(&ca_key_path(dir), &authorities.current.key)?;
+    write_if_changed(&ca_path(dir), &authorities.bundle())
 }
 
-fn write_if_other(path: &Path, text: &str) -> Result<(), Error> {
-    if read_file(path)?.is_some_and(|there| there == text) {
+fn write_if_changed(path: &Path, text: &str) -> Result<(), Error> {
+    if read_file(path)?.is_some_and(|existing| existing == text) {
         return Ok(());
     }
     write_file(path, text.as_bytes())
@@ -119,16 +119,16 @@ fn read_pair(cert: &Path, key: &Path) -> Result<Option<Pair>, Error> {
     Ok(cert.zip(key).map(|(cert, key)| Pair { cert, key }))
 }
 
-/// What is to be known of a directory's CAs, if it has any.
+/// Returns the state of the CAs and of the operator's certificate, or `None` if there is no CA.
 ///
 /// # Errors
-/// A file is damaged.
+/// Fails if a file is unreadable or corrupt.
 pub fn trust(dir: &Dir) -> Result<Option<Trust>, Error> {
     let Some(authorities) = read(dir)? else {
         return Ok(None);
     };
     let operator = operator_paths(dir);
-    // One that is gone is made anew as one that can't be read.
+    // Treat a missing certificate like an invalid one, so that it is reissued.
     let operator = read_pair(&operator.cert, &operator.key)?.unwrap_or_else(|| Pair {
         cert: String::new(),
         key: String::new(),
@@ -145,7 +145,7 @@ fn failed(path: &Path) -> impl Fn(pki::Error) -> Error {
     }
 }
 
-/// Who issues certificates in one directory.
+/// Issues the certificates of one cluster.
 struct Issuer<'a> {
     authorities: Authorities,
     cluster_id: &'a str,
@@ -163,10 +163,10 @@ impl<'a> Issuer<'a> {
         }
     }
 
-    /// Issues a certificate, unless the one that is there is as it should be.
+    /// Issues a certificate unless the existing one is still valid and current.
     fn issue(&self, subject: Subject<'_>, cert_path: &Path, key_path: &Path) -> Result<(), Error> {
-        let there = read_pair(cert_path, key_path)?;
-        if there.is_some_and(|pair| self.authorities.is_good(&pair, self.policy, self.now)) {
+        let existing = read_pair(cert_path, key_path)?;
+        if existing.is_some_and(|pair| self.authorities.is_good(&pair, self.policy, self.now)) {
             return Ok(());
         }
         let issued = self
@@ -183,16 +183,16 @@ impl<'a> Issuer<'a> {
     }
 
     fn issue_node(&self, (id, name, node): (u64, &str, NodeDir)) -> Result<(), Error> {
-        make_dir(node.root())?;
+        create_dir(node.root())?;
         self.issue(Subject::Node(id, name), &node.cert(), &node.key())
     }
 }
 
-/// Issues all certificates of a cluster that are not there, or not as they should be; tells whether the CA was made now.
+/// Issues all certificates that are missing or outdated. Returns whether it created the CA.
 ///
 /// # Errors
-/// A file can't be read or written, or a name is no DNS name.
-pub fn make_all<'a>(
+/// Fails on an I/O error, or if a node's name is not a valid DNS name.
+pub fn ensure_all<'a>(
     dir: &Dir,
     cluster_id: &str,
     policy: &Policy,
@@ -200,13 +200,14 @@ pub fn make_all<'a>(
 ) -> Result<bool, Error> {
     let (authorities, is_new) = match read(dir)? {
         Some(authorities) => {
-            show(dir, &authorities)?;
+            publish(dir, &authorities)?;
             (authorities, false)
         }
         None => {
-            let made = Authorities::new(cluster_id, policy, None).map_err(failed(&ca_path(dir)))?;
-            keep(dir, &made)?;
-            (made, true)
+            let created =
+                Authorities::new(cluster_id, policy, None).map_err(failed(&ca_path(dir)))?;
+            store(dir, &created)?;
+            (created, true)
         }
     };
     let issuer = Issuer::new(authorities, cluster_id, policy);
@@ -217,12 +218,13 @@ pub fn make_all<'a>(
     Ok(is_new)
 }
 
-/// Takes a step of a rotation; `nodes` are those whom [`Certify::Give`] names. If somebody deleted the CAs, these are made anew: nodes that run keep what
-/// they have loaded until the new ones are put before them, too.
+/// Executes one step of a rotation. `nodes` are the nodes that the step issues certificates to. If
+/// the CAs were deleted, they are recreated, and running nodes keep their loaded certificates until
+/// they receive new ones.
 ///
 /// # Errors
-/// As [`make_all`].
-pub fn certify<'a>(
+/// Fails like [`ensure_all`].
+pub fn apply_step<'a>(
     dir: &Dir,
     cluster_id: &str,
     policy: &Policy,
@@ -230,7 +232,7 @@ pub fn certify<'a>(
     nodes: impl Iterator<Item = (u64, &'a str, NodeDir)>,
 ) -> Result<(), Error> {
     let Some(authorities) = read(dir)? else {
-        return make_all(dir, cluster_id, policy, nodes).map(drop);
+        return ensure_all(dir, cluster_id, policy, nodes).map(drop);
     };
     let after = match step {
         Certify::TrustNext => authorities
@@ -241,10 +243,10 @@ pub fn certify<'a>(
         Certify::RenewOperator | Certify::Give(_) => authorities.clone(),
     };
     if after != authorities {
-        keep(dir, &after)?;
+        store(dir, &after)?;
     }
-    // Whoever died before it had shown what it kept.
-    show(dir, &after)?;
+    // An earlier operator may have died between storing and publishing.
+    publish(dir, &after)?;
     let issuer = Issuer::new(after, cluster_id, policy);
     match step {
         Certify::IssueByNext | Certify::RenewOperator => issuer.issue_operator(dir),
@@ -260,15 +262,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn certificates_are_made_once_and_keys_are_private() {
+    fn creates_certificates_once_with_private_keys() {
         let root = tempfile::tempdir().expect("directory");
         let dir = Dir::create(root.path()).expect("created");
         let nodes = || [(1, "rides-1", dir.node("rides-1"))].into_iter();
-        assert!(make_all(&dir, "c-1", &Policy::default(), nodes()).expect("made"));
+        assert!(ensure_all(&dir, "c-1", &Policy::default(), nodes()).expect("created"));
         let read = |path: &Path| std::fs::read(path).expect("read");
         let node = dir.node("rides-1");
         let first = [read(&ca_path(&dir)), read(&node.cert()), read(&node.key())];
-        assert!(!make_all(&dir, "c-1", &Policy::default(), nodes()).expect("kept"));
+        assert!(!ensure_all(&dir, "c-1", &Policy::default(), nodes()).expect("unchanged"));
         assert_eq!(
             first,
             [read(&ca_path(&dir)), read(&node.cert()), read(&node.key())]
@@ -278,66 +280,69 @@ mod tests {
             operator_paths(&dir).key,
             dir.tls().join("ca.key"),
         ] {
-            let mode = std::fs::metadata(&key).expect("there").permissions().mode();
+            let mode = std::fs::metadata(&key)
+                .expect("exists")
+                .permissions()
+                .mode();
             assert_eq!(mode & 0o777, 0o600, "{}", key.display());
         }
     }
 
     #[test]
-    fn what_was_deleted_is_made_anew_for_whoever_starts() {
+    fn recreates_a_deleted_ca() {
         let root = tempfile::tempdir().expect("directory");
         let dir = Dir::create(root.path()).expect("created");
         let policy = Policy::default();
         let nodes = || [(1, "rides-1", dir.node("rides-1"))].into_iter();
-        make_all(&dir, "c-1", &policy, nodes()).expect("made");
+        ensure_all(&dir, "c-1", &policy, nodes()).expect("created");
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");
         std::fs::remove_dir_all(dir.tls()).expect("removed");
         let give = Certify::Give([kv_ring::NodeId(1)].into());
-        certify(&dir, "c-1", &policy, &give, nodes()).expect("done");
-        let trust = trust(&dir).expect("read").expect("there");
+        apply_step(&dir, "c-1", &policy, &give, nodes()).expect("done");
+        let trust = trust(&dir).expect("read").expect("exists");
         assert_eq!(trust.operator_issuer, trust.current.fingerprint);
-        assert_ne!(node().expect("read"), old, "it is of the new CA");
+        assert_ne!(node().expect("read"), old, "the new CA issued it");
     }
 
     #[test]
-    fn a_rotation_goes_on_from_any_file_that_was_written_last() {
+    fn rotation_resumes_after_a_crash_between_files() {
         let root = tempfile::tempdir().expect("directory");
         let dir = Dir::create(root.path()).expect("created");
         let policy = Policy::default();
         let nodes = || [(1, "rides-1", dir.node("rides-1"))].into_iter();
-        make_all(&dir, "c-1", &policy, nodes()).expect("made");
-        // As a directory of before there were rotations.
+        ensure_all(&dir, "c-1", &policy, nodes()).expect("created");
+        // Simulate a directory that predates CA rotation.
         std::fs::remove_file(authorities_path(&dir)).expect("removed");
-        let first = trust(&dir).expect("read").expect("there");
+        let first = trust(&dir).expect("read").expect("exists");
         assert_eq!(first.operator_issuer, first.current.fingerprint);
 
         let give = Certify::Give([kv_ring::NodeId(1)].into());
-        let step = |step: &Certify| certify(&dir, "c-1", &policy, step, nodes()).expect("done");
+        let step = |step: &Certify| apply_step(&dir, "c-1", &policy, step, nodes()).expect("done");
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");
         step(&Certify::TrustNext);
-        // Died before nodes were shown it.
+        // Simulate a crash before the bundle was published.
         std::fs::write(ca_path(&dir), "").expect("written");
         step(&give);
         let bundle = std::fs::read_to_string(ca_path(&dir)).expect("read");
         assert_eq!(bundle.matches("BEGIN").count(), 2);
-        assert_eq!(node().expect("read"), old, "the old one issues yet");
+        assert_eq!(node().expect("read"), old, "the old CA still issues");
 
         step(&Certify::IssueByNext);
-        let turned = trust(&dir).expect("read").expect("there");
-        let next = turned.next.expect("one more").fingerprint;
-        assert_eq!(turned.operator_issuer, next);
-        // Died between a key and its certificate.
+        let rotated = trust(&dir).expect("read").expect("exists");
+        let next = rotated.next.expect("the next CA").fingerprint;
+        assert_eq!(rotated.operator_issuer, next);
+        // Simulate a crash between writing a key and its certificate.
         std::fs::write(dir.node("rides-1").key(), "").expect("written");
         step(&give);
         assert_ne!(node().expect("read"), old);
 
         step(&Certify::DropOld);
         step(&Certify::DropOld);
-        let last = trust(&dir).expect("read").expect("there");
+        let last = trust(&dir).expect("read").expect("exists");
         assert_eq!((last.current.fingerprint, last.next), (next, None));
         let ca = read_pair(&ca_path(&dir), &ca_key_path(&dir)).expect("read");
-        assert!(pki::fits(&ca.expect("there")));
+        assert!(pki::fits(&ca.expect("exists")));
     }
 }

@@ -1,4 +1,4 @@
-//! `place.json`: what the operator notes of a node, and the node is not told.
+//! `place.json`: the operator's metadata about a node. The node does not read it.
 
 use std::path::Path;
 
@@ -8,22 +8,23 @@ use super::Error;
 use super::dir::{read_file, write_file};
 use crate::model::GROUP_DEFAULT;
 
-/// What is noted.
+/// The content of `place.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Place {
-    /// Name of its group.
+pub struct NodeMeta {
+    /// The name of the node's group.
     pub group: String,
-    /// Its group's revision when its process was last started.
+    /// The group's revision when the node was last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
 }
 
-impl Place {
-    /// What is noted of a node; nodes of clusters from before there were groups are of the default one.
+impl NodeMeta {
+    /// Reads the metadata. Nodes that predate node groups have no file, and belong to the default
+    /// group.
     ///
     /// # Errors
-    /// The file is damaged.
+    /// Fails if the file is unreadable or corrupt.
     pub fn read(path: &Path) -> Result<Self, Error> {
         let Some(text) = read_file(path)? else {
             return Ok(Self {
@@ -31,24 +32,24 @@ impl Place {
                 revision: None,
             });
         };
-        serde_json::from_str(&text).map_err(|source| Error::Damaged {
+        serde_json::from_str(&text).map_err(|source| Error::Corrupt {
             path: path.to_owned(),
             source,
         })
     }
 
-    /// Notes it, unless it is noted already.
+    /// Writes the metadata if it has changed.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails on an I/O error, or if the existing file is corrupt.
     pub fn write(&self, path: &Path) -> Result<(), Error> {
         if read_file(path)?.is_some() && Self::read(path)? == *self {
             return Ok(());
         }
-        let damaged = |source| Error::Damaged {
+        let corrupt = |source| Error::Corrupt {
             path: path.to_owned(),
             source,
         };
-        write_file(path, &serde_json::to_vec_pretty(self).map_err(damaged)?)
+        write_file(path, &serde_json::to_vec_pretty(self).map_err(corrupt)?)
     }
 }

@@ -1,4 +1,4 @@
-//! Commands that talk to the running cluster of a directory.
+//! The commands that talk to a running local cluster.
 
 use std::path::Path;
 
@@ -6,17 +6,17 @@ use super::{Error, operations, program, run, status};
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
 use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::Format;
-use crate::cli::commands::split::{self, Where};
+use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
-use crate::cli::commands::{Seen, manifest_file, plan};
+use crate::cli::commands::{ObservedCluster, manifest_file, plan};
 use crate::crd::KvCluster;
 use crate::model::Phase;
 use crate::platform::Observe;
 use crate::platform::local::dir::Dir;
 use crate::platform::local::{self, LocalPlatform, tls};
 
-/// Looks at the cluster of a directory.
-async fn observe(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
+/// Observes the cluster in the directory `root`.
+async fn observe(root: &Path) -> Result<(Dir, KvCluster, ObservedCluster), Error> {
     let (dir, object) = status::open(root)?;
     let inventory = LocalPlatform::reader(dir.clone()).observe().await?;
     let mut targets = Targets::default();
@@ -32,27 +32,27 @@ async fn observe(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
         .collect();
     let mut clients = AdminClients::patient(tls::operator_paths(&dir));
     let view = clients.observe(&targets).await;
-    let seen = Seen {
-        place: format!("in {}", dir.root().display()),
+    let observed = ObservedCluster {
+        location: format!("in {}", dir.root().display()),
         advice: format!("start it with `{} local -f FILE`", program()),
         inventory,
         view,
         clients,
     };
-    Ok((dir, object, seen))
+    Ok((dir, object, observed))
 }
 
-/// What saving that file would do.
+/// Previews the effect of applying the manifest in `file`.
 ///
 /// # Errors
-/// The file has mistakes, or nobody answers.
+/// Fails if the manifest is invalid or no node responds.
 pub async fn plan(root: &Path, file: &Path, format: Format) -> Result<String, Error> {
-    let (dir, old, seen) = observe(root).await?;
+    let (dir, old, observed) = observe(root).await?;
     let text = manifest_file::read(file)?;
     let object = run::parse(file, &text, Some(&old))?;
     let operations = operations::read(&dir)?;
     Ok(plan::plan(
-        &seen,
+        &observed,
         &object,
         local::DEFAULTS,
         &operations,
@@ -60,40 +60,40 @@ pub async fn plan(root: &Path, file: &Path, format: Format) -> Result<String, Er
     )?)
 }
 
-/// Prints the load once, or in a terminal again and again until the program is ended.
+/// Prints the load once, or continuously in a terminal.
 ///
 /// # Errors
-/// Nobody answers, or the output can't be written.
+/// Fails if no node responds or the output cannot be written.
 pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<(), Error> {
-    let (_, _, seen) = observe(root).await?;
-    let again = async |_: Option<Seen>| Ok::<_, Error>(observe(root).await?.2);
-    top::top(seen, kind, limit, format, again).await
+    let (_, _, observed) = observe(root).await?;
+    let refresh = async |_: Option<ObservedCluster>| Ok::<_, Error>(observe(root).await?.2);
+    top::top(observed, kind, limit, format, refresh).await
 }
 
-/// Asks for a split; answers what comes of it.
+/// Requests a split, and returns the message to print.
 ///
 /// # Errors
-/// Nobody answers, or the cluster refuses.
-pub async fn split(root: &Path, place: Where) -> Result<String, Error> {
-    let (_, _, mut seen) = observe(root).await?;
-    Ok(split::split(&mut seen, place).await?)
+/// Fails if no node responds or the cluster rejects the split.
+pub async fn split(root: &Path, target: SplitTarget) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(split::split(&mut observed, target).await?)
 }
 
-/// Notes an order; answers what will happen.
+/// Records an operation request, and returns the message to print.
 ///
 /// # Errors
-/// There is no such cluster or node, or nobody answers that should know.
-pub async fn operation(root: &Path, wanted: Operation) -> Result<String, Error> {
-    let (dir, object, seen) = observe(root).await?;
+/// Fails if the cluster or node does not exist, or no node responds.
+pub async fn operation(root: &Path, requested: Operation) -> Result<String, Error> {
+    let (dir, object, observed) = observe(root).await?;
     let before = operations::read(&dir)?;
-    let prepared = operation::operation(&seen, &object, local::DEFAULTS, &before, wanted)?;
-    operations::change(&dir, |operations| prepared.apply(operations))?;
-    let said = prepared.said;
+    let prepared = operation::operation(&observed, &object, local::DEFAULTS, &before, requested)?;
+    operations::update(&dir, |operations| prepared.apply(operations))?;
+    let message = prepared.message;
     if dir.operator().is_some() {
-        return Ok(said);
+        return Ok(message);
     }
     Ok(format!(
-        "{said}, once an operator works here: {} local -f FILE --dir {}",
+        "{message}; no operator is running, so start one with `{} local -f FILE --dir {}`",
         program(),
         dir.root().display()
     ))

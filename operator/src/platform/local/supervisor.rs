@@ -1,4 +1,4 @@
-//! What is remembered of one node between two looks: its process, and when to try again.
+//! Supervises one node: tracks its process and its restart backoff between reconciles.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
@@ -13,101 +13,102 @@ use super::{Error, log};
 use crate::crd::condition::Reason;
 use crate::model::{Phase, RETIRED_STATUS, Trouble};
 
-/// Something that happened, for a terminal.
+/// A platform event, for the progress output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The cluster's CA and certificates.
-    CertificatesMade,
+    /// The cluster's CA and certificates were created.
+    CertificatesCreated,
     /// A process was started.
     Started {
-        /// The node.
+        /// The node's name.
         name: String,
-        /// Its process.
+        /// The process ID.
         pid: u32,
     },
-    /// A process of an earlier operator was found alive.
+    /// A process that an earlier operator started was adopted.
     Adopted {
-        /// The node.
+        /// The node's name.
         name: String,
-        /// Its process.
+        /// The process ID.
         pid: u32,
     },
-    /// A process ended by itself.
-    Ended {
-        /// The node.
+    /// A process exited unexpectedly.
+    Terminated {
+        /// The node's name.
         name: String,
-        /// How, with its last words.
-        how: String,
-        /// When it is started again.
-        again_in: Duration,
+        /// The exit status and the last log line.
+        cause: String,
+        /// The delay before the restart.
+        delay: Duration,
     },
-    /// What is left of a removed node was put aside.
-    PutAside {
-        /// The node.
+    /// The directory of a removed node was archived.
+    Archived {
+        /// The node's name.
         name: String,
-        /// Where it lies now.
+        /// The new path of the directory.
         to: std::path::PathBuf,
     },
-    /// What was left of a removed node was deleted.
+    /// The directory of a removed node was deleted.
     Deleted {
-        /// The node.
+        /// The node's name.
         name: String,
     },
-    /// A process was told to end, and did.
+    /// A process exited on request.
     Stopped {
-        /// The node.
+        /// The node's name.
         name: String,
     },
     /// A process could not be started.
     CannotStart {
-        /// The node.
+        /// The node's name.
         name: String,
-        /// Why.
-        why: String,
-        /// When it is tried again.
-        again_in: Duration,
+        /// The error message.
+        error: String,
+        /// The delay before the next attempt.
+        delay: Duration,
     },
 }
 
-/// A process that lived this long did start: what ends it then is not what keeps it from starting.
+/// The uptime after which a start counts as successful. A later exit is not a startup failure.
 const STARTED_AFTER: Duration = Duration::from_secs(1);
 
-/// A process that runs, or ran at the last look.
+/// A process that was running at the last observation.
 #[derive(Debug)]
 struct Running {
     process: Process,
-    /// Set if this very operator started it: it must be waited for, and its exit status can be known.
+    /// Set if this operator spawned the process. It must then be reaped, which gives its exit
+    /// status.
     child: Option<Child>,
     since: Instant,
 }
 
-/// One node.
+/// The supervisor of one node.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct Supervisor {
     pub name: String,
     pub dir: NodeDir,
     running: Option<Running>,
     is_terminating: bool,
-    told_at: Option<Instant>,
-    /// How long it may take to end when it is told to; without an end it is not ended by force here.
-    patience: Option<Duration>,
+    signalled_at: Option<Instant>,
+    /// The time that the process has to exit after a signal. If `None`, it is never killed.
+    grace_period: Option<Duration>,
     backoff: Backoff,
     next_start: Option<Instant>,
-    /// Whether it had started before it ended last.
+    /// Whether the last process started successfully before it exited.
     had_started: bool,
     trouble: Option<Trouble>,
     is_retired: bool,
 }
 
-impl Slot {
+impl Supervisor {
     pub fn new(name: &str, dir: NodeDir) -> Self {
         Self {
             name: name.to_owned(),
             dir,
             running: None,
             is_terminating: false,
-            told_at: None,
-            patience: None,
+            signalled_at: None,
+            grace_period: None,
             backoff: Backoff::default(),
             next_start: None,
             had_started: false,
@@ -120,8 +121,8 @@ impl Slot {
         self.running.as_ref().map(|running| running.process.pid)
     }
 
-    /// For how long it has run, at least: one that was found running may have begun before.
-    pub fn runs_for(&self, now: Instant) -> Option<Duration> {
+    /// Returns a lower bound of the uptime. An adopted process may have started earlier.
+    pub fn uptime(&self, now: Instant) -> Option<Duration> {
         let running = self.running.as_ref();
         running.map(|running| now.duration_since(running.since))
     }
@@ -130,7 +131,7 @@ impl Slot {
         self.trouble.clone()
     }
 
-    /// Whether its process ended last with the word that its disk is good for nothing any more.
+    /// Returns whether the last exit status means that the node's disk can never be used again.
     pub fn is_retired(&self) -> bool {
         self.is_retired
     }
@@ -139,13 +140,14 @@ impl Slot {
         self.running.is_none() && self.next_start.is_none_or(|next| next <= now)
     }
 
-    /// Whether it is down and not to start yet.
-    pub fn waits(&self, now: Instant) -> bool {
+    /// Returns whether the node is down and waiting for its restart delay.
+    pub fn is_backing_off(&self, now: Instant) -> bool {
         self.running.is_none() && self.next_start.is_some_and(|next| next > now)
     }
 
-    /// Has it wait no longer than this from now on, unless it is one that cannot start; whether that is sooner than before.
-    pub fn hurry(&mut self, now: Instant, at_most: Duration) -> bool {
+    /// Limits the remaining restart delay to `at_most`, unless the node fails during startup.
+    /// Returns whether the delay became shorter.
+    pub fn cap_delay(&mut self, now: Instant, at_most: Duration) -> bool {
         let latest = now + at_most;
         let is_sooner = self.had_started && self.next_start.is_some_and(|next| next > latest);
         if is_sooner {
@@ -154,10 +156,10 @@ impl Slot {
         is_sooner
     }
 
-    /// Notes a start.
+    /// Records a start.
     pub fn started(&mut self, child: Child, now: Instant) -> Event {
         let pid = child.id();
-        // If it has ended already the next look finds that.
+        // If the process has already exited, the next observation detects that.
         let gone = Process {
             pid,
             start_ticks: 0,
@@ -176,37 +178,37 @@ impl Slot {
         }
     }
 
-    /// Notes a start that failed.
-    pub fn cannot_start(&mut self, now: Instant, why: &str) -> Event {
-        let again_in = self.backoff.failed(Duration::ZERO);
-        self.next_start = Some(now + again_in);
+    /// Records a failed start.
+    pub fn cannot_start(&mut self, now: Instant, error: &str) -> Event {
+        let delay = self.backoff.failed(Duration::ZERO);
+        self.next_start = Some(now + delay);
         self.had_started = false;
         self.trouble = Some(Trouble {
             reason: Reason::CannotStart,
-            message: why.to_owned(),
+            message: error.to_owned(),
         });
         Event::CannotStart {
             name: self.name.clone(),
-            why: why.to_owned(),
-            again_in,
+            error: error.to_owned(),
+            delay,
         }
     }
 
-    /// Looks whether the process is there.
+    /// Checks the process, adopts a running one if necessary, and returns the node's phase.
     pub fn observe(&mut self, now: Instant, events: &mut Vec<Event>) -> Phase {
         match self.running.take() {
-            Some(mut running) => match ended(&mut running, &self.dir) {
+            Some(mut running) => match poll_exit(&mut running, &self.dir) {
                 None => self.running = Some(running),
-                Some(status) => self.note_end(running.since, status, now, events),
+                Some(status) => self.record_exit(running.since, status, now, events),
             },
             None => {
                 let found = match Process::read(&self.dir.pid()) {
-                    // Another start would find its ports taken.
-                    Ok(Some(process)) if process.is_ending() => return Phase::Unknown,
+                    // A new process would find its ports still in use.
+                    Ok(Some(process)) if process.is_exiting() => return Phase::Unknown,
                     Ok(Some(process)) => {
                         Some(process).filter(|process| process.is_node(&self.dir.config()))
                     }
-                    // It was never started, or somebody deleted the file.
+                    // The node was never started, or its PID file was deleted.
                     Ok(None) => Process::find(&self.dir.config()),
                     Err(_) => return Phase::Unknown,
                 };
@@ -223,7 +225,7 @@ impl Slot {
                 }
             }
         }
-        self.force(now);
+        self.kill_if_overdue(now);
         match (&self.running, self.is_terminating) {
             (Some(_), true) => Phase::Terminating,
             (Some(running), false) => {
@@ -236,28 +238,28 @@ impl Slot {
         }
     }
 
-    /// Tells the process to end, by force if it has not after `patience`.
-    pub fn stop(&mut self, patience: Duration) -> Result<(), Error> {
-        self.patience = Some(patience);
+    /// Sends SIGTERM. A later observation kills the process if it outlives `grace_period`.
+    pub fn stop(&mut self, grace_period: Duration) -> Result<(), Error> {
+        self.grace_period = Some(grace_period);
         self.signal(Signal::TERM)
     }
 
-    fn force(&mut self, now: Instant) {
+    fn kill_if_overdue(&mut self, now: Instant) {
         let deadline = self
-            .told_at
-            .zip(self.patience)
-            .map(|(told, patience)| told + patience);
+            .signalled_at
+            .zip(self.grace_period)
+            .map(|(at, grace_period)| at + grace_period);
         if self.is_terminating
             && deadline.is_some_and(|deadline| now >= deadline)
             && let Some(running) = &self.running
         {
-            self.patience = None;
-            // It may have ended just now; the next look tells.
+            self.grace_period = None;
+            // The process may have just exited. The next observation detects that.
             let _ = running.process.signal(Signal::KILL);
         }
     }
 
-    fn note_end(
+    fn record_exit(
         &mut self,
         since: Instant,
         status: Option<ExitStatus>,
@@ -267,20 +269,20 @@ impl Slot {
         self.is_retired = status.and_then(|status| status.code()) == Some(RETIRED_STATUS);
         if self.is_terminating {
             self.is_terminating = false;
-            self.told_at = None;
+            self.signalled_at = None;
             self.trouble = None;
             events.push(Event::Stopped {
                 name: self.name.clone(),
             });
             return;
         }
-        let lived = now.duration_since(since);
-        self.had_started = lived > STARTED_AFTER;
-        let delay = self.backoff.failed(lived);
+        let uptime = now.duration_since(since);
+        self.had_started = uptime > STARTED_AFTER;
+        let delay = self.backoff.failed(uptime);
         self.next_start = Some(now + delay);
-        let how = describe(status, log::last_line(&self.dir.log()));
+        let cause = describe(status, log::last_line(&self.dir.log()));
         let message = format!(
-            "{} ended: {how}; its log is {}",
+            "{} terminated: {cause}; see {}",
             self.name,
             self.dir.log().display()
         );
@@ -288,32 +290,32 @@ impl Slot {
             reason: Reason::NodesDown,
             message,
         });
-        events.push(Event::Ended {
+        events.push(Event::Terminated {
             name: self.name.clone(),
-            how,
-            again_in: delay,
+            cause,
+            delay,
         });
     }
 
-    /// Sends a signal, if there is a process to send it to.
+    /// Sends a signal if the process is running, and marks it as terminating.
     pub fn signal(&mut self, signal: Signal) -> Result<(), Error> {
         let Some(running) = &self.running else {
             return Ok(());
         };
         let process = &running.process;
         self.is_terminating = true;
-        self.told_at = self.told_at.or_else(|| Some(Instant::now()));
-        let refused = |source| Error::Signal {
+        self.signalled_at = self.signalled_at.or_else(|| Some(Instant::now()));
+        let failed = |source| Error::Signal {
             node: self.name.clone(),
             pid: process.pid,
             source,
         };
-        process.signal(signal).map_err(refused)
+        process.signal(signal).map_err(failed)
     }
 }
 
-/// `None` while it runs; else how it ended, if that can be known.
-fn ended(running: &mut Running, dir: &NodeDir) -> Option<Option<ExitStatus>> {
+/// Returns `None` while the process is running, and otherwise its exit status if that is known.
+fn poll_exit(running: &mut Running, dir: &NodeDir) -> Option<Option<ExitStatus>> {
     match &mut running.child {
         Some(child) => match child.try_wait() {
             Ok(None) => None,
@@ -321,21 +323,21 @@ fn ended(running: &mut Running, dir: &NodeDir) -> Option<Option<ExitStatus>> {
             Err(_) => Some(None),
         },
         None => {
-            let is_there = running.process.is_node(&dir.config()) || running.process.is_ending();
-            (!is_there).then_some(None)
+            let is_running = running.process.is_node(&dir.config()) || running.process.is_exiting();
+            (!is_running).then_some(None)
         }
     }
 }
 
 fn describe(status: Option<ExitStatus>, last_line: Option<String>) -> String {
-    // Who is killed had no time for last words: what stands there is about something else.
+    // A killed process cannot log the cause, so its last log line is unrelated.
     let is_killed = status.is_some_and(|status| status.signal() == Some(Signal::KILL.as_raw()));
-    let how = status.map_or_else(
-        || "exit status not known".to_owned(),
+    let cause = status.map_or_else(
+        || "exit status unknown".to_owned(),
         |status| status.to_string(),
     );
     match last_line.filter(|_| !is_killed) {
-        Some(line) => format!("{how}, its last words: {line}"),
-        None => how,
+        Some(line) => format!("{cause}, last log line: {line}"),
+        None => cause,
     }
 }

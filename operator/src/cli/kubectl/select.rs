@@ -1,27 +1,28 @@
-//! Which `KvCluster` a command is about.
+//! Selects the `KvCluster` on which a command works.
 
 use kube::ResourceExt;
 use kube::api::ListParams;
 
 use super::Error;
-use super::reach::Server;
+use super::server::Server;
 use crate::crd::KvCluster;
 
-/// The resource, as rules of Roles name it.
+/// The resource name, as it appears in RBAC rules.
 pub const RESOURCE: &str = "kvclusters.ringkv.dev";
 
-/// The name that a command means, if it says one: by its place, by `--cluster` or in the file.
-pub fn named<'a>(
-    what: &'static str,
-    said: impl IntoIterator<Item = Option<&'a str>>,
+/// Returns the name given as an argument, as an option or in the manifest, if any. Fails if these
+/// sources disagree. `kind` is "clusters" or "namespaces".
+pub fn unique_name<'a>(
+    kind: &'static str,
+    sources: impl IntoIterator<Item = Option<&'a str>>,
 ) -> Result<Option<&'a str>, Error> {
-    let mut names = said.into_iter().flatten();
+    let mut names = sources.into_iter().flatten();
     let Some(one) = names.next() else {
         return Ok(None);
     };
     match names.find(|&other| other != one) {
-        Some(other) => Err(Error::Two {
-            what,
+        Some(other) => Err(Error::ConflictingNames {
+            kind,
             one: one.to_owned(),
             other: other.to_owned(),
         }),
@@ -29,7 +30,7 @@ pub fn named<'a>(
     }
 }
 
-/// The cluster of a name, or the only one.
+/// Fetches the named cluster, or the only cluster in the namespace.
 pub async fn find(server: &Server, name: Option<&str>) -> Result<KvCluster, Error> {
     let api = server.api::<KvCluster>();
     let Some(name) = name else {
@@ -40,8 +41,8 @@ pub async fn find(server: &Server, name: Option<&str>) -> Result<KvCluster, Erro
     if let Some(object) = found {
         return Ok(object);
     }
-    // Who may get one may perhaps not list all: then the message names none.
-    let there = match list(server).await {
+    // The user may be allowed to get clusters but not to list them. The error then suggests none.
+    let available = match list(server).await {
         Ok(all) => all.iter().map(ResourceExt::name_any).collect(),
         Err(Error::Forbidden { .. }) => Vec::new(),
         Err(error) => return Err(error),
@@ -49,7 +50,7 @@ pub async fn find(server: &Server, name: Option<&str>) -> Result<KvCluster, Erro
     Err(Error::NoCluster {
         name: name.to_owned(),
         namespace: server.namespace.clone(),
-        there,
+        available,
     })
 }
 
@@ -58,7 +59,7 @@ async fn list(server: &Server) -> Result<Vec<KvCluster>, Error> {
     let params = ListParams::default();
     match server.call("list", RESOURCE, api.list(&params)).await {
         Ok(list) => Ok(list.items),
-        // A list of nothing is empty: only an unknown kind is not found.
+        // An empty list is not an error, so 404 means that the CRD is not installed.
         Err(Error::Api { source, .. }) if is_not_found(&source) => Err(Error::NotInstalled),
         Err(error) => Err(error),
     }
@@ -68,12 +69,12 @@ fn is_not_found(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 404)
 }
 
-/// The only one there is.
+/// Returns the only cluster in `all`, or fails if there is not exactly one.
 fn only(mut all: Vec<KvCluster>, namespace: &str) -> Result<KvCluster, Error> {
     if all.len() > 1 {
-        return Err(Error::Which {
+        return Err(Error::Ambiguous {
             namespace: namespace.to_owned(),
-            there: all.iter().map(ResourceExt::name_any).collect(),
+            available: all.iter().map(ResourceExt::name_any).collect(),
         });
     }
     all.pop().ok_or_else(|| Error::NoClusters {
@@ -92,29 +93,32 @@ mod tests {
     }
 
     #[test]
-    fn one_cluster_needs_no_name_and_several_are_listed() {
+    fn selects_the_only_cluster_or_lists_all() {
         let found = only(clusters(&["rides"]), "there").expect("the only one");
         assert_eq!(found.name_any(), "rides");
-        let none = only(clusters(&[]), "there").expect_err("nothing there");
+        let none = only(clusters(&[]), "there").expect_err("no clusters");
         assert!(
             none.to_string().contains("no KvCluster in namespace there"),
             "{none}"
         );
-        let several = only(clusters(&["rides", "trips"]), "there").expect_err("which?");
+        let several = only(clusters(&["rides", "trips"]), "there").expect_err("ambiguous");
         assert_eq!(
             several.to_string(),
-            "namespace there has several KvClusters: say --cluster with one of rides, trips"
+            "namespace there has several KvClusters: rides, trips; select one with --cluster"
         );
         assert_eq!(several.exit(), crate::exit::Exit::Usage);
     }
 
     #[test]
-    fn a_name_that_is_said_twice_must_be_the_same() {
-        let name = |said: [Option<&'static str>; 3]| named("clusters", said);
+    fn rejects_conflicting_names() {
+        let name = |sources: [Option<&'static str>; 3]| unique_name("clusters", sources);
         assert_eq!(name([None, None, None]).expect("none"), None);
         assert_eq!(name([None, Some("a"), None]).expect("one"), Some("a"));
         assert_eq!(name([Some("a"), None, Some("a")]).expect("one"), Some("a"));
         let two = name([Some("a"), None, Some("b")]).expect_err("two");
-        assert_eq!(two.to_string(), "two clusters are named, a and b: name one");
+        assert_eq!(
+            two.to_string(),
+            "two different clusters were given, a and b; specify only one"
+        );
     }
 }

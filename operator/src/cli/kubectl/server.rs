@@ -1,4 +1,4 @@
-//! The API server, as kubectl finds it, and what it refuses.
+//! Connects to the API server with kubectl's configuration rules, and classifies its errors.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,23 +13,23 @@ use x509_parser::pem::Pem;
 use super::Error;
 use super::proxy::proxy;
 
-/// How long one request may take.
+/// The timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the command line says of where the cluster is.
+/// The command-line options that select a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reach {
-    /// The namespace; none: the context's.
+pub struct Options {
+    /// The namespace. Defaults to that of the context.
     pub namespace: Option<String>,
-    /// The context of the kubeconfig; none: the current one.
+    /// The kubeconfig context. Defaults to the current context.
     pub context: Option<String>,
-    /// The kubeconfig; none: `KUBECONFIG`, `~/.kube/config`, or the pod's account.
+    /// The kubeconfig. Defaults to `KUBECONFIG`, `~/.kube/config` or the pod's service account.
     pub kubeconfig: Option<PathBuf>,
-    /// The cluster; none: the only one there.
+    /// The cluster's name. Defaults to the only cluster in the namespace.
     pub cluster: Option<String>,
 }
 
-/// One namespace of the API server.
+/// An API server client for one namespace.
 #[derive(Clone)]
 pub struct Server {
     pub client: Client,
@@ -37,16 +37,16 @@ pub struct Server {
 }
 
 impl Server {
-    /// Finds the API server; nothing is asked of it yet.
-    pub fn find(reach: &Reach) -> Result<Self, Error> {
-        let config = config(reach)?;
-        let namespace = reach.namespace.clone();
+    /// Creates the client. It sends no request yet.
+    pub fn find(options: &Options) -> Result<Self, Error> {
+        let config = config(options)?;
+        let namespace = options.namespace.clone();
         let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
         let client = Client::try_from(config).map_err(|source| Error::Client(Box::new(source)))?;
         Ok(Self { client, namespace })
     }
 
-    /// Objects of a kind.
+    /// Returns the API for objects of kind `K` in the namespace.
     pub fn api<K>(&self) -> Api<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -54,7 +54,7 @@ impl Server {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
 
-    /// Waits for a request; `resource` is what a rule of a Role would name.
+    /// Awaits a request with a timeout. `verb` and `resource` are named as in an RBAC rule.
     pub async fn call<T>(
         &self,
         verb: &'static str,
@@ -63,8 +63,8 @@ impl Server {
     ) -> Result<T, Error> {
         match tokio::time::timeout(TIMEOUT, request).await {
             Ok(Ok(value)) => Ok(value),
-            Ok(Err(source)) => Err(self.refused(verb, resource, Arc::new(source))),
-            Err(_) => Err(Error::Slow {
+            Ok(Err(source)) => Err(self.api_error(verb, resource, Arc::new(source))),
+            Err(_) => Err(Error::Timeout {
                 verb,
                 resource: resource.into(),
                 seconds: TIMEOUT.as_secs(),
@@ -72,8 +72,8 @@ impl Server {
         }
     }
 
-    /// What an answer of the API server means.
-    pub fn refused(
+    /// Converts an error from the API server, recognizing missing permissions.
+    pub fn api_error(
         &self,
         verb: &'static str,
         resource: impl Into<String>,
@@ -85,7 +85,7 @@ impl Server {
                 verb,
                 resource,
                 namespace,
-                said: status.message.clone(),
+                message: status.message.clone(),
             },
             _ => Error::Api {
                 verb,
@@ -97,24 +97,25 @@ impl Server {
     }
 }
 
-fn config(reach: &Reach) -> Result<Config, Error> {
-    let wrong = |source| Error::Kubeconfig(Box::new(source));
-    let found = match &reach.kubeconfig {
-        Some(path) => Some(Kubeconfig::read_from(path).map_err(wrong)?),
-        None => merged(&usual()).map_err(wrong)?,
+fn config(options: &Options) -> Result<Config, Error> {
+    let invalid = |source| Error::Kubeconfig(Box::new(source));
+    let found = match &options.kubeconfig {
+        Some(path) => Some(Kubeconfig::read_from(path).map_err(invalid)?),
+        None => merged(&default_paths()).map_err(invalid)?,
     };
     let kubeconfig = match found {
         Some(found) => found,
-        // A context that is named is none of a pod.
-        None if reach.context.is_some() => Kubeconfig::default(),
+        // With an explicit context, never fall back to the pod's service account.
+        None if options.context.is_some() => Kubeconfig::default(),
         None => return Config::incluster().map_err(|source| Error::NoServer(Box::new(source))),
     };
-    of_context(&kubeconfig, reach.context.as_ref()).map_err(wrong)
+    context_config(&kubeconfig, options.context.as_ref()).map_err(invalid)
 }
 
-/// What a kubeconfig says of the cluster of a context. `Config::from_custom_kubeconfig` does the same but for the proxy: it holds `NO_PROXY` against the
-/// proxy's own address, and fails where that has an empty entry.
-fn of_context(
+/// Builds the client configuration for a context. This differs from
+/// `Config::from_custom_kubeconfig` only in proxy handling: that function matches `NO_PROXY`
+/// against the proxy's own address, and fails if `NO_PROXY` has an empty entry.
+fn context_config(
     kubeconfig: &Kubeconfig,
     context: Option<&String>,
 ) -> Result<Config, KubeconfigError> {
@@ -152,9 +153,9 @@ fn of_context(
     config.accept_invalid_certs = cluster.insecure_skip_tls_verify.unwrap_or(false);
     config.disable_compression = cluster.disable_compression.unwrap_or(false);
     config.tls_server_name.clone_from(&cluster.tls_server_name);
-    // As a program is told of the cluster that gives a token for it: with the CA read, wherever that stands.
-    let told = ExecAuthCluster::try_from(cluster)?;
-    let authority = told.certificate_authority_data.as_deref();
+    // This conversion, meant for exec credential plugins, loads the CA from inline data or a file.
+    let exec_cluster = ExecAuthCluster::try_from(cluster)?;
+    let authority = exec_cluster.certificate_authority_data.as_deref();
     config.root_cert = authority
         .filter(|pem| !pem.is_empty())
         .map(|pem| certificates(cluster, pem))
@@ -162,13 +163,13 @@ fn of_context(
     if let Some(exec) = &mut user.exec
         && exec.provide_cluster_info
     {
-        exec.cluster = Some(told);
+        exec.cluster = Some(exec_cluster);
     }
     config.auth_info = user;
     Ok(config)
 }
 
-/// What is trusted as the CA of a cluster.
+/// Parses a cluster's CA bundle into DER certificates.
 fn certificates(cluster: &Cluster, pem: &[u8]) -> Result<Vec<Vec<u8>>, KubeconfigError> {
     let parts = Pem::iter_from_buffer(pem).map_while(Result::ok);
     let certificates = parts.filter(|part| part.label == "CERTIFICATE");
@@ -176,16 +177,16 @@ fn certificates(cluster: &Cluster, pem: &[u8]) -> Result<Vec<Vec<u8>>, Kubeconfi
     if found.is_empty() {
         let file = cluster.certificate_authority.as_deref();
         let file = file.filter(|_| cluster.certificate_authority_data.is_none());
-        let place = file.unwrap_or("certificate-authority-data").into();
-        let none = std::io::Error::other("there is no certificate in it");
-        let error = LoadDataError::ReadFile(none, place);
+        let origin = file.unwrap_or("certificate-authority-data").into();
+        let none = std::io::Error::other("it contains no certificate");
+        let error = LoadDataError::ReadFile(none, origin);
         return Err(KubeconfigError::LoadCertificateAuthority(error));
     }
     Ok(found)
 }
 
-/// Where kubeconfigs are if nobody says: in the files of `KUBECONFIG`, else at home.
-fn usual() -> Vec<PathBuf> {
+/// Returns the default kubeconfig paths: those in `KUBECONFIG`, or else `~/.kube/config`.
+fn default_paths() -> Vec<PathBuf> {
     match std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty()) {
         Some(list) => std::env::split_paths(&list)
             .filter(|path| !path.as_os_str().is_empty())
@@ -197,7 +198,7 @@ fn usual() -> Vec<PathBuf> {
     }
 }
 
-/// What these files say together, as far as they are there.
+/// Merges the kubeconfig files that exist. Returns `None` if none does.
 fn merged(paths: &[PathBuf]) -> Result<Option<Kubeconfig>, KubeconfigError> {
     let mut all: Option<Kubeconfig> = None;
     for path in paths {
@@ -234,14 +235,14 @@ users: []
     }
 
     #[test]
-    fn files_of_the_list_that_are_missing_are_passed_over() {
-        let place = tempfile::tempdir().expect("a folder");
-        let paths = ["none", "a", "b"].map(|name| place.path().join(name));
-        assert!(merged(&paths).expect("nothing is wrong").is_none());
+    fn skips_missing_kubeconfig_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let paths = ["none", "a", "b"].map(|name| dir.path().join(name));
+        assert!(merged(&paths).expect("missing files are skipped").is_none());
         for (path, name) in paths[1..].iter().zip(["a", "b"]) {
             std::fs::write(path, kubeconfig(name, "")).expect("written");
         }
-        let found = merged(&paths).expect("readable").expect("two are there");
+        let found = merged(&paths).expect("readable").expect("two files exist");
         assert_eq!(
             found.current_context.as_deref(),
             Some("a"),
@@ -249,24 +250,24 @@ users: []
         );
         assert_eq!(found.contexts.len(), 2);
         std::fs::write(&paths[1], "[").expect("written");
-        assert!(merged(&paths).is_err(), "one that is there must be right");
+        assert!(merged(&paths).is_err(), "an existing file must be valid");
     }
 
     #[tokio::test]
-    async fn the_proxy_of_a_kubeconfig_is_gone_through() {
-        let place = tempfile::tempdir().expect("a folder");
+    async fn uses_the_kubeconfig_proxy() {
+        let dir = tempfile::tempdir().expect("a directory");
         for proxy in ["http://127.0.0.1:1", "socks5://127.0.0.1:1"] {
-            let path = place.path().join("config");
+            let path = dir.path().join("config");
             let text = kubeconfig("a", &format!(", proxy-url: \"{proxy}\""));
             std::fs::write(&path, text).expect("written");
-            let reach = Reach {
+            let options = Options {
                 kubeconfig: Some(path),
-                ..Reach::default()
+                ..Options::default()
             };
-            let config = config(&reach).expect("a server");
+            let config = config(&options).expect("a server");
             let found = config.proxy_url.as_ref().map(ToString::to_string);
             assert_eq!(found, Some(format!("{proxy}/")));
-            let server = Server::find(&reach);
+            let server = Server::find(&options);
             assert_eq!(
                 server.map(|server| server.namespace).ok().as_deref(),
                 Some("a"),
@@ -275,31 +276,31 @@ users: []
         }
     }
 
-    /// Variables are a whole process's: the test above is run once more, in one of its own.
+    /// Environment variables are process-wide, so this reruns the test above in a child process.
     #[test]
-    fn a_no_proxy_that_kubectl_takes_is_taken() {
-        let test = "cli::kubectl::reach::tests::the_proxy_of_a_kubeconfig_is_gone_through";
-        let program = std::env::current_exe().expect("this one");
+    fn accepts_no_proxy_with_an_empty_entry() {
+        let test = "cli::kubectl::server::tests::uses_the_kubeconfig_proxy";
+        let program = std::env::current_exe().expect("the test binary");
         let ran = std::process::Command::new(program)
             .args(["--exact", test])
             .env("HTTPS_PROXY", "http://127.0.0.1:2")
             .env("NO_PROXY", "localhost, 10.0.0.0/8,")
             .output()
             .expect("ran");
-        let said = String::from_utf8_lossy(&ran.stdout);
-        assert!(ran.status.success() && said.contains("1 passed"), "{said}");
+        let text = String::from_utf8_lossy(&ran.stdout);
+        assert!(ran.status.success() && text.contains("1 passed"), "{text}");
     }
 
     #[test]
-    fn a_kubeconfig_is_read_for_one_context() {
-        let pair = rcgen::generate_simple_self_signed(["a.corp".to_owned()]).expect("made");
+    fn builds_the_config_for_a_context() {
+        let pair = rcgen::generate_simple_self_signed(["a.corp".to_owned()]).expect("generated");
         let authority = format!(
             "# of the corp\n{}{}",
             pair.cert.pem(),
             pair.signing_key.serialize_pem()
         );
-        let place = tempfile::tempdir().expect("a folder");
-        let pem = place.path().join("ca.crt");
+        let dir = tempfile::tempdir().expect("a directory");
+        let pem = dir.path().join("ca.crt");
         std::fs::write(&pem, authority).expect("written");
         let more = format!(
             ", certificate-authority: {}, tls-server-name: c",
@@ -308,16 +309,16 @@ users: []
         let user = "users: [{name: a, user: {token: secret}}]";
         let text = kubeconfig("a", &more).replace("users: []", user);
         let read = Kubeconfig::from_yaml(&text).expect("readable");
-        let config = of_context(&read, None).expect("whole");
+        let config = context_config(&read, None).expect("valid");
         assert_eq!(config.cluster_url.to_string(), "https://a.corp:6443/");
         assert_eq!(config.default_namespace, "a");
         assert_eq!(config.tls_server_name.as_deref(), Some("c"));
         assert_eq!(config.root_cert, Some(vec![pair.cert.der().to_vec()]));
         assert!(config.auth_info.token.is_some());
-        let other = of_context(&read, Some(&"b".to_owned()));
+        let other = context_config(&read, Some(&"b".to_owned()));
         assert!(matches!(other, Err(KubeconfigError::LoadContext(name)) if name == "b"));
         std::fs::write(&pem, "no PEM").expect("written");
-        let said = of_context(&read, None).expect_err("no CA").to_string();
-        assert!(said.contains("there is no certificate in it"), "{said}");
+        let text = context_config(&read, None).expect_err("no CA").to_string();
+        assert!(text.contains("it contains no certificate"), "{text}");
     }
 }

@@ -1,4 +1,4 @@
-//! What commands that talk to a running cluster share: whom to ask, and which node a person means.
+//! The observed state of a running cluster, with lookups of nodes and their admin addresses.
 
 use jiff::Timestamp;
 use kv_proto::admin::Node;
@@ -10,27 +10,28 @@ use crate::model::operations::OperationRequests;
 use crate::model::{Cluster, ClusterView, Inventory};
 use crate::plan::World;
 
-/// A running cluster as seen by one command.
+/// A running cluster, as observed by one command.
 #[derive(Debug)]
-pub struct Seen {
-    /// Where it is, for a message.
-    pub place: String,
-    /// What to do if nobody answers, for a message.
+pub struct ObservedCluster {
+    /// The location of the cluster, for error messages.
+    pub location: String,
+    /// The next step to suggest if no node responds.
     pub advice: String,
-    /// What the platform has of it.
+    /// The cluster's objects on the platform.
     pub inventory: Inventory,
-    /// What the nodes say.
+    /// The state that the nodes report.
     pub view: ClusterView,
-    /// Clients of its nodes.
+    /// Admin clients for the nodes.
     pub clients: AdminClients,
 }
 
-impl Seen {
-    /// Admin services of nodes that know of the cluster. The leader of its metadata comes first: few are tried, and it alone knows how
-    /// partitions are.
+impl ObservedCluster {
+    /// Returns the admin addresses of the nodes that have joined the cluster. The metadata leader
+    /// comes first, because a call tries only a few nodes and only the leader knows the health of
+    /// the partitions.
     ///
     /// # Errors
-    /// No node answers.
+    /// Fails if no node responds.
     pub fn addresses(&self) -> Result<Vec<String>, Error> {
         let nodes = self.view.nodes.iter();
         let joined = nodes.filter(|(_, node)| node.identity.joined);
@@ -41,19 +42,19 @@ impl Seen {
             .filter_map(|id| self.address(id))
             .collect();
         if addresses.is_empty() {
-            return Err(self.nobody());
+            return Err(self.unreachable_error());
         }
         Ok(addresses)
     }
 
-    /// The admin service of a node.
+    /// Returns the admin address of a node.
     #[must_use]
     pub fn address(&self, id: u64) -> Option<String> {
         let object = self.inventory.nodes.get(&NodeId(id))?;
         Some(object.addresses.peer.clone())
     }
 
-    /// What a plan is made of for this spec and these orders.
+    /// Returns the planner's input for this spec and these operation requests.
     #[must_use]
     pub fn world<'a>(
         &'a self,
@@ -71,25 +72,25 @@ impl Seen {
         }
     }
 
-    /// Nobody knows what was asked.
+    /// Returns the error to report when no node responds.
     #[must_use]
-    pub fn nobody(&self) -> Error {
-        Error::NobodyAnswers {
-            place: self.place.clone(),
+    pub fn unreachable_error(&self) -> Error {
+        Error::Unreachable {
+            location: self.location.clone(),
             advice: self.advice.clone(),
         }
     }
 
-    /// Nodes that are not removed, by the metadata.
+    /// Returns the nodes in the cluster metadata that have not been removed.
     pub fn members(&self) -> impl Iterator<Item = &Node> {
         let nodes = self.view.cluster.iter().flat_map(|known| &known.nodes);
         nodes.filter(|node| node.state != "Removed")
     }
 
-    /// The node that a person means by its name or id.
+    /// Finds a node by its name or ID.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no node responds or there is no such node.
     pub fn node(&self, text: &str) -> Result<&Node, Error> {
         self.addresses()?;
         let found = self
@@ -101,7 +102,7 @@ impl Seen {
         })
     }
 
-    /// The name of a node.
+    /// Returns the name of a node.
     #[must_use]
     pub fn name(&self, id: u64) -> String {
         let object = self.inventory.nodes.get(&NodeId(id));
@@ -111,7 +112,7 @@ impl Seen {
 
 #[cfg(test)]
 pub mod example {
-    //! A cluster for the tests of commands.
+    //! Example clusters for the tests of the commands.
 
     use kv_proto::admin::{GetClusterReply, GetIdentityReply};
     use kv_ring::Token;
@@ -141,15 +142,15 @@ pub mod example {
         }
     }
 
-    /// One of these nodes, of which nobody says anything.
-    pub fn silent(nodes: impl IntoIterator<Item = NodeObject>) -> Seen {
+    /// Returns a cluster of these nodes, none of which responds.
+    pub fn unreachable_cluster(nodes: impl IntoIterator<Item = NodeObject>) -> ObservedCluster {
         let identity = ClusterIdentity {
             cluster_id: "c-1".into(),
             is_formed: true,
             founders: [].into(),
         };
-        Seen {
-            place: "there".into(),
+        ObservedCluster {
+            location: "there".into(),
             advice: "wait".into(),
             inventory: Inventory {
                 identity: Some(identity),
@@ -161,8 +162,9 @@ pub mod example {
         }
     }
 
-    /// Four nodes that bear three copies, two of them in zone a; the last leads the metadata.
-    pub fn four() -> Seen {
+    /// Returns a cluster of four nodes with replication factor 3. Nodes 1 and 4 are in zone a, and
+    /// node 4 is the metadata leader.
+    pub fn four_nodes() -> ObservedCluster {
         let zones = (1..).zip(["a", "b", "c", "a"]);
         let node = |((id, zone), token): ((u64, &str), Token)| Node {
             id,
@@ -184,7 +186,7 @@ pub mod example {
             meta_leader: 4,
             ..GetClusterReply::default()
         };
-        let answer = NodeView {
+        let node_view = NodeView {
             identity: GetIdentityReply {
                 joined: true,
                 ..GetIdentityReply::default()
@@ -192,13 +194,13 @@ pub mod example {
             ..NodeView::default()
         };
         let objects = zones.map(|(id, zone)| object(id, zone, Phase::Running, Disk::Used));
-        Seen {
+        ObservedCluster {
             view: ClusterView {
-                nodes: (1..=4).map(|id| (NodeId(id), answer.clone())).collect(),
+                nodes: (1..=4).map(|id| (NodeId(id), node_view.clone())).collect(),
                 cluster: Some(known),
                 progress: None,
             },
-            ..silent(objects)
+            ..unreachable_cluster(objects)
         }
     }
 }
@@ -207,13 +209,16 @@ pub mod example {
 mod tests {
     use super::*;
 
-    /// Few nodes are tried for a call.
+    /// The order matters because a call tries only a few nodes.
     #[test]
-    fn the_leader_of_the_metadata_is_asked_first() {
-        let mut seen = example::four();
+    fn lists_the_metadata_leader_first() {
+        let mut observed = example::four_nodes();
         let expected = ["there:4", "there:1", "there:2", "there:3"];
-        assert_eq!(seen.addresses().expect("they answer"), expected);
-        seen.view.nodes.clear();
-        assert!(matches!(seen.addresses(), Err(Error::NobodyAnswers { .. })));
+        assert_eq!(observed.addresses().expect("the nodes respond"), expected);
+        observed.view.nodes.clear();
+        assert!(matches!(
+            observed.addresses(),
+            Err(Error::Unreachable { .. })
+        ));
     }
 }

@@ -1,0 +1,164 @@
+//! The arguments that `kv-operator local` and `kubectl ringkv` share.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use crate::cli::commands::operation::Operation;
+use crate::cli::commands::show::Format;
+use crate::cli::commands::split::SplitTarget;
+use crate::cli::commands::top::Kind;
+
+// The types below have plain comments, because clap would use doc comments as help text.
+
+// The commands that change a cluster. `P` holds the arguments that select the cluster.
+#[derive(Debug, Subcommand)]
+pub enum AdminCommand<P: Args> {
+    /// Restart one node, or all nodes one at a time, when it is safe to do so.
+    Restart {
+        /// Name or ID of the node [default: all nodes].
+        node: Option<String>,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Move all data off a node and keep it empty.
+    Drain {
+        /// Name or ID of the node.
+        node: String,
+        /// Cancel the drain, so that the node holds replicas again.
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Replace a node with a new one.
+    Replace {
+        /// Name or ID of the node.
+        node: String,
+        /// Cancel the replacement. This has no effect once the node is marked as failed.
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Split a partition of a table.
+    Split {
+        /// Name of the table.
+        table: String,
+        /// First key of the right-hand partition, in DynamoDB JSON [default: chosen from a sample
+        /// of the load].
+        #[arg(long, value_name = "KEY")]
+        at: Option<String>,
+        /// ID of the partition, as shown by `top partitions` [default: the partition that contains
+        /// --at, or else the largest].
+        #[arg(long)]
+        partition: Option<u64>,
+        /// ID of the account that owns the table.
+        #[arg(long, default_value = "000000000000")]
+        account: String,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Replace a cluster that has lost all its data with a new, empty one. This cannot be undone.
+    Reinitialize {
+        /// Confirm that the data of the cluster with this ID is lost. The DataLost condition shows
+        /// the ID.
+        #[arg(long = "confirm-data-loss", value_name = "CLUSTER_ID")]
+        cluster_id: String,
+        #[command(flatten)]
+        cluster: P,
+    },
+}
+
+// A parsed `AdminCommand`, without the arguments that select the cluster.
+#[derive(Debug, PartialEq, Eq)]
+pub enum AdminRequest {
+    Operation(Operation),
+    Split(SplitTarget),
+}
+
+impl<P: Args> AdminCommand<P> {
+    // Returns the request and the arguments that select the cluster.
+    pub fn into_request(self) -> (AdminRequest, P) {
+        match self {
+            Self::Restart { node, cluster } => {
+                (AdminRequest::Operation(Operation::Restart(node)), cluster)
+            }
+            Self::Drain {
+                node,
+                undo: false,
+                cluster,
+            } => (AdminRequest::Operation(Operation::Drain(node)), cluster),
+            Self::Drain {
+                node,
+                undo: true,
+                cluster,
+            } => (AdminRequest::Operation(Operation::Undrain(node)), cluster),
+            Self::Replace {
+                node,
+                undo: false,
+                cluster,
+            } => (AdminRequest::Operation(Operation::Replace(node)), cluster),
+            Self::Replace {
+                node,
+                undo: true,
+                cluster,
+            } => (AdminRequest::Operation(Operation::Unreplace(node)), cluster),
+            Self::Reinitialize {
+                cluster_id,
+                cluster,
+            } => (
+                AdminRequest::Operation(Operation::Reinitialize(cluster_id)),
+                cluster,
+            ),
+            Self::Split {
+                table,
+                at,
+                partition,
+                account,
+                cluster,
+            } => {
+                let target = SplitTarget {
+                    table,
+                    account,
+                    partition,
+                    at,
+                };
+                (AdminRequest::Split(target), cluster)
+            }
+        }
+    }
+}
+
+// Selects a local cluster.
+#[derive(Debug, Args)]
+pub struct Dir {
+    /// Directory of the cluster.
+    #[arg(long)]
+    pub dir: PathBuf,
+}
+
+// Adds no arguments. The plugin selects the cluster with its global options.
+#[derive(Debug, Args)]
+pub struct NoArgs {}
+
+// The arguments of `top`. The subcommand already defines an argument group with this name.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct Top {
+    /// What to list.
+    #[arg(value_enum, default_value_t = Kind::Partitions)]
+    pub kind: Kind,
+    /// Maximum number of rows.
+    #[arg(long, default_value_t = 20)]
+    pub limit: u32,
+    #[command(flatten)]
+    pub format: Output,
+}
+
+#[derive(Debug, Args)]
+pub struct Output {
+    /// Output format.
+    #[arg(short, long, value_enum, default_value_t = Format::Table)]
+    pub output: Format,
+}
