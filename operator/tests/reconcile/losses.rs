@@ -138,8 +138,8 @@ fn who_must_decide_is_told_with_what_wherever_the_cluster_runs() {
         (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     }
     let lost = told(&run.reconcile_times(5), ConditionType::DataLost);
-    let command = format!("`kubectl ringkv give-up --cluster-id {id}`");
-    for what in [&command, "`kv-operator local give-up`"] {
+    let command = format!("`kubectl ringkv reinitialize --confirm-data-loss {id}`");
+    for what in [&command, "`kv-operator local reinitialize`"] {
         assert!(lost.contains(what), "{lost}");
     }
 }

@@ -139,7 +139,7 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
             Reason::EveryDiskEmpty,
             format!(
                 "the identity of cluster {cluster_id} is kept, but every disk is empty; nothing is started. Put the disks back, \
-                 or confirm that they are lost with `kubectl ringkv give-up --cluster-id {cluster_id}` (on a laptop `kv-operator local give-up`)"
+                 or confirm that they are lost with `kubectl ringkv reinitialize --confirm-data-loss {cluster_id}` (on a laptop `kv-operator local reinitialize`)"
             ),
         ),
         _ => ConditionUpdate::no(ConditionType::DataLost, Reason::DataPresent, ""),
