@@ -1,16 +1,16 @@
 //! The rules of a `KvCluster`, as an API server evaluates them and here.
 
-mod both_ways;
+mod rule_checker;
 
-use both_ways::Judge;
 use kv_operator::crd::rules;
 use kv_operator::crd::{
     Auth, AuthMode, Background, Bytes, Day, Growth, KvCluster, KvClusterSpec, Maintenance,
     MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Storage, Tls, Upgrade,
 };
 use proptest::prelude::*;
+use rule_checker::RuleChecker;
 
-const RIDES: Judge<KvCluster, KvClusterSpec> = Judge {
+const RIDES: RuleChecker<KvCluster, KvClusterSpec> = RuleChecker {
     name: "rides",
     rules: rules::RULES,
     make: KvCluster::new,
@@ -458,7 +458,7 @@ fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
         (None, None, true),
     ] {
         let (before, after) = (sized(old), sized(new));
-        let said = RIDES.here(&after, Some(&before));
+        let said = RIDES.by_rust(&after, Some(&before));
         assert_eq!(said.is_empty(), may, "from {old:?} to {new:?}: {said:?}");
         assert_eq!(RIDES.by_cel(&after, Some(&before)), said);
     }
@@ -494,6 +494,6 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
     fn cel_and_rust_agree(new in specs(), old in prop::option::of(specs())) {
-        prop_assert_eq!(RIDES.by_cel(&new, old.as_ref()), RIDES.here(&new, old.as_ref()));
+        prop_assert_eq!(RIDES.by_cel(&new, old.as_ref()), RIDES.by_rust(&new, old.as_ref()));
     }
 }

@@ -1,14 +1,14 @@
 //! The rules of a `KvTable`, as an API server evaluates them and here.
 
-mod both_ways;
+mod rule_checker;
 
-use both_ways::Judge;
 use kv_operator::crd::{
     BillingMode, KeyType, KvTable, KvTableSpec, TableBilling, TableKey, TableKeys, table_rules,
 };
 use proptest::prelude::*;
+use rule_checker::RuleChecker;
 
-const ORDERS: Judge<KvTable, KvTableSpec> = Judge {
+const ORDERS: RuleChecker<KvTable, KvTableSpec> = RuleChecker {
     name: "orders",
     rules: table_rules::RULES,
     make: KvTable::new,
@@ -161,6 +161,6 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
     fn cel_and_rust_agree(new in specs(), old in prop::option::of(specs())) {
-        prop_assert_eq!(ORDERS.by_cel(&new, old.as_ref()), ORDERS.here(&new, old.as_ref()));
+        prop_assert_eq!(ORDERS.by_cel(&new, old.as_ref()), ORDERS.by_rust(&new, old.as_ref()));
     }
 }

@@ -14,14 +14,14 @@ use serde_json::Value;
 pub type Errors = Vec<(String, String)>;
 
 /// A custom resource kind with its rules, and a default name for its objects.
-pub struct Judge<K, S: 'static> {
+pub struct RuleChecker<K, S: 'static> {
     pub name: &'static str,
     pub rules: &'static [Rule<S>],
     pub make: fn(&str, S) -> K,
     pub violations: fn(&S, Option<&S>) -> Vec<Violation>,
 }
 
-impl<K, S> Judge<K, S>
+impl<K, S> RuleChecker<K, S>
 where
     K: Resource<DynamicType = ()> + CustomResourceExt + Serialize,
     S: Clone + Debug,
@@ -58,7 +58,7 @@ where
     }
 
     /// Returns the errors that the Rust checks report.
-    pub fn here(&self, new: &S, old: Option<&S>) -> Errors {
+    pub fn by_rust(&self, new: &S, old: Option<&S>) -> Errors {
         let broken = (self.violations)(new, old).into_iter();
         sorted(broken.map(
             |Violation {
@@ -73,7 +73,7 @@ where
     pub fn check_rows(&self, broken: &[(S, Option<S>)]) {
         assert_eq!(broken.len(), self.rules.len(), "one case per rule");
         for ((new, old), rule) in broken.iter().zip(self.rules) {
-            let errors = self.here(new, old.as_ref());
+            let errors = self.by_rust(new, old.as_ref());
             assert!(
                 errors.len() == 1
                     && errors[0].0.ends_with(rule.field)
