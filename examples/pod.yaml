@@ -1,4 +1,5 @@
-# A program that uses the KvCluster `rides` (examples/cluster.yaml), in the namespace of that cluster: the AWS CLI, which lists the tables.
+# A client of the KvCluster `rides` (examples/cluster.yaml) that lists its tables with the AWS CLI.
+# The pod must be in the same namespace as the cluster.
 # Run it:   kubectl apply -f examples/pod.yaml; kubectl logs -f client
 apiVersion: v1
 kind: Pod
@@ -13,7 +14,7 @@ spec:
     envFrom:
     - secretRef: {name: rides-credentials}        # AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     env:
-    # Some SDKs read the one, some the other, and none signs without a region. Any does.
+    # SDKs need a region to sign requests, and read one of these two variables. Any region works.
     - {name: AWS_REGION, value: us-east-1}
     - {name: AWS_DEFAULT_REGION, value: us-east-1}
     - {name: AWS_ENDPOINT_URL_DYNAMODB, value: "http://rides:8000"}

@@ -1,5 +1,5 @@
-# A table of the KvCluster `rides` (examples/cluster.yaml), in the namespace of that cluster.
-# Make it:   kubectl apply -f examples/table.yaml
+# A table in the KvCluster `rides` (examples/cluster.yaml). It must be in the same namespace.
+# Create it:   kubectl apply -f examples/table.yaml
 apiVersion: ringkv.dev/v1alpha1
 kind: KvTable
 metadata:

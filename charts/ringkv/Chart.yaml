@@ -1,6 +1,6 @@
 apiVersion: v2
 name: ringkv
-description: The operator of ringkv, a distributed key-value store with the DynamoDB API
+description: The Kubernetes operator for ringkv, a distributed key-value store with the DynamoDB API
 type: application
 version: 0.1.0
 appVersion: 0.1.0

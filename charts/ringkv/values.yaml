@@ -1,33 +1,38 @@
-# Namespaces whose KvClusters are looked after; they must exist. Empty: all, with a ClusterRole instead of Roles. Before you delete such a
-# namespace, delete its KvTables: those with deletionPolicy Delete wait for the operator, whose Role goes with the namespace.
+# Namespaces in which the operator manages KvClusters and KvTables. They must exist. If empty, the
+# operator watches all namespaces and gets a ClusterRole instead of Roles. Delete the KvTables of a
+# listed namespace before you delete the namespace: tables with deletionPolicy Delete wait for the
+# operator, whose Role is deleted with the namespace.
 watchNamespaces: []
 
-# One does the work, the others stand by.
+# Number of operator pods. One is the leader, and the others are on standby.
 replicas: 2
 
 image:
-  # Of the operator. An empty tag is the chart's appVersion; a digest (sha256:…) may stand in its place.
+  # The operator's image. The tag defaults to the chart's appVersion, and may be a digest
+  # (sha256:...).
   repository: ringkv/kv-operator
   tag: ""
   pullPolicy: IfNotPresent
-  # Secrets of the release's namespace, as [{name: registry}].
+  # Image pull Secrets in the release's namespace, for example [{name: registry}].
   pullSecrets: []
 
-# Of the nodes, where a KvCluster names none. Changing it restarts no node that runs: it takes hold at a node's next restart.
+# The image of the nodes of KvClusters that do not set spec.image. Changing it does not restart
+# running nodes. Each node uses the new image after its next restart.
 nodeImage:
   repository: ringkv/kv-node
   tag: ""
-  # Secrets of each KvCluster's namespace, where it names none (spec.pod.imagePullSecrets). Pods that have any are not pulled with those of their
-  # ServiceAccount.
+  # Image pull Secrets in each KvCluster's namespace, used unless it sets spec.pod.imagePullSecrets.
+  # A pod that has pull Secrets does not use those of its ServiceAccount.
   pullSecrets: []
 
 crds:
-  # Install the custom resource definitions, and upgrade them with the chart. They stay when the chart is uninstalled, since
-  # deleting them would delete every KvCluster. Another release in the same Kubernetes: false.
+  # Install and upgrade the CRDs with the chart. Uninstalling the chart keeps them, because deleting
+  # them would delete every KvCluster. Set this to false for a second release in the same Kubernetes
+  # cluster.
   enabled: true
 
 serviceAccount:
-  # Empty: named after the release.
+  # Defaults to RELEASE-operator.
   name: ""
   annotations: {}
 
@@ -35,7 +40,7 @@ resources:
   requests: {cpu: 50m, memory: 64Mi}
   limits: {memory: 256Mi}
 
-# Of the operator's own pods: how many may be away during a drain.
+# Limits how many operator pods can be evicted at once, for example by `kubectl drain`.
 podDisruptionBudget:
   enabled: true
   minAvailable: 1
@@ -50,53 +55,60 @@ affinity: {}
 priorityClassName: ""
 
 serviceMonitor:
-  # Of the operator. Needs the Prometheus operator.
+  # Scrape the operator's metrics. Requires the Prometheus Operator.
   enabled: false
   interval: 30s
-  # What your Prometheus selects monitors by: that of kube-prometheus-stack by {release: NAME}, the name of its own release.
+  # Labels by which your Prometheus selects monitors. For kube-prometheus-stack, use {release: NAME}
+  # with the name of its Helm release.
   labels: {}
 
 podMonitor:
-  # Of the nodes of all KvClusters. Needs the Prometheus operator.
+  # Scrape the metrics of the nodes of all KvClusters. Requires the Prometheus Operator.
   enabled: false
   interval: 30s
-  # As serviceMonitor.labels.
+  # See serviceMonitor.labels.
   labels: {}
 
 prometheusRule:
-  # Alerts (files/rules/); they ask by labels that serviceMonitor and podMonitor set. Needs the Prometheus operator.
+  # Install the alerts in files/rules/. They use labels that serviceMonitor and podMonitor add, so
+  # enable both. Requires the Prometheus Operator.
   enabled: false
-  # What your Prometheus selects rules by, as serviceMonitor.labels.
+  # Labels by which your Prometheus selects rules. See serviceMonitor.labels.
   labels: {}
-  # Names of alerts to leave out: RingkvCertificateExpires, say, where certificates live for less than nine days by spec.tls.
+  # Names of alerts to omit. For example, omit RingkvCertificateExpiringSoon if spec.tls makes
+  # certificates valid for less than nine days.
   disabled: []
 
 dashboards:
-  # ConfigMaps with Grafana dashboards (files/dashboards/), in the namespace where Grafana's sidecar looks for them; empty: the release's.
+  # Install the Grafana dashboards in files/dashboards/ as ConfigMaps.
   enabled: false
+  # The namespace that Grafana's sidecar watches. Defaults to the release's namespace.
   namespace: ""
-  # What the sidecar selects them by.
+  # Labels by which Grafana's sidecar selects dashboards.
   labels: {grafana_dashboard: "1"}
   annotations: {}
 
 networkPolicy:
-  # Who may connect to the operator and to nodes; what they connect to stays free. Needs a network that enforces it.
+  # Restrict incoming connections to the operator and the nodes. Outgoing connections are not
+  # restricted. Requires a network plugin that enforces NetworkPolicies.
   enabled: false
-  # Namespaces of KvClusters, which must exist; empty: watchNamespaces. A policy is of one namespace: where all are watched and none is
-  # named here, nodes get none.
+  # Namespaces that get a NetworkPolicy for nodes. They must exist. Defaults to watchNamespaces. If
+  # both lists are empty, nodes get no NetworkPolicy.
   nodeNamespaces: []
-  # Who may use the DynamoDB API and gRPC of nodes, as `from` of a NetworkPolicy has it; empty: everyone.
+  # Clients that may use the nodes' DynamoDB and gRPC APIs, in the format of a NetworkPolicy's
+  # `from`. If empty, all clients may.
   clientsFrom: []
-  # Who may read metrics and health of the operator and of nodes; empty: everyone. Kubelets may in any case.
+  # Clients that may read the metrics and health endpoints of the operator and the nodes. If empty,
+  # all clients may. Kubelets always may.
   metricsFrom: []
 
 test:
-  # What `helm test` does: it makes a KvCluster in the first of watchNamespaces, or in the release's namespace, asks its node how it is, and
-  # deletes it. Plain manifests are rendered without it by `helm template --skip-tests`.
+  # `helm test` creates a KvCluster in the first of watchNamespaces, or else in the release's
+  # namespace, queries its node, and deletes it. `helm template --skip-tests` omits the test.
   enabled: true
-  # How long it may take.
+  # Timeout of the test, in seconds.
   seconds: 240
-  # The spec of that KvCluster.
+  # The spec of the test's KvCluster.
   spec:
     nodes: 1
     storage: {size: 1Gi, policy: Delete}

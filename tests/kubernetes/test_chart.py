@@ -313,7 +313,7 @@ def test_prometheus_rule_matches_rule_files():
     def rendered_rules(*values):
         return [(group["name"], rule) for group in only("PrometheusRule", *values)["spec"]["groups"] for rule in group["rules"]]
 
-    assert rendered_rules("all.yaml") == [(group, rule) for group, rule in alerts() if rule["alert"] != "RingkvDiskFills"], "all.yaml leaves one out"
+    assert rendered_rules("all.yaml") == [(group, rule) for group, rule in alerts() if rule["alert"] != "RingkvDiskFillingUp"], "all.yaml leaves one out"
     assert rendered_rules("prometheusRule.enabled=true") == alerts()
 
 
@@ -367,7 +367,7 @@ def test_condition_alerts_use_existing_conditions():
     assert set(queried.values()) <= types
     unless_clause = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'
     grows = 'label_replace(ringkv_operator_cluster_volumes_grow == 1, "ringkv_cluster", "$1", "name", "(.+)")'
-    assert suppressed == {"RingkvNodesDown": unless_clause, "RingkvNodeDown": unless_clause, "RingkvDiskNearlyFull": grows, "RingkvDiskFills": grows}
+    assert suppressed == {"RingkvNodesDown": unless_clause, "RingkvNodeDown": unless_clause, "RingkvDiskNearlyFull": grows, "RingkvDiskFillingUp": grows}
 
 
 def test_alert_and_dashboard_names_are_unique():

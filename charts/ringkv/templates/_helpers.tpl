@@ -18,13 +18,14 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
-{{/* An image, of (root, its values): a digest stands in the place of a tag. */}}
+{{/* An image reference. Arguments: (root, image values). The tag may be a digest. */}}
 {{- define "ringkv.image" -}}
 {{- $tag := (index . 1).tag | default (index . 0).Chart.AppVersion -}}
 {{- printf "%s%s%s" (index . 1).repository (ternary "@" ":" (hasPrefix "sha256:" $tag)) $tag -}}
 {{- end -}}
 
-{{/* Least privilege: Secrets by name only, never listed or watched; pods are never made, only annotated and taken away; of a KvTable the finalizer is patched. */}}
+{{/* Least privilege: Secrets are read by name and never listed or watched. Pods are annotated and
+deleted, but never created. KvTables are patched only for their finalizer. */}}
 {{- define "ringkv.rules" -}}
 - apiGroups: [ringkv.dev]
   resources: [kvclusters]
@@ -64,18 +65,19 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
   verbs: [create, patch]
 {{- end -}}
 
-{{/* What selects the pods of the nodes of all clusters. */}}
+{{/* Selects the node pods of all clusters. */}}
 {{- define "ringkv.nodes" -}}
 app.kubernetes.io/component: node
 app.kubernetes.io/managed-by: ringkv-operator
 {{- end -}}
 
-{{/* The labels of an object of monitoring, of (root, more): those of the chart win. */}}
+{{/* The labels of a monitoring object. Arguments: (root, extra labels). The chart's labels
+win. */}}
 {{- define "ringkv.monitoringLabels" -}}
 {{- toYaml (merge (include "ringkv.labels" (index . 0) | fromYaml) (index . 1)) -}}
 {{- end -}}
 
-{{/* Not the operator's name: its Service and Deployment select by that. */}}
+{{/* The name differs from the operator's, because its Service and Deployment select by name. */}}
 {{- define "ringkv.testLabels" -}}
 app.kubernetes.io/name: ringkv-test
 app.kubernetes.io/instance: {{ .Release.Name }}
@@ -83,7 +85,8 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
-{{/* Annotations of what `helm test` makes and takes away again, of a weight. */}}
+{{/* Annotations of the objects that `helm test` creates and deletes. Argument: the hook
+weight. */}}
 {{- define "ringkv.testHook" -}}
 helm.sh/hook: test
 helm.sh/hook-weight: {{ . | quote }}

@@ -38,7 +38,8 @@ spec:
         env:
         - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
         - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-        # Of each release another: those of one namespace may look after different clusters.
+        # Each release has its own lease, because releases in one namespace may manage different
+        # clusters.
         - {name: LEASE_NAME, value: {{ include "ringkv.name" . }}}
         - {name: NODE_IMAGE, value: {{ include "ringkv.image" (list . .Values.nodeImage) | quote }}}
         {{- $secrets := list }}

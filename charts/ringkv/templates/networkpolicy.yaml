@@ -9,7 +9,7 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "ringkv.selector" . | nindent 6 }}
-  # What leaves stays free: no label selects an API server.
+  # Egress is not restricted, because no label selects the API server.
   policyTypes: [Ingress]
   ingress:
   - ports: [{port: 9090, protocol: TCP}]
@@ -29,7 +29,7 @@ spec:
     matchLabels: {{- include "ringkv.nodes" $ | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-  # Peers, which mutual TLS tells from nodes of other clusters here, and the operator.
+  # Peers and the operator. Mutual TLS rejects the nodes of other clusters in this namespace.
   - ports: [{port: 7001, protocol: TCP}]
     from:
     - podSelector:

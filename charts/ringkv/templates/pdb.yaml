@@ -1,6 +1,6 @@
 {{- if and .Values.podDisruptionBudget.enabled (gt (int .Values.replicas) 1) }}
 {{- if ge (int .Values.podDisruptionBudget.minAvailable) (int .Values.replicas) }}
-{{- fail "podDisruptionBudget.minAvailable must be less than replicas: else no worker with an operator on it can be drained" }}
+{{- fail "podDisruptionBudget.minAvailable must be less than replicas, or Kubernetes nodes that run an operator pod cannot be drained" }}
 {{- end }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -18,7 +18,7 @@ spec:
   podMetricsEndpoints:
   - port: metrics
     interval: {{ .Values.podMonitor.interval }}
-    # What rules and dashboards ask by.
+    # The alerts and dashboards use these labels.
     relabelings:
     - {targetLabel: job, replacement: ringkv-node}
     - {sourceLabels: [__meta_kubernetes_pod_label_ringkv_dev_cluster], targetLabel: ringkv_cluster}

@@ -1,5 +1,5 @@
 {{- if .Values.prometheusRule.enabled }}
-{{- $left_out := .Values.prometheusRule.disabled }}
+{{- $disabled := .Values.prometheusRule.disabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -13,7 +13,7 @@ spec:
   {{- range ($.Files.Get $path | fromYaml).groups }}
   {{- $rules := list }}
   {{- range .rules }}
-  {{- if not (has .alert $left_out) }}
+  {{- if not (has .alert $disabled) }}
   {{- $rules = append $rules . }}
   {{- end }}
   {{- end }}

@@ -11,7 +11,7 @@ metadata:
 rules:
 - apiGroups: [coordination.k8s.io]
   resources: [leases]
-  # What is made has no name yet that a Role could ask for.
+  # RBAC cannot restrict `create` by resource name.
   verbs: [create]
 - apiGroups: [coordination.k8s.io]
   resources: [leases]

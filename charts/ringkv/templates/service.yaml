@@ -24,9 +24,9 @@ spec:
   endpoints:
   - port: metrics
     interval: {{ .Values.serviceMonitor.interval }}
-    # Of what is told of a KvCluster the namespace is that of the KvCluster, not that of the operator.
+    # The metrics of a KvCluster keep its namespace instead of getting the operator's.
     honorLabels: true
-    # What rules and dashboards ask by.
+    # The alerts and dashboards use this label.
     relabelings:
     - {targetLabel: job, replacement: ringkv-operator}
 {{- end }}

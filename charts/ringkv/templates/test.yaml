@@ -1,9 +1,10 @@
 {{- if .Values.test.enabled }}
-{{/* A name that no other cluster has by chance, within the 40 characters of a KvCluster's. */}}
+{{/* An unlikely name that fits the 40-character limit of a KvCluster. */}}
 {{- $name := printf "ringkv-test-%s" (.Release.Name | trunc 28 | trimSuffix "-") }}
 {{- $namespace := first (append .Values.watchNamespaces .Release.Namespace) }}
 {{- $labels := include "ringkv.testLabels" . }}
-{{/* `helm test`: a KvCluster of one node must come up and answer. The program comes from the operator's own image and asks as `kubectl ringkv` does. */}}
+{{/* `helm test` checks that a one-node KvCluster starts and responds. It runs `kubectl ringkv` from
+the operator's image. */}}
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
@@ -67,14 +68,14 @@ metadata:
   annotations:
     helm.sh/hook: test
     helm.sh/hook-weight: "0"
-    # It stays until the next test, for its log.
+    # The pod is kept until the next test, so that its log can be read.
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   serviceAccountName: {{ $name }}
   {{- with .Values.image.pullSecrets }}
   imagePullSecrets: {{- toYaml . | nindent 2 }}
   {{- end }}
-  # It fails until the node answers, and is tried again.
+  # The command fails and is retried until the node responds.
   restartPolicy: OnFailure
   activeDeadlineSeconds: {{ .Values.test.seconds }}
   securityContext:

@@ -662,7 +662,7 @@ async fn an_operator_is_ready_once_it_has_seen_what_there_is_or_stands_by() {
     let bare = Bare::with(|call| call.kind == &kinds::SET);
     sleep(Duration::from_secs(60)).await;
     assert!(!bare.readiness.is_set(), "it may not list StatefulSets");
-    // What the alert RingkvOperatorRefused asks for.
+    // What the alert RingkvOperatorRequestsRejected asks for.
     let refused =
         "ringkv_operator_api_calls_total{verb=\"list\",kind=\"StatefulSet\",outcome=\"refused\"}";
     let told = bare.metrics.text();

@@ -13,7 +13,7 @@ affinity: {nodeAffinity: {}}
 priorityClassName: system-cluster-critical
 serviceMonitor: {enabled: true, interval: 15s, labels: {release: prometheus}}
 podMonitor: {enabled: true, interval: 1m30s, labels: {release: prometheus, app.kubernetes.io/name: other}}
-prometheusRule: {enabled: true, labels: {release: prometheus}, disabled: [RingkvDiskFills]}
+prometheusRule: {enabled: true, labels: {release: prometheus}, disabled: [RingkvDiskFillingUp]}
 dashboards: {enabled: true, namespace: grafana, annotations: {grafana_folder: ringkv}}
 networkPolicy:
   enabled: true

@@ -1,4 +1,5 @@
-# Alerts of the nodes. They need the PodMonitor's labels: job, namespace, pod, zone, ringkv_cluster.
+# Alerts about nodes. They need the labels that the PodMonitor adds: job, namespace, pod, zone and
+# ringkv_cluster.
 groups:
 - name: ringkv-nodes
   rules:
@@ -9,12 +10,15 @@ groups:
     annotations:
       summary: Partitions of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} have no leader
       description: >-
-        For a minute a node has known no leader of {{ $value }} of its partitions: requests for them fail. Look which nodes are down
-        (`kubectl ringkv status -n {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}`) and bring them back; if all are up, read their logs.
+        A node has not known the leader of {{ $value }} partitions for one minute, so requests for
+        them fail. Find the nodes that are down with `kubectl ringkv status -n
+        {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}` and bring them back. If all nodes
+        are up, read their logs.
       condition: Ready Leaderless
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvNodesDown
-    # The pod of a worker that is gone stays, long after its node was replaced: then the operator says that nothing is wrong.
+    # A pod on a lost Kubernetes node remains long after its node was replaced, so the alert is
+    # suppressed while the Degraded condition is False.
     expr: >-
       count by (namespace, ringkv_cluster) (up{job="ringkv-node"} == 0) > 1
       unless on (namespace, ringkv_cluster)
@@ -22,11 +26,12 @@ groups:
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $value }} nodes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} do not answer"
+      summary: "{{ $value }} nodes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} are down"
       description: >-
-        Partitions with two copies on them may have lost their quorum. Look at the pods and at their workers
-        (`kubectl get pods -n {{ $labels.namespace }} -l ringkv.dev/cluster={{ $labels.ringkv_cluster }} -o wide`) and bring the workers back; delete no
-        volume.
+        Partitions with two replicas on these nodes may have lost their quorum. Check the pods and
+        their Kubernetes nodes with `kubectl get pods -n {{ $labels.namespace }} -l
+        ringkv.dev/cluster={{ $labels.ringkv_cluster }} -o wide`, and bring the Kubernetes nodes
+        back. Do not delete any volume.
       condition: Degraded QuorumLost
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvNodeDown
@@ -37,53 +42,58 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} does not answer
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} is down
       description: >-
-        Its metrics can't be read for five minutes. What it keeps is a copy short. Look at the pod's events and last words
-        (`kubectl describe pod {{ $labels.pod }} -n {{ $labels.namespace }}`); a node that stays away is replaced after `spec.repair.after`, or at once by
-        `kubectl ringkv replace`.
+        Prometheus has not been able to scrape the node for five minutes, and its partitions are
+        under-replicated. Check the pod's events and termination message with `kubectl describe pod
+        {{ $labels.pod }} -n {{ $labels.namespace }}`. The operator replaces the node after
+        `spec.repair.after`. To replace it now, run `kubectl ringkv replace`.
       condition: Degraded NodesDown
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvNodeSilent
+  - alert: RingkvPeerUnreachable
     expr: max by (namespace, ringkv_cluster) (ringkv_gossip_suspects) > 0
-    # After ten minutes its peers forget who is silent.
+    # Gossip forgets an unreachable peer after ten minutes, so this must be shorter.
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Nodes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} hear nothing of {{ $value }} others
+      summary: Nodes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} cannot reach {{ $value }} peers
       description: >-
-        A node is away, or the network between some of them is cut. `kubectl ringkv status -n {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}` names
-        it; if its pod runs, look for NetworkPolicies and trouble between workers on port 7001.
+        A node is down, or the network is partitioned. Find the node with `kubectl ringkv status -n
+        {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}`. If its pod is running, check the
+        NetworkPolicies and the connectivity between Kubernetes nodes on port 7001.
       condition: Degraded NodesUnresponsive
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvNodeRestarts
-    # By pod: one that is made anew has another address, and so another series.
+  - alert: RingkvFrequentRestarts
+    # Aggregated by pod, because a recreated pod has a new address and therefore a new series.
     expr: >-
       max by (namespace, ringkv_cluster, pod) (max_over_time(ringkv_starts[30m]))
       - min by (namespace, ringkv_cluster, pod) (min_over_time(ringkv_starts[30m])) > 2
     for: 1m
     labels: {severity: warning}
     annotations:
-      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} restarts again and again
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} restarts frequently
       description: >-
-        It has started {{ $value }} times in 30 minutes. `kubectl logs {{ $labels.pod }} -n {{ $labels.namespace }} --previous` has its last words, and the
-        exit status says what is wrong (node/DESIGN.md, "Exit statuses"); where it was killed for its memory, raise `spec.resources`.
+        The node has started {{ $value }} times in 30 minutes. Read the log of its previous run with
+        `kubectl logs {{ $labels.pod }} -n {{ $labels.namespace }} --previous`, and look up its exit
+        status (node/DESIGN.md, "Exit statuses"). If it was OOM-killed, raise the memory in
+        `spec.resources`.
       condition: Degraded NodesDown
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvWritesRefused
-    # A node refuses writes below the larger of 256 MiB and 2 % of its disk.
+  - alert: RingkvWritesRejected
+    # A node rejects writes when less than 256 MiB or less than 2% of its disk is free.
     expr: ringkv_disk_free_bytes < clamp_min(0.02 * ringkv_disk_size_bytes, 268435456)
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} refuses writes since its disk is full
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} rejects writes because its disk is full
       description: >-
-        {{ $value | humanize1024 }}B are free; reads go on. Raise `spec.storage.size` of KvCluster {{ $labels.ringkv_cluster }}, add nodes, or delete data;
-        writes go on by themselves once there is room.
+        The disk has {{ $value | humanize1024 }}B free. Reads still work. Raise `spec.storage.size`
+        of KvCluster {{ $labels.ringkv_cluster }}, add nodes, or delete data. Writes resume
+        automatically when there is enough free space.
       condition: Degraded WritesRefused
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvDiskNearlyFull
-    # Where volumes grow by themselves it is over before long, or the operator says that they don't.
+    # Suppressed while volumes grow automatically. The operator reports when they no longer can.
     expr: >-
       ringkv_disk_free_bytes / ringkv_disk_size_bytes < 0.15
       unless on (namespace, ringkv_cluster)
@@ -93,11 +103,12 @@ groups:
     annotations:
       summary: The disk of node {{ $labels.namespace }}/{{ $labels.pod }} is nearly full
       description: >-
-        {{ $value | humanizePercentage }} are free. Let volumes grow by themselves with `spec.storage.growth`, raise its limit or `spec.storage.size`, or add
-        nodes before writes are refused.
+        {{ $value | humanizePercentage }} of the disk is free. Before the node starts to reject
+        writes, enable automatic volume growth with `spec.storage.growth`, raise its limit or
+        `spec.storage.size`, or add nodes.
       condition: Degraded VolumesAtLimit
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvDiskFills
+  - alert: RingkvDiskFillingUp
     expr: >-
       predict_linear(ringkv_disk_free_bytes[3h], 86400) < 0
       and ringkv_disk_free_bytes / ringkv_disk_size_bytes < 0.4
@@ -106,14 +117,15 @@ groups:
     for: 1h
     labels: {severity: warning}
     annotations:
-      summary: The disk of node {{ $labels.namespace }}/{{ $labels.pod }} will be full within a day
+      summary: The disk of node {{ $labels.namespace }}/{{ $labels.pod }} is predicted to be full within a day
       description: >-
-        At the pace of the last three hours. See what is written, and give KvCluster {{ $labels.ringkv_cluster }} more `spec.storage.size`, growth or nodes in
-        time.
+        The prediction is based on the last three hours. Check which clients write the data. In
+        KvCluster {{ $labels.ringkv_cluster }}, raise `spec.storage.size`, enable
+        `spec.storage.growth`, or add nodes.
       condition: Degraded WritesRefused
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvErrors
-    # Faults of the cluster, not of its clients.
+  - alert: RingkvHighErrorRate
+    # Counts server errors only, not client errors.
     expr: >-
       sum by (namespace, ringkv_cluster) (rate(ringkv_dynamo_errors_total{error=~"InternalServerError|ServiceUnavailableException"}[5m]))
       / sum by (namespace, ringkv_cluster) (rate(ringkv_dynamo_requests_total[5m])) > 0.01
@@ -124,11 +136,12 @@ groups:
     annotations:
       summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} fail"
       description: >-
-        The cluster answers them with InternalServerError or ServiceUnavailableException. See the other alerts of this cluster and its conditions
-        (`kubectl describe kvcluster {{ $labels.ringkv_cluster }} -n {{ $labels.namespace }}`), then the nodes' logs.
+        The cluster returns InternalServerError or ServiceUnavailableException. Check its other
+        alerts and its conditions with `kubectl describe kvcluster {{ $labels.ringkv_cluster }} -n
+        {{ $labels.namespace }}`, then read the nodes' logs.
       condition: Degraded QuorumLost
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvSlowLog
+  - alert: RingkvSlowLogAppends
     expr: >-
       histogram_quantile(0.99, sum by (namespace, ringkv_cluster, pod, le) (rate(ringkv_raft_log_append_duration_seconds_bucket[5m]))) > 0.25
     for: 10m
@@ -136,18 +149,21 @@ groups:
     annotations:
       summary: The disk of node {{ $labels.namespace }}/{{ $labels.pod }} is slow
       description: >-
-        One append to the log in a hundred takes {{ $value | humanizeDuration }}, fsync included, and writes wait for it. Look whether others use the same
-        disk or its limits are reached; take a faster class in `spec.storage`, or replace the node.
+        The 99th percentile latency of Raft log appends, including fsync, is
+        {{ $value | humanizeDuration }}. Every write waits for an append. Check whether the disk is
+        shared with other workloads or has reached its I/O limits. Use a faster storage class in
+        `spec.storage`, or replace the node.
       runbook: operator/DESIGN.md#monitoring
-  - alert: RingkvShardsBusy
+  - alert: RingkvNodeOverloaded
     expr: avg_over_time(ringkv_shard_queue_events[5m]) > 5000
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} has more work than it can do
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} is overloaded
       description: >-
-        {{ $value | humanize }} events wait for its shard threads. Give KvCluster {{ $labels.ringkv_cluster }} more CPU or nodes; `kubectl ringkv top` shows
-        what is hot.
+        {{ $value | humanize }} events are queued for the node's reactors (its event loops). Give
+        KvCluster {{ $labels.ringkv_cluster }} more CPU or more nodes. `kubectl ringkv top` shows
+        where the load is.
       condition: HotKey KeyTooHot
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvClientsEvicted
@@ -161,15 +177,15 @@ groups:
         oldest connections or uploads. Look for unauthenticated traffic, very large connection pools
         and slow clients, or give KvCluster {{ $labels.ringkv_cluster }} more memory.
       runbook: docs/limits.md#monitoring
-  - alert: RingkvIndexesLag
+  - alert: RingkvIndexLagHigh
     expr: max by (namespace, ringkv_cluster) (ringkv_index_lag_seconds) > 60
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: Global indexes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} lack changes of the last {{ $value | humanizeDuration }}
+      summary: Global indexes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} lag by {{ $value | humanizeDuration }}
       description: >-
-        Queries of global indexes answer with old items. Partitions of an index have no leader, or take more writes than they can: see the other alerts, and
-        `kubectl ringkv top`.
+        Queries of global indexes return stale items. Partitions of an index have no leader, or
+        cannot keep up with the writes. Check the other alerts and `kubectl ringkv top`.
       condition: Degraded QuorumLost
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvIndexBuildStalled
@@ -186,49 +202,55 @@ groups:
         without a leader. A table in which one partition key holds most items can also cause this
         alert, because progress within one key is not measured.
       runbook: operator/DESIGN.md#monitoring
-  - alert: RingkvCopiesAgain
-    # Snapshots of healthy nodes are of moves, which end.
+  - alert: RingkvFrequentSnapshots
+    # Healthy nodes send snapshots only while replicas move, and moves finish.
     expr: sum by (namespace, ringkv_cluster) (rate(ringkv_raft_snapshots_sent_total[15m])) > 0
     for: 6h
     labels: {severity: warning}
     annotations:
-      summary: Replicas of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} are copied anew all the time
+      summary: Nodes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} keep sending snapshots
       description: >-
-        Snapshots have been sent for six hours. Either data move on purpose (`kubectl describe kvcluster {{ $labels.ringkv_cluster }} -n {{ $labels.namespace }}`
-        says so under Progressing), or a replica falls behind again and again: look for a node that is slow or restarts.
+        Nodes have been sending snapshots for six hours. This is expected during a long rebalance,
+        which the Progressing condition reports (`kubectl describe kvcluster
+        {{ $labels.ringkv_cluster }} -n {{ $labels.namespace }}`). Otherwise a replica falls behind
+        repeatedly. Look for a node that is slow or keeps restarting.
       condition: Progressing Rebalancing
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvClockWrong
-    # Half a second ahead, a node leads nothing.
+  - alert: RingkvClockSkew
+    # A node whose clock is half a second ahead leads no partitions.
     expr: abs(ringkv_clock_offset_seconds) > 1
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: The clock of node {{ $labels.namespace }}/{{ $labels.pod }} is wrong
+      summary: The clock of node {{ $labels.namespace }}/{{ $labels.pod }} is out of sync
       description: >-
-        It is {{ $value | humanizeDuration }} away from those of most nodes. One that is ahead leads no partitions, so others do its work; dates that the node gives
-        are wrong. See that its worker's clock is synchronised (`timedatectl`, `chronyc tracking`).
+        The clock differs from the majority of nodes by {{ $value | humanizeDuration }}, so the node
+        returns wrong timestamps. A node whose clock is ahead leads no partitions, which adds load
+        to the others. Check the time synchronization of its Kubernetes node (`timedatectl`,
+        `chronyc tracking`).
       runbook: operator/DESIGN.md#monitoring
-  - alert: RingkvCertificateExpires
-    # Certificates are renewed in the last third of their life, of a year where `spec.tls` says nothing.
+  - alert: RingkvCertificateExpiringSoon
+    # Certificates are renewed in the last third of their validity, which is one year by default.
     expr: ringkv_peer_certificate_expiry_timestamp_seconds - time() < 3 * 86400
     for: 10m
     labels: {severity: critical}
     annotations:
-      summary: The certificate of node {{ $labels.namespace }}/{{ $labels.pod }} ends in {{ $value | humanizeDuration }}
+      summary: The certificate of node {{ $labels.namespace }}/{{ $labels.pod }} expires in {{ $value | humanizeDuration }}
       description: >-
-        It should have been renewed long ago; without it the node is cut off. See whether an operator is at work and what KvCluster
-        {{ $labels.ringkv_cluster }} waits for, and the node's log for certificates that it refused.
+        The renewal is overdue. When the certificate expires, the node cannot connect to its peers.
+        Check that the operator is running, what the Progressing condition of KvCluster
+        {{ $labels.ringkv_cluster }} is waiting for, and whether the node's log reports a rejected
+        certificate.
       condition: Progressing RotatingCertificates
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvCertificateRefused
+  - alert: RingkvCertificateReloadFailed
     expr: increase(ringkv_peer_certificate_reload_failures_total[30m]) > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} could not use a changed certificate
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} could not load a new certificate
       description: >-
-        It goes on with the one that it has loaded. Its log says what is wrong with the files; if the CA comes of a Secret of yours, compare the Secret with
-        `spec.tls.secretName`.
+        The node keeps using its previous certificate. Its log says what is wrong with the files. If
+        you supply your own CA, check the Secret that `spec.tls.secretName` names.
       condition: Degraded CertificateRefused
       runbook: operator/DESIGN.md#conditions

@@ -1,61 +1,68 @@
-# Alerts of the operator. They need the ServiceMonitor's labels: job, namespace, pod; and that the namespace of a KvCluster is left as the operator tells it
-# (honorLabels).
+# Alerts about the operator. They need the labels that the ServiceMonitor adds (job, namespace and
+# pod), and honorLabels, so that the metrics of a KvCluster keep the namespace of that KvCluster.
 groups:
 - name: ringkv-operator
   rules:
-  - alert: RingkvOperatorAway
+  - alert: RingkvOperatorDown
     expr: absent(up{job="ringkv-operator"} == 1)
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: No operator of ringkv runs
+      summary: No ringkv operator is running
       description: >-
-        Clusters serve on, but nobody replaces nodes, grows volumes, renews certificates or heeds changed specs. Look at the pods of the operator's Deployment:
-        their events, and `kubectl logs --previous`.
+        Clusters keep serving requests, but failed nodes are not replaced, volumes do not grow,
+        certificates are not renewed, and spec changes are not applied. Check the events of the
+        operator's pods, and their logs with `kubectl logs --previous`.
       runbook: operator/DESIGN.md#monitoring
   - alert: RingkvOperatorWithoutLeader
     expr: max by (namespace) (ringkv_operator_is_leader) == 0
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: No operator in {{ $labels.namespace }} has the lease
+      summary: No operator in {{ $labels.namespace }} holds the leader lease
       description: >-
-        All stand by. `kubectl get leases -n {{ $labels.namespace }}` names the holder; the operators' logs say why they can't have it, often a Role that
-        is missing or an API server out of reach.
+        All operator replicas are on standby. `kubectl get leases -n {{ $labels.namespace }}` shows
+        the holder of the lease. The operators' logs say why they cannot acquire it. Common causes
+        are a missing Role and an unreachable API server.
       runbook: operator/DESIGN.md#monitoring
-  - alert: RingkvOperatorIdle
-    # Each cluster is looked at every five minutes at least.
+  - alert: RingkvOperatorStalled
+    # Every cluster is reconciled at least every five minutes.
     expr: ringkv_operator_clusters > 0 and rate(ringkv_operator_reconcile_seconds_count[10m]) == 0
     for: 5m
     labels: {severity: critical}
     annotations:
-      summary: The operator {{ $labels.namespace }}/{{ $labels.pod }} looks after nothing
+      summary: Operator {{ $labels.namespace }}/{{ $labels.pod }} has stopped reconciling
       description: >-
-        It knows {{ $value }} KvClusters and has finished no round for ten minutes. Read its log, then delete the pod: another takes over, and rounds that were
-        cut off are taken up again.
+        The operator manages {{ $value }} KvClusters and has not finished a reconcile for ten
+        minutes. Read its log, then delete the pod. Another replica takes over and resumes the
+        interrupted work.
       runbook: operator/DESIGN.md#monitoring
   - alert: RingkvClusterNotReady
-    # What the operator sees and says itself. A restart takes it to 0 for the seconds after which the node is back.
+    # The Ready condition is also False for a few seconds whenever a node restarts.
     expr: min by (namespace, name) (ringkv_operator_cluster_condition{type="Ready"}) == 0
     for: 15m
     labels: {severity: critical}
     annotations:
-      summary: The KvCluster {{ $labels.namespace }}/{{ $labels.name }} is not Ready
+      summary: KvCluster {{ $labels.namespace }}/{{ $labels.name }} is not Ready
       description: >-
-        For a quarter of an hour not all nodes that bear data serve, or partitions lack a leader, or a person must decide first. The conditions say which:
-        `kubectl ringkv status {{ $labels.name }} -n {{ $labels.namespace }}`. A cluster that was stopped or is being made for the first time is not Ready either.
+        The cluster has not been Ready for 15 minutes. Nodes that hold replicas are down, partitions
+        have no leader, or an administrator must intervene. Find the reason with `kubectl ringkv
+        status {{ $labels.name }} -n {{ $labels.namespace }}`. A cluster that is stopped or is still
+        being created is also not Ready.
       condition: Ready NodesNotUp
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvClusterDegraded
-    # Longer than a node that is gone takes to be replaced, as it comes (spec.repair.after) and with what it held to be copied.
+    # `for` exceeds the time that it takes to replace a failed node with the default
+    # spec.repair.after and to copy its replicas.
     expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="Degraded"}) == 1
     for: 30m
     labels: {severity: warning}
     annotations:
-      summary: Something is wrong with the KvCluster {{ $labels.namespace }}/{{ $labels.name }} and does not mend by itself
+      summary: KvCluster {{ $labels.namespace }}/{{ $labels.name }} is degraded and is not recovering
       description: >-
-        It has been Degraded for half an hour. `kubectl get kvcluster {{ $labels.name }} -n {{ $labels.namespace }} -o yaml` has the condition's reason and message,
-        which name the nodes and what to do.
+        The cluster has been Degraded for 30 minutes. The condition's reason and message name the
+        affected nodes and the next step. Read them with `kubectl get kvcluster {{ $labels.name }}
+        -n {{ $labels.namespace }} -o yaml`.
       condition: Degraded UnderReplicated
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvHotKey
@@ -63,10 +70,11 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: One key of the KvCluster {{ $labels.namespace }}/{{ $labels.name }} takes more than a partition can serve
+      summary: One key of KvCluster {{ $labels.namespace }}/{{ $labels.name }} receives more requests than a partition can serve
       description: >-
-        Requests for it are refused or wait, and neither a split nor more nodes help. `kubectl ringkv top keys -n {{ $labels.namespace }} -c {{ $labels.name }}`
-        names it: spread it over several keys, or cache what is read.
+        Requests for the key are throttled or delayed. Neither a split nor more nodes will help.
+        Find the key with `kubectl ringkv top keys -n {{ $labels.namespace }} -c
+        {{ $labels.name }}`, then spread its writes over several keys, or cache its reads.
       condition: HotKey KeyTooHot
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvSplitsBlocked
@@ -81,38 +89,41 @@ groups:
         or delete unused tables and indexes.
       condition: SplitsBlocked ReplicaLimitReached
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvOperatorFails
+  - alert: RingkvOperatorReconcileErrors
     expr: >-
       sum by (namespace) (rate(ringkv_operator_reconciles_total{outcome="failed"}[10m]))
       / sum by (namespace) (rate(ringkv_operator_reconciles_total[10m])) > 0.2
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value | humanizePercentage }} of the operator's rounds fail"
+      summary: "{{ $value | humanizePercentage }} of the KvCluster reconciles fail"
       description: >-
-        The log of the leader names the cluster and the reason (`a round failed`). Others are not held up.
+        The log of the leading operator names the cluster and the cause of each failed reconcile.
+        Other clusters are not affected.
       condition: Degraded StepFailed
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvOperatorTablesFail
+  - alert: RingkvOperatorTableReconcileErrors
     expr: >-
       sum by (namespace) (rate(ringkv_operator_table_reconciles_total{outcome="failed"}[10m]))
       / sum by (namespace) (rate(ringkv_operator_table_reconciles_total[10m])) > 0.2
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $value | humanizePercentage }} of the operator's looks at KvTables fail"
+      summary: "{{ $value | humanizePercentage }} of the KvTable reconciles fail"
       description: >-
-        `kubectl get kvtable -A` shows which are not Ready, and their conditions say why.
+        Find the tables that are not Ready with `kubectl get kvtable -A`. Their conditions give the
+        cause.
       condition: Ready NodesNotAnswering
       runbook: operator/DESIGN.md#conditions
-  - alert: RingkvOperatorRefused
+  - alert: RingkvOperatorRequestsRejected
     expr: sum by (namespace, verb, kind) (rate(ringkv_operator_api_calls_total{outcome="refused"}[10m])) > 0
     for: 15m
     labels: {severity: warning}
     annotations:
-      summary: The API server refuses to {{ $labels.verb }} {{ $labels.kind }} for the operator
+      summary: The API server rejects the operator's requests to {{ $labels.verb }} {{ $labels.kind }}
       description: >-
-        A Role lacks a rule, a definition is missing, a quota is used up, or a webhook says no: the operator's log has the API server's words. `helm upgrade`
-        brings Roles and definitions up to date. What can't be listed keeps the operator from doing anything.
+        A Role lacks a rule, a CRD is missing, a quota is exhausted, or an admission webhook denies
+        the requests. The operator's log has the API server's error message. `helm upgrade` updates
+        the Roles and the CRDs. If the operator cannot list a kind, it reconciles nothing.
       condition: Degraded StepFailed
       runbook: operator/DESIGN.md#conditions
