@@ -94,7 +94,7 @@ def test_rejects_invalid_ca_secret_and_accepts_valid_one(operator, cluster, tmp_
 
     rides.apply(tls={"secretName": "own-ca"})
     wait_for_rejection("does not exist")
-    for (cert, key), expected in [((own[0], other[1]), "does not belong"), (leaf, "no CA"), (("garbage", own[1]), "no certificate")]:
+    for (cert, key), expected in [((own[0], other[1]), "does not match"), (leaf, "not a CA"), (("garbage", own[1]), "no valid certificate")]:
         apply_ca_secret(rides, cert, key)
         wait_for_rejection(expected)
     assert served_fingerprints(rides) == before and fingerprints(secret(rides, "rides-identity")["ca.crt"]) == first

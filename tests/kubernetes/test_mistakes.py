@@ -52,7 +52,7 @@ def test_reports_pods_rejected_by_quota(kind, operator, cluster):
     kind.kubectl("create", "quota", "few", "--hard=pods=3", "-n", rides.namespace)
     rides.scale(4)
     degraded = lambda: rides.condition("Degraded")  # noqa: E731
-    eventually("the CannotStart reason", lambda: degraded()[1] == "CannotStart" and "no pod is made for rides-4" in degraded()[2], 60, every=0.5)
+    eventually("the CannotStart reason", lambda: degraded()[1] == "CannotStart" and "cannot create the pod of rides-4" in degraded()[2], 60, every=0.5)
     assert rides.condition("Ready")[0] == "True", "the other nodes keep serving"
     rides.scale(3)
     rides.settle(3)

@@ -39,7 +39,7 @@ def test_spec_change_waits_for_maintenance_window(operator, cluster, log_result)
 
     # A requested restart does not wait, and it applies the current spec to that node.
     requests = json.dumps({"restart": {"2": 1}})
-    rides.kind.kubectl("annotate", "kvcluster", rides.name, "-n", rides.namespace, f"ringkv.dev/orders={requests}")
+    rides.kind.kubectl("annotate", "kvcluster", rides.name, "-n", rides.namespace, f"ringkv.dev/operations={requests}")
 
     def is_restarted():
         pod = rides.pods().get("rides-2-0")

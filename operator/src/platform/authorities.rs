@@ -1,39 +1,41 @@
-//! The CAs of a cluster, as both platforms keep them, and what is to be known of them for a rotation (`plan::rotation`).
+//! The CAs of a cluster, as both platforms store them, and the stages of a CA rotation, which
+//! `plan::rotation` drives.
 //!
 //! ```text
-//! {A} ── next made ──► {A, B}, A issues ── all trust both ──► {A, B}, B issues ── all have one of B ──► {B}
+//! {A} ── create B ──► {A, B}, A issues ── all nodes trust both ──► {A, B}, B issues
+//!     ── B has issued all certificates ──► {B}
 //! ```
 //!
-//! All of it is kept with the identity, so that whoever dies between two steps goes on from what is there. What was kept
-//! before there were rotations is `{A}`.
+//! The whole state is stored with the cluster's identity, so an operator that crashes between two
+//! steps resumes from it. State from releases without rotation is read as `{A}`.
 
 use serde::{Deserialize, Serialize};
 
 use super::pki::{self, Authority, Error, Pair, Subject};
 use crate::model::tls::{Ca, Policy, Trust, is_due};
 
-/// The CAs with their keys.
+/// The CA certificates and their private keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Authorities {
-    /// The CA, until the next one takes its place.
+    /// The current CA. The next CA replaces it at the end of a rotation.
     pub current: Pair,
-    /// Trusted besides.
+    /// The next CA, which is also trusted during a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Pair>,
-    /// Whether the next one issues.
+    /// Whether the next CA issues new certificates.
     #[serde(default)]
     pub is_issuing: bool,
-    /// The wish ([`Policy::rotated_at`]) that was met last, or is being met.
+    /// The rotation request ([`Policy::rotated_at`]) that was last completed or is in progress.
     #[serde(rename = "turnedFor", default, skip_serializing_if = "Option::is_none")]
     pub rotated_for: Option<String>,
 }
 
 impl Authorities {
-    /// A first CA, for a cluster that is made: the one that is offered, if there is one.
+    /// Creates the first CA of a new cluster, or uses the supplied CA if there is one.
     ///
     /// # Errors
-    /// The system gives no randomness.
+    /// Key generation failed.
     pub fn new(cluster_id: &str, policy: &Policy, offered: Option<&Pair>) -> Result<Self, Error> {
         let current = match offered {
             Some(pair) => pair.clone(),
@@ -45,7 +47,7 @@ impl Authorities {
         })
     }
 
-    /// The one CA that was kept before there were rotations.
+    /// Returns the state with a single CA and no rotation.
     #[must_use]
     pub const fn of(current: Pair) -> Self {
         Self {
@@ -56,7 +58,7 @@ impl Authorities {
         }
     }
 
-    /// All CAs that are trusted, one after another.
+    /// Returns the certificates of all trusted CAs as one PEM bundle.
     #[must_use]
     pub fn bundle(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.cert.as_str());
@@ -70,10 +72,10 @@ impl Authorities {
             .unwrap_or(&self.current)
     }
 
-    /// Issues a certificate by the CA whose turn it is.
+    /// Issues a certificate with the CA that currently issues.
     ///
     /// # Errors
-    /// The CA is damaged.
+    /// The CA's certificate or key is invalid.
     pub fn issue(
         &self,
         cluster_id: &str,
@@ -83,28 +85,30 @@ impl Authorities {
         Authority::load(self.issuing())?.issue(cluster_id, subject, policy.certificate_duration)
     }
 
-    /// Whether a certificate is as one that would be issued now, and has its key.
+    /// Whether a certificate can be kept: it is not due for renewal, the issuing CA signed it, and
+    /// it matches its key.
     #[must_use]
     pub fn is_good(&self, pair: &Pair, policy: &Policy, now: i64) -> bool {
-        let is_young =
+        let is_fresh =
             |facts: &pki::Facts| !is_due(facts.expires, policy.certificate_duration, now);
-        pki::facts(&pair.cert).as_ref().is_ok_and(is_young)
+        pki::facts(&pair.cert).as_ref().is_ok_and(is_fresh)
             && pki::is_issued_by(&pair.cert, &self.issuing().cert)
             && pki::fits(pair)
     }
 
-    /// With one more CA, that is trusted and does not issue yet.
+    /// Returns the state with a next CA that is trusted but does not issue yet. The state is
+    /// unchanged if it already has a next CA, or if the supplied CA is the current one.
     ///
     /// # Errors
-    /// The system gives no randomness.
+    /// Key generation failed.
     pub fn with_next(
         &self,
         cluster_id: &str,
         policy: &Policy,
         offered: Option<&Pair>,
     ) -> Result<Self, Error> {
-        let is_there = |pair: &Pair| pair.cert == self.current.cert;
-        if self.next.is_some() || offered.is_some_and(is_there) {
+        let is_current = |pair: &Pair| pair.cert == self.current.cert;
+        if self.next.is_some() || offered.is_some_and(is_current) {
             return Ok(self.clone());
         }
         let next = match offered {
@@ -119,7 +123,7 @@ impl Authorities {
         })
     }
 
-    /// With the next CA issuing.
+    /// Returns the state in which the next CA issues certificates.
     #[must_use]
     pub fn issuing_by_next(&self) -> Self {
         Self {
@@ -128,7 +132,7 @@ impl Authorities {
         }
     }
 
-    /// With the next CA alone, once it issues.
+    /// Returns the state with only the next CA. The state is unchanged until that CA issues.
     #[must_use]
     pub fn without_old(&self) -> Self {
         match &self.next {
@@ -140,10 +144,10 @@ impl Authorities {
         }
     }
 
-    /// What is to be known of them.
+    /// Summarizes the CAs and the operator's certificate for the planner.
     ///
     /// # Errors
-    /// One is no certificate.
+    /// A CA certificate cannot be parsed.
     pub fn trust(&self, operator: &Pair) -> Result<Trust, Error> {
         let ca = |pair: &Pair| {
             pki::facts(&pair.cert).map(|facts| Ca {
@@ -159,7 +163,7 @@ impl Authorities {
             _ if has_issued(&self.current) => current.fingerprint.clone(),
             _ => String::new(),
         };
-        // One that can't be read is made anew as one that has ended.
+        // An unreadable certificate counts as expired, so that it is reissued.
         let operator_expires = pki::facts(&operator.cert).map_or(0, |facts| facts.expires);
         Ok(Trust {
             current,
@@ -186,24 +190,24 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_renewed_in_the_last_third_of_its_life() {
+    fn renews_in_the_last_third_of_the_validity() {
         let validity = Duration::from_secs(300);
         let due = |left: i64| is_due(1_000 + left, validity, 1_000);
         assert_eq!(
             [300, 101, 100, 0, -5].map(due),
             [false, false, true, true, true]
         );
-        assert!(due(4_000), "a shorter life is wanted now");
-        assert!(!due(380), "clocks differ");
+        assert!(due(4_000), "the validity was shortened");
+        assert!(!due(380), "clock skew is tolerated");
     }
 
     #[test]
-    fn a_ca_takes_the_place_of_another_step_by_step() {
+    fn rotates_the_ca_step_by_step() {
         let policy = Policy {
             rotated_at: Some("now".into()),
             ..POLICY()
         };
-        let first = Authorities::new("c-1", &POLICY(), None).expect("made");
+        let first = Authorities::new("c-1", &POLICY(), None).expect("created");
         let issue = |from: &Authorities| {
             from.issue("c-1", Subject::Operator, &policy)
                 .expect("issued")
@@ -211,24 +215,27 @@ mod tests {
         let old = issue(&first);
         assert!(first.is_good(&old, &policy, now()));
 
-        let both = first.with_next("c-1", &policy, None).expect("made");
+        let both = first.with_next("c-1", &policy, None).expect("created");
         let again = both.with_next("c-1", &policy, None);
         assert_eq!(again.expect("kept"), both);
-        assert!(both.is_good(&old, &policy, now()), "the old one issues yet");
+        assert!(
+            both.is_good(&old, &policy, now()),
+            "the old CA still issues"
+        );
         assert_eq!(both.bundle().matches("BEGIN").count(), 2);
-        assert_eq!(both.without_old(), both, "nothing is dropped before");
+        assert_eq!(both.without_old(), both, "the old CA is kept");
 
-        let turning = both.issuing_by_next();
-        assert!(!turning.is_good(&old, &policy, now()));
-        let new = issue(&turning);
-        assert!(turning.is_good(&new, &policy, now()));
-        let trust = turning.trust(&new).expect("read");
+        let switched = both.issuing_by_next();
+        assert!(!switched.is_good(&old, &policy, now()));
+        let new = issue(&switched);
+        assert!(switched.is_good(&new, &policy, now()));
+        let trust = switched.trust(&new).expect("read");
         assert_eq!(
             trust.next.map(|ca| ca.fingerprint),
             Some(trust.operator_issuer)
         );
 
-        let last = turning.without_old();
+        let last = switched.without_old();
         assert_eq!((&last.next, last.is_issuing), (&None, false));
         assert_eq!(last.rotated_for.as_deref(), Some("now"));
         assert!(last.is_good(&new, &policy, now()) && !last.is_good(&old, &policy, now()));
@@ -236,11 +243,11 @@ mod tests {
             cert: new.cert,
             key: old.key,
         };
-        assert!(!last.is_good(&mixed, &policy, now()), "the key of another");
+        assert!(!last.is_good(&mixed, &policy, now()), "mismatched key");
     }
 
     #[test]
-    fn what_was_kept_before_there_were_rotations_is_read() {
+    fn reads_state_without_rotation_fields() {
         let text = r#"{"current": {"cert": "c", "key": "k"}}"#;
         let read: Authorities = serde_json::from_str(text).expect("read");
         let pair = Pair {

@@ -1,104 +1,105 @@
-//! What a node is told, on every platform: its `node.json`. The node has its own reader of the same names.
+//! The configuration file of a node, `node.json`, on every platform. The node parses it with its
+//! own types, which must use the same field names.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// What a node is told.
+/// The configuration of one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodeConfig {
-    /// The cluster that it belongs to.
+    /// The ID of the node's cluster.
     pub cluster_id: String,
-    /// Its id.
+    /// The node's ID.
     pub node_id: u64,
-    /// `<cluster>-<id>`.
+    /// The node's name, `<cluster>-<id>`.
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     pub zone: String,
-    /// The machine that it runs on.
+    /// The machine on which the node runs.
     pub host: String,
-    /// Where it keeps its data.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// `ip:port` that it listens on.
+    /// The addresses on which the node listens.
     pub listen: Listen,
-    /// `host:port` that others reach it at.
+    /// The addresses at which others reach the node.
     pub advertise: Advertise,
-    /// PEM files.
+    /// The paths of the TLS files.
     pub tls: Tls,
-    /// The nodes of the cluster, itself included.
+    /// The nodes of the cluster, including this one.
     pub seeds: Vec<Seed>,
-    /// Who may use the DynamoDB API.
+    /// The authentication settings of the DynamoDB API.
     pub auth: AuthConfig,
-    /// Seconds for which it serves on when it is told to stop.
+    /// How long the node keeps serving after it is told to stop, in seconds.
     #[serde(default)]
     pub drain_seconds: u64,
 }
 
-/// `ip:port` of each service.
+/// The listen address (`ip:port`) of each service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Listen {
     /// The DynamoDB API.
     pub dynamo: String,
-    /// Client gRPC.
+    /// The gRPC API for clients.
     pub kv: String,
-    /// Peers and admin.
+    /// The peer and admin APIs.
     pub peer: String,
-    /// Metrics and health.
+    /// The metrics and health endpoints.
     pub metrics: String,
 }
 
-/// `host:port` of each service that others use.
+/// The advertised address (`host:port`) of each service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Advertise {
     /// The DynamoDB API.
     pub dynamo: String,
-    /// Client gRPC.
+    /// The gRPC API for clients.
     pub kv: String,
-    /// Peers and admin.
+    /// The peer and admin APIs.
     pub peer: String,
 }
 
-/// PEM files.
+/// The paths of a node's PEM files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tls {
-    /// The cluster's CA.
+    /// The cluster's trusted CAs.
     pub ca: PathBuf,
     /// The node's certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// The node's private key.
     pub key: PathBuf,
 }
 
-/// A node of the cluster.
+/// A node to contact when joining the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Seed {
-    /// Its id.
+    /// The node's ID.
     pub id: u64,
-    /// Its peer service.
+    /// The address of the node's peer API.
     pub address: String,
 }
 
-/// Who may use the DynamoDB API.
+/// The authentication settings of the DynamoDB API.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AuthConfig {
-    /// Keys that requests are signed with; without any, every signature passes.
+    /// The accepted access keys. If there are none, every signature is accepted.
     pub access_keys: Vec<AccessKey>,
 }
 
-/// A key that requests are signed with.
+/// An access key with which clients sign requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessKey {
-    /// Its public part.
+    /// The access key ID.
     pub id: String,
-    /// Its secret part.
+    /// The secret access key.
     pub secret: String,
-    /// The account whose tables it opens.
+    /// The account whose tables the key can access.
     pub account: String,
 }

@@ -1,7 +1,8 @@
-//! A cluster's own CA and what it signs, as PEM texts: a certificate a node and one for the operator. Where they are kept is for the platforms.
+//! Generates a cluster's CA, and issues certificates for its nodes and the operator. All
+//! certificates and keys are PEM text. The platforms store them.
 //!
-//! Who a certificate speaks for stands in a URI SAN ([`kv_proto::identity`]); clients verify one fixed DNS name, whatever
-//! address they dial.
+//! A URI SAN holds the identity of a certificate's subject ([`kv_proto::identity`]). Clients verify
+//! one fixed DNS name, regardless of the address that they dial.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -18,20 +19,20 @@ use x509_parser::pem::{Pem, parse_x509_pem};
 
 pub use rcgen::Error;
 
-/// Certificates are good from so long before they are made: clocks differ.
+/// How far the start of a certificate's validity is backdated, to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A certificate and its private key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pair {
-    /// PEM.
+    /// The certificate, in PEM.
     pub cert: String,
-    /// PEM.
+    /// The private key, in PEM.
     pub key: String,
 }
 
 impl std::fmt::Debug for Pair {
-    /// Shows no key.
+    /// Omits all fields, so that the key is never logged.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pair").finish_non_exhaustive()
     }
@@ -43,20 +44,20 @@ pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// Whose certificate.
+/// The subject of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject<'a> {
-    /// A node, with its id and name.
+    /// A node, with its ID and name.
     Node(u64, &'a str),
     /// The operator.
     Operator,
 }
 
 impl Authority {
-    /// A new CA.
+    /// Generates a self-signed CA.
     ///
     /// # Errors
-    /// The system gives no randomness.
+    /// Key generation failed.
     pub fn generate(cluster_id: &str, validity: Duration) -> Result<(Self, Pair), Error> {
         let key = KeyPair::generate()?;
         let mut params = params(&format!("ringkv CA of {cluster_id}"), validity);
@@ -75,20 +76,20 @@ impl Authority {
         ))
     }
 
-    /// A CA that was made before.
+    /// Loads an existing CA.
     ///
     /// # Errors
-    /// The texts are no certificate and key.
+    /// The certificate or the key cannot be parsed.
     pub fn load(pair: &Pair) -> Result<Self, Error> {
         let key = KeyPair::from_pem(&pair.key)?;
         let issuer = Issuer::from_ca_cert_pem(&pair.cert, key)?;
         Ok(Self { issuer })
     }
 
-    /// Signs a certificate with a key of its own.
+    /// Generates a key and issues a certificate for it.
     ///
     /// # Errors
-    /// A name is no DNS name.
+    /// A name is not a valid DNS name, or key generation failed.
     pub fn issue(
         &self,
         cluster_id: &str,
@@ -153,19 +154,19 @@ fn params(common_name: &str, validity: Duration) -> CertificateParams {
     params
 }
 
-/// What a certificate says.
+/// The fingerprint and the expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// SHA-256 of it (DER), in hex.
+    /// The SHA-256 hash of the DER encoding, in hex.
     pub fingerprint: String,
-    /// When it ends, Unix seconds.
+    /// The expiry time, in Unix seconds.
     pub expires: i64,
 }
 
-/// What a certificate says, the first one of a text.
+/// Parses the first certificate in a PEM text.
 ///
 /// # Errors
-/// It is none.
+/// The text does not contain a valid certificate.
 pub fn facts(cert: &str) -> Result<Facts, Error> {
     let pem = pem(cert)?;
     let parsed = pem
@@ -177,7 +178,7 @@ pub fn facts(cert: &str) -> Result<Facts, Error> {
     })
 }
 
-/// Whether a certificate is signed by the CA of another.
+/// Whether `cert` was signed with the key of the certificate `ca`.
 #[must_use]
 pub fn is_issued_by(cert: &str, ca: &str) -> bool {
     let (Ok(cert), Ok(ca)) = (pem(cert), pem(ca)) else {
@@ -189,86 +190,87 @@ pub fn is_issued_by(cert: &str, ca: &str) -> bool {
     }
 }
 
-/// Why a CA that somebody offers can't be used.
+/// The reason why a supplied CA is unusable. The message follows the name of its Secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
-    /// Not the texts that are needed.
-    #[error("holds no certificate and key in PEM; the key must be in PKCS #8")]
-    NoPair,
-    /// More than the one that issues.
-    #[error("holds several certificates; it must be the one that issues")]
-    Several,
-    /// Another's key.
-    #[error("holds a key that does not belong to its certificate")]
-    OtherKey,
-    /// A certificate that may sign no others.
-    #[error("holds a certificate that is no CA")]
-    NoCa,
-    /// Not good now.
-    #[error("holds a CA that has expired or is not good yet")]
-    NotGoodNow,
-    /// A name or an algorithm that certificates of ours can't have.
+pub enum InvalidCa {
+    /// The certificate or the key cannot be parsed.
+    #[error("has no valid certificate and key: use PEM, with the key in PKCS #8 format")]
+    Malformed,
+    /// There is more than one certificate.
+    #[error("contains several certificates: keep only the issuing CA")]
+    MultipleCertificates,
+    /// The key does not match the certificate.
+    #[error("has a key that does not match its certificate: supply the CA's own key")]
+    KeyMismatch,
+    /// The certificate is not allowed to sign certificates.
+    #[error("has a certificate that is not a CA: supply one that may sign certificates")]
+    NotCa,
+    /// The current time is outside the certificate's validity period.
+    #[error("has a CA that has expired or is not yet valid: supply a valid CA")]
+    OutsideValidity,
+    /// The CA's name or key algorithm is not supported.
     #[error(
-        "holds a CA that can't issue here; use one with a plain name and an ECDSA, Ed25519 or RSA key"
+        "has an unsupported CA: use one with a simple subject name and an ECDSA, Ed25519 or RSA key"
     )]
-    CanNotIssue,
+    Unsupported,
 }
 
-/// A CA that somebody offers, if it can be used.
+/// Validates a CA that an administrator supplied. `now` is in Unix seconds.
 ///
 /// # Errors
-/// Why it can't, at `now` in Unix seconds.
-pub fn offered(cert: &str, key: &str, now: i64) -> Result<Pair, Unfit> {
+/// The CA is unusable.
+pub fn offered(cert: &str, key: &str, now: i64) -> Result<Pair, InvalidCa> {
     const END: &str = "-----END CERTIFICATE-----";
     let begin = cert.find("-----BEGIN CERTIFICATE-----");
     let end = cert.find(END).map(|at| at + END.len());
-    let (begin, end) = begin.zip(end).ok_or(Unfit::NoPair)?;
-    let one = cert.get(begin..end).ok_or(Unfit::NoPair)?;
+    let (begin, end) = begin.zip(end).ok_or(InvalidCa::Malformed)?;
+    let one = cert.get(begin..end).ok_or(InvalidCa::Malformed)?;
     if cert[end..].contains("-----BEGIN") {
-        return Err(Unfit::Several);
+        return Err(InvalidCa::MultipleCertificates);
     }
     let pair = Pair {
         cert: format!("{one}\n"),
         key: key.to_owned(),
     };
-    let pem = pem(&pair.cert).map_err(|_| Unfit::NoPair)?;
-    let parsed = pem.parse_x509().map_err(|_| Unfit::NoPair)?;
-    KeyPair::from_pem(key).map_err(|_| Unfit::NoPair)?;
+    let pem = pem(&pair.cert).map_err(|_| InvalidCa::Malformed)?;
+    let parsed = pem.parse_x509().map_err(|_| InvalidCa::Malformed)?;
+    KeyPair::from_pem(key).map_err(|_| InvalidCa::Malformed)?;
     if !fits(&pair) {
-        return Err(Unfit::OtherKey);
+        return Err(InvalidCa::KeyMismatch);
     }
-    let usage = parsed.key_usage().map_err(|_| Unfit::NoPair)?;
+    let usage = parsed.key_usage().map_err(|_| InvalidCa::Malformed)?;
     if !parsed.is_ca() || usage.is_some_and(|usage| !usage.value.key_cert_sign()) {
-        return Err(Unfit::NoCa);
+        return Err(InvalidCa::NotCa);
     }
     let validity = parsed.validity();
     if !(validity.not_before.timestamp()..validity.not_after.timestamp()).contains(&now) {
-        return Err(Unfit::NotGoodNow);
+        return Err(InvalidCa::OutsideValidity);
     }
     if !can_issue(&pair) {
-        return Err(Unfit::CanNotIssue);
+        return Err(InvalidCa::Unsupported);
     }
     Ok(pair)
 }
 
-/// Whether what a CA issues names it just as it names itself, without which nobody finds from one to the other.
+/// Whether the CA can issue a certificate whose issuer name equals the CA's subject name byte for
+/// byte. Otherwise peers cannot build the certificate chain.
 fn can_issue(ca: &Pair) -> bool {
     let issue =
-        |authority: Authority| authority.issue("trial", Subject::Operator, Duration::from_secs(60));
-    let Ok(trial) = Authority::load(ca).and_then(issue) else {
+        |authority: Authority| authority.issue("probe", Subject::Operator, Duration::from_secs(60));
+    let Ok(probe) = Authority::load(ca).and_then(issue) else {
         return false;
     };
-    let (Ok(trial_pem), Ok(ca_pem)) = (pem(&trial.cert), pem(&ca.cert)) else {
+    let (Ok(probe_pem), Ok(ca_pem)) = (pem(&probe.cert), pem(&ca.cert)) else {
         return false;
     };
-    let is_named = match (trial_pem.parse_x509(), ca_pem.parse_x509()) {
-        (Ok(trial), Ok(ca)) => trial.issuer().as_raw() == ca.subject().as_raw(),
+    let names_match = match (probe_pem.parse_x509(), ca_pem.parse_x509()) {
+        (Ok(probe), Ok(ca)) => probe.issuer().as_raw() == ca.subject().as_raw(),
         _ => false,
     };
-    is_named && is_issued_by(&trial.cert, &ca.cert)
+    names_match && is_issued_by(&probe.cert, &ca.cert)
 }
 
-/// Whether certificate and key belong together.
+/// Whether the key matches the certificate.
 #[must_use]
 pub fn fits(pair: &Pair) -> bool {
     let (Ok(pem), Ok(key)) = (pem(&pair.cert), KeyPair::from_pem(&pair.key)) else {
@@ -290,14 +292,14 @@ fn pem(text: &str) -> Result<Pem, Error> {
 mod tests {
     use super::*;
 
-    const LIFE: Duration = Duration::from_secs(3_600);
+    const VALIDITY: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn a_loaded_authority_signs_as_the_one_that_was_made() {
-        let (_, ca) = Authority::generate("c-1", LIFE).expect("made");
+    fn a_loaded_ca_issues_valid_certificates() {
+        let (_, ca) = Authority::generate("c-1", VALIDITY).expect("created");
         let loaded = Authority::load(&ca).expect("loaded");
         let node = loaded
-            .issue("c-1", Subject::Node(1, "rides-1"), LIFE)
+            .issue("c-1", Subject::Node(1, "rides-1"), VALIDITY)
             .expect("issued");
         assert!(node.cert.contains("BEGIN CERTIFICATE") && node.key.contains("PRIVATE KEY"));
         assert_ne!(node.key, ca.key);
@@ -306,10 +308,10 @@ mod tests {
         let left = facts.expires - Timestamp::now().as_second();
         assert!((3_590..=3_600).contains(&left), "{left}");
         assert!(is_issued_by(&node.cert, &ca.cert) && !is_issued_by(&ca.cert, &node.cert));
-        let (_, stranger) = Authority::generate("c-1", LIFE).expect("made");
+        let (_, other_ca) = Authority::generate("c-1", VALIDITY).expect("created");
         assert!(
-            !is_issued_by(&node.cert, &stranger.cert),
-            "of the same name"
+            !is_issued_by(&node.cert, &other_ca.cert),
+            "another CA with the same name"
         );
         assert!(fits(&node) && fits(&ca));
         let other = Pair {
@@ -320,26 +322,29 @@ mod tests {
     }
 
     #[test]
-    fn an_offered_ca_is_taken_or_refused_with_a_reason() {
-        let (authority, ca) = Authority::generate("theirs", LIFE).expect("made");
-        let told = format!("issued by hand\n{}", ca.cert);
+    fn validates_a_supplied_ca() {
+        let (authority, ca) = Authority::generate("theirs", VALIDITY).expect("created");
+        let with_preamble = format!("issued by hand\n{}", ca.cert);
         let now = Timestamp::now().as_second();
-        assert_eq!(offered(&told, &ca.key, now).as_ref(), Ok(&ca));
+        assert_eq!(offered(&with_preamble, &ca.key, now).as_ref(), Ok(&ca));
         for at in [now + 7_200, now - 7 * 86_400] {
-            assert_eq!(offered(&ca.cert, &ca.key, at), Err(Unfit::NotGoodNow));
+            assert_eq!(
+                offered(&ca.cert, &ca.key, at),
+                Err(InvalidCa::OutsideValidity)
+            );
         }
-        let (_, other) = Authority::generate("theirs", LIFE).expect("made");
+        let (_, other) = Authority::generate("theirs", VALIDITY).expect("created");
         let leaf = authority
-            .issue("c-1", Subject::Operator, LIFE)
+            .issue("c-1", Subject::Operator, VALIDITY)
             .expect("issued");
         let both = format!("{}{}", ca.cert, other.cert);
         for (cert, key, why) in [
-            ("", ca.key.as_str(), Unfit::NoPair),
-            (&ca.key, &ca.key, Unfit::NoPair),
-            (&ca.cert, "", Unfit::NoPair),
-            (&both, &ca.key, Unfit::Several),
-            (&ca.cert, &other.key, Unfit::OtherKey),
-            (&leaf.cert, &leaf.key, Unfit::NoCa),
+            ("", ca.key.as_str(), InvalidCa::Malformed),
+            (&ca.key, &ca.key, InvalidCa::Malformed),
+            (&ca.cert, "", InvalidCa::Malformed),
+            (&both, &ca.key, InvalidCa::MultipleCertificates),
+            (&ca.cert, &other.key, InvalidCa::KeyMismatch),
+            (&leaf.cert, &leaf.key, InvalidCa::NotCa),
         ] {
             assert_eq!(offered(cert, key, now), Err(why));
         }

@@ -116,7 +116,7 @@ groups:
       condition: Ready NodesNotAnswering
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvOperatorRequestsRejected
-    expr: sum by (namespace, verb, kind) (rate(ringkv_operator_api_calls_total{outcome="refused"}[10m])) > 0
+    expr: sum by (namespace, verb, kind) (rate(ringkv_operator_api_calls_total{outcome="rejected"}[10m])) > 0
     for: 15m
     labels: {severity: warning}
     annotations:

@@ -1,4 +1,4 @@
-//! Where a pod should run: what the operator says, and besides what the spec says. Pure.
+//! Builds a pod's affinity from the operator's rules and those in the spec.
 
 use k8s_openapi::api::core::v1::{
     Affinity, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
@@ -10,14 +10,15 @@ use super::desired::Desired;
 use super::names;
 use super::objects::NodeRef;
 
-/// In its zone for certain, and away from the cluster's other nodes where that is possible; what the spec asks for must hold besides.
+/// Requires the node's zone, and prefers Kubernetes nodes that run no other pod of the cluster. The
+/// affinity in the spec also applies.
 pub fn affinity(desired: &Desired, member: &NodeRef) -> Affinity {
     let mut affinity = desired.pod.affinity.clone().unwrap_or_default();
     if desired.is_topology_zone(&member.zone) {
         let nodes = affinity.node_affinity.get_or_insert_default();
         bind_to_zone(nodes, &member.zone);
     }
-    let apart = WeightedPodAffinityTerm {
+    let anti_affinity = WeightedPodAffinityTerm {
         weight: 100,
         pod_affinity_term: PodAffinityTerm {
             topology_key: names::HOSTNAME.to_owned(),
@@ -29,12 +30,13 @@ pub fn affinity(desired: &Desired, member: &NodeRef) -> Affinity {
         },
     };
     let pods = affinity.pod_anti_affinity.get_or_insert_default();
-    let wishes = &mut pods.preferred_during_scheduling_ignored_during_execution;
-    wishes.get_or_insert_default().insert(0, apart);
+    let preferred = &mut pods.preferred_during_scheduling_ignored_during_execution;
+    preferred.get_or_insert_default().insert(0, anti_affinity);
     affinity
 }
 
-/// Terms are alternatives: each must ask for the zone. One that asks for nothing matches no worker, and stays so.
+/// Adds the zone to every term, because terms are alternatives. An empty term matches no Kubernetes
+/// node, and is left empty.
 fn bind_to_zone(nodes: &mut NodeAffinity, zone: &str) {
     let in_zone = NodeSelectorRequirement {
         key: names::TOPOLOGY_ZONE.to_owned(),
@@ -51,13 +53,13 @@ fn bind_to_zone(nodes: &mut NodeAffinity, zone: &str) {
         });
         return;
     };
-    let asks = |term: &&mut NodeSelectorTerm| {
+    let is_non_empty = |term: &&mut NodeSelectorTerm| {
         let has_any = |list: &Option<Vec<NodeSelectorRequirement>>| {
             list.as_ref().is_some_and(|list| !list.is_empty())
         };
         has_any(&term.match_expressions) || has_any(&term.match_fields)
     };
-    for term in selector.node_selector_terms.iter_mut().filter(asks) {
+    for term in selector.node_selector_terms.iter_mut().filter(is_non_empty) {
         let expressions = term.match_expressions.get_or_insert_default();
         expressions.push(in_zone.clone());
     }
@@ -70,11 +72,11 @@ mod tests {
     use super::*;
     use crate::crd::KvCluster;
 
-    fn made(spec: &Value) -> Value {
-        made_in("zone-a", spec)
+    fn build(spec: &Value) -> Value {
+        build_in("zone-a", spec)
     }
 
-    fn made_in(zone: &str, spec: &Value) -> Value {
+    fn build_in(zone: &str, spec: &Value) -> Value {
         let spec = serde_json::from_value(spec.clone()).expect("a spec");
         let desired = Desired::of(&KvCluster::new("rides", spec), "ringkv/kv-node:1");
         let member = NodeRef {
@@ -87,16 +89,16 @@ mod tests {
     }
 
     #[test]
-    fn what_the_spec_asks_for_holds_besides_the_zone_and_the_wish_to_be_apart() {
-        let asked = json!([
+    fn merges_spec_affinity_with_zone_and_anti_affinity() {
+        let spec_terms = json!([
             {"matchExpressions": [{"key": "disk", "operator": "In", "values": ["fast"]}]},
             {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["w1"]}]},
             {}
         ]);
         let other = json!({"weight": 1, "podAffinityTerm": {"topologyKey": "rack"}});
-        let found = made(
+        let found = build(
             &json!({"nodes": 3, "zones": ["zone-a"], "pod": {"affinity": {
-                "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": asked}},
+                "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": spec_terms}},
                 "podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [other]},
             }}}),
         );
@@ -106,18 +108,22 @@ mod tests {
         assert_eq!(terms[0]["matchExpressions"][1], in_zone);
         assert_eq!(terms[1]["matchExpressions"][0], in_zone);
         assert_eq!(terms[2], json!({}));
-        let wishes = &found["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
-        assert_eq!(wishes[0]["podAffinityTerm"]["topologyKey"], names::HOSTNAME);
-        assert_eq!(wishes[1], other);
+        let preferred =
+            &found["podAntiAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+        assert_eq!(
+            preferred[0]["podAffinityTerm"]["topologyKey"],
+            names::HOSTNAME
+        );
+        assert_eq!(preferred[1], other);
     }
 
     #[test]
-    fn without_zones_only_the_spec_binds_to_workers() {
-        assert_eq!(made(&json!({"nodes": 3})).get("nodeAffinity"), None);
-        // A node of before the spec named any: no worker is in a zone of that name.
+    fn adds_no_node_affinity_without_zones() {
+        assert_eq!(build(&json!({"nodes": 3})).get("nodeAffinity"), None);
+        // The node was created before the spec named zones, so its zone is only a placeholder.
         let zones = json!({"nodes": 3, "zones": ["zone-a"]});
-        assert_eq!(made_in("default", &zones).get("nodeAffinity"), None);
+        assert_eq!(build_in("default", &zones).get("nodeAffinity"), None);
         let zones = json!({"nodes": 3, "zones": ["default"]});
-        assert!(made_in("default", &zones).get("nodeAffinity").is_some());
+        assert!(build_in("default", &zones).get("nodeAffinity").is_some());
     }
 }

@@ -168,13 +168,17 @@ impl Writer {
         result
     }
 
-    /// Applies an object unless the cached copy, `there`, already matches. Returns whether it was
+    /// Applies an object unless the cached copy, `existing`, already matches. Returns whether it was
     /// sent.
     ///
     /// # Errors
     /// The request failed, or an object of this name belongs to someone else.
-    pub async fn apply<K: Kind>(&mut self, desired: &K, there: Option<&K>) -> Result<bool, Error> {
-        self.apply_at(desired, there, None, false).await
+    pub async fn apply<K: Kind>(
+        &mut self,
+        desired: &K,
+        existing: Option<&K>,
+    ) -> Result<bool, Error> {
+        self.apply_at(desired, existing, None, false).await
     }
 
     /// Like [`Writer::apply`], but only if the object is still at the version of `seen`.
@@ -199,7 +203,7 @@ impl Writer {
     async fn apply_at<K: Kind>(
         &mut self,
         desired: &K,
-        there: Option<&K>,
+        existing: Option<&K>,
         resource_version: Option<String>,
         must_send: bool,
     ) -> Result<bool, Error> {
@@ -208,10 +212,10 @@ impl Writer {
         let mut value =
             serde_json::to_value(desired).map_err(|source| Error::Json { kind, source })?;
         let digest = Token::of(value.to_string().as_bytes()).to_string();
-        if let Some(there) = there
+        if let Some(existing) = existing
             && !must_send
-            && names::annotation(there.meta(), names::APPLIED) == Some(&digest)
-            && serde_json::to_value(there).is_ok_and(|there| is_within(&value, &there))
+            && names::annotation(existing.meta(), names::APPLIED) == Some(&digest)
+            && serde_json::to_value(existing).is_ok_and(|existing| is_subset(&value, &existing))
         {
             return Ok(false);
         }
@@ -225,15 +229,15 @@ impl Writer {
         }
         // An object that the watches do not show may belong to someone else, and a forced apply
         // would take it over.
-        let found = match there {
+        let found = match existing {
             Some(_) => None,
             None => {
                 let api = self.api::<K>();
                 self.call("get", kind, &name, api.get_opt(&name)).await?
             }
         };
-        if let Some(found) = there.or(found.as_ref())
-            && !names::is_alike(desired.meta(), found.meta())
+        if let Some(found) = existing.or(found.as_ref())
+            && !names::has_same_owner_labels(desired.meta(), found.meta())
         {
             return Err(Error::Foreign { kind, name });
         }
@@ -292,7 +296,7 @@ impl Writer {
             .call("create", kind, &name, api.create(&params, object))
             .await
         {
-            Ok(made) => Ok(Some(made)),
+            Ok(created) => Ok(Some(created)),
             Err(error) if error.class() == Class::Conflict => Ok(None),
             Err(error) => Err(error),
         }
@@ -339,7 +343,7 @@ impl Writer {
     /// Evicts exactly the pod that was observed.
     ///
     /// # Errors
-    /// The request failed, or the disruption budget blocks the eviction ([`Error::Held`]).
+    /// The request failed, or the disruption budget blocks the eviction ([`Error::EvictionBlocked`]).
     pub async fn evict(&self, seen: &Pod) -> Result<(), Error> {
         let name = seen.name_any();
         if seen.metadata.deletion_timestamp.is_some() {
@@ -357,10 +361,12 @@ impl Writer {
         let params = PostParams::default();
         let request = api.create_subresource::<_, Value>("eviction", &name, &params, &eviction);
         match self.call("evict", "Pod", &name, request).await {
-            Err(Error::Api { source, .. }) if is_held(&source) => Err(Error::Held {
-                pod: name,
-                why: source.to_string(),
-            }),
+            Err(Error::Api { source, .. }) if is_eviction_blocked(&source) => {
+                Err(Error::EvictionBlocked {
+                    pod: name,
+                    why: source.to_string(),
+                })
+            }
             Err(error) if error.class() == Class::NotFound => Ok(()),
             result => result.map(|_| ()),
         }
@@ -386,7 +392,7 @@ pub async fn call<T>(
             name: name.to_owned(),
             source: Box::new(source),
         }),
-        Err(_) => Err(Error::Slow {
+        Err(_) => Err(Error::Timeout {
             verb,
             kind,
             name: name.to_owned(),
@@ -398,7 +404,7 @@ pub async fn call<T>(
     result
 }
 
-fn is_held(error: &kube::Error) -> bool {
+fn is_eviction_blocked(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 429)
         && class(error) == Class::Passing
 }
@@ -414,25 +420,25 @@ fn preconditions<K: Kind>(seen: &K) -> Preconditions {
     }
 }
 
-/// Whether `desired` is a subset of `there`. Lists must have equal lengths and are compared element
+/// Whether `desired` is a subset of `existing`. Lists must have equal lengths and are compared element
 /// by element.
-fn is_within(desired: &Value, there: &Value) -> bool {
-    match (desired, there) {
-        (Value::Object(desired), Value::Object(there)) => desired.iter().all(|(key, value)| {
-            there
+fn is_subset(desired: &Value, existing: &Value) -> bool {
+    match (desired, existing) {
+        (Value::Object(desired), Value::Object(existing)) => desired.iter().all(|(key, value)| {
+            existing
                 .get(key)
-                .is_some_and(|there| is_within(value, there))
+                .is_some_and(|existing| is_subset(value, existing))
                 // The API server omits empty values.
-                || (!there.contains_key(key) && is_empty(value))
+                || (!existing.contains_key(key) && is_empty(value))
         }),
-        (Value::Array(desired), Value::Array(there)) => {
-            desired.len() == there.len()
+        (Value::Array(desired), Value::Array(existing)) => {
+            desired.len() == existing.len()
                 && desired
                     .iter()
-                    .zip(there)
-                    .all(|(desired, there)| is_within(desired, there))
+                    .zip(existing)
+                    .all(|(desired, existing)| is_subset(desired, existing))
         }
-        _ => desired == there,
+        _ => desired == existing,
     }
 }
 
@@ -463,12 +469,16 @@ mod tests {
 
     #[tokio::test]
     async fn applies_once_under_the_spec_field_manager() {
-        let (mut first, heard) = writer(BTreeMap::new());
+        let (mut first, requests) = writer(BTreeMap::new());
         assert!(first.apply(&service(), None).await.expect("sent"));
         let again = first.apply(&service(), None).await.expect("known");
         assert!(!again, "no watch has shown it yet");
-        let mut sent = heard.take();
-        assert_eq!(sent.remove(0).method, "GET", "nobody else's is there");
+        let mut sent = requests.take();
+        assert_eq!(
+            sent.remove(0).method,
+            "GET",
+            "it checks for a foreign object first"
+        );
         let sent = sent.remove(0);
         assert_eq!(sent.method, "PATCH");
         let uri = &sent.uri;
@@ -483,15 +493,18 @@ mod tests {
         assert_ne!(
             names::OPERATOR,
             names::STATUS_MANAGER,
-            "the status has another"
+            "the status has its own field manager"
         );
-        let (mut second, heard) = writer(BTreeMap::new());
-        let there: Service = serde_json::from_value(sent.body).expect("a Service");
-        let seen = second.apply(&service(), Some(&there)).await.expect("seen");
-        assert!(!seen && heard.take().is_empty());
+        let (mut second, requests) = writer(BTreeMap::new());
+        let existing: Service = serde_json::from_value(sent.body).expect("a Service");
+        let seen = second
+            .apply(&service(), Some(&existing))
+            .await
+            .expect("seen");
+        assert!(!seen && requests.take().is_empty());
         let mut other = service();
         other.spec.as_mut().expect("a spec").type_ = Some("NodePort".into());
-        assert!(second.apply(&other, Some(&there)).await.expect("sent"));
+        assert!(second.apply(&other, Some(&existing)).await.expect("sent"));
     }
 
     #[tokio::test]
@@ -503,18 +516,21 @@ mod tests {
         ];
         let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned()));
         ours.metadata.labels = Some(labels.into());
-        let there = serde_json::to_value(service()).expect("JSON");
+        let existing = serde_json::to_value(service()).expect("JSON");
         let path = "/api/v1/namespaces/there/services/rides".to_owned();
-        let (mut unseen, heard) = writer(BTreeMap::from([(path.clone(), there)]));
+        let (mut unseen, requests) = writer(BTreeMap::from([(path.clone(), existing)]));
         let seen = service();
         for seen in [None, Some(&seen)] {
-            let refused = unseen.apply(&ours, seen).await;
-            assert!(matches!(refused, Err(Error::Foreign { .. })), "{refused:?}");
+            let rejected = unseen.apply(&ours, seen).await;
+            assert!(
+                matches!(rejected, Err(Error::Foreign { .. })),
+                "{rejected:?}"
+            );
         }
-        assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+        assert!(requests.take().iter().all(|sent| sent.method == "GET"));
         // An object of this cluster is applied even if no watch has shown it yet.
-        let there = serde_json::to_value(&ours).expect("JSON");
-        let (mut unseen, _) = writer(BTreeMap::from([(path, there)]));
+        let existing = serde_json::to_value(&ours).expect("JSON");
+        let (mut unseen, _) = writer(BTreeMap::from([(path, existing)]));
         assert!(unseen.apply(&ours, None).await.expect("sent"));
     }
 
@@ -522,12 +538,12 @@ mod tests {
     async fn deletes_and_evictions_have_preconditions_and_no_force() {
         let meta = json!({"name": "rides-1-0", "namespace": "there", "uid": "u-1", "resourceVersion": "7"});
         let pod: Pod = serde_json::from_value(json!({"metadata": meta})).expect("a pod");
-        let (mut writer, heard) = writer(BTreeMap::new());
+        let (mut writer, requests) = writer(BTreeMap::new());
         writer.delete(&pod).await.expect("deleted");
         writer.evict(&pod).await.expect("evicted");
         let expected = json!({"uid": "u-1", "resourceVersion": "7"});
         let path = "/api/v1/namespaces/there/pods/rides-1-0";
-        let sent = heard.take();
+        let sent = requests.take();
         let [deleted, evicted] = &sent[..] else {
             panic!("{sent:?}");
         };
@@ -547,29 +563,29 @@ mod tests {
         assert_eq!(options["preconditions"], expected, "{options}");
         assert_eq!(options.get("gracePeriodSeconds"), None);
         // A terminating pod is left alone, however long it takes.
-        let mut going = pod;
-        going.metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
-        writer.delete(&going).await.expect("left");
-        writer.evict(&going).await.expect("left");
-        assert!(heard.take().is_empty());
+        let mut terminating = pod;
+        terminating.metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
+        writer.delete(&terminating).await.expect("left");
+        writer.evict(&terminating).await.expect("left");
+        assert!(requests.take().is_empty());
     }
 
     #[test]
     fn ignores_fields_added_by_the_server() {
         let desired = json!({"spec": {"ports": [{"port": 1}], "selector": {"a": "b"}}, "metadata": {"labels": {}}});
-        let there = json!({
+        let existing = json!({
             "spec": {"ports": [{"port": 1, "protocol": "TCP"}], "selector": {"a": "b"}, "clusterIP": "10.0.0.1"},
             "metadata": {"uid": "1"}
         });
-        assert!(is_within(&desired, &there));
+        assert!(is_subset(&desired, &existing));
         for (pointer, value) in [
             ("/spec/selector/a", json!("c")),
             ("/spec/ports", json!([])),
             ("/spec/ports/0/port", json!(2)),
         ] {
-            let mut other = there.clone();
-            *other.pointer_mut(pointer).expect("there") = value;
-            assert!(!is_within(&desired, &other), "{pointer}");
+            let mut other = existing.clone();
+            *other.pointer_mut(pointer).expect("present") = value;
+            assert!(!is_subset(&desired, &other), "{pointer}");
         }
     }
 }

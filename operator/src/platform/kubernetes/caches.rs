@@ -1,4 +1,5 @@
-//! What watches have shown: our own objects alone, found by their name or by their cluster, without what nobody reads.
+//! Watch-based caches of the objects that the operator manages, indexed by name and by cluster.
+//! Unused fields are removed to save memory.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,23 +19,24 @@ use super::api::Kind;
 use super::watches::Listed;
 use super::{names, watches};
 
-/// What watches have shown, for all clusters.
+/// The cached objects of all clusters.
 #[derive(Clone, Debug)]
 pub struct Caches {
-    /// Of nodes.
+    /// The `StatefulSet`s of nodes.
     pub stateful_sets: Cache<StatefulSet>,
-    /// Of nodes; of their specs only what [`prune_pod`] leaves.
+    /// The pods of nodes, reduced by [`prune_pod`].
     pub pods: Cache<Pod>,
-    /// Of nodes.
+    /// The volumes of nodes.
     pub volumes: Cache<PersistentVolumeClaim>,
-    /// Of clusters.
+    /// The Services of clusters.
     pub services: Cache<Service>,
-    /// Of clusters.
+    /// The disruption budgets of clusters.
     pub budgets: Cache<PodDisruptionBudget>,
 }
 
 impl Caches {
-    /// Returns once every watch has shown what is there: before that, what is missing may be there.
+    /// Waits until every watch has completed its initial list. Until then, an object that is
+    /// missing from a cache may exist.
     pub async fn wait_until_synced(&self) {
         let Self {
             stateful_sets,
@@ -53,10 +55,11 @@ impl Caches {
     }
 }
 
-/// Names of objects by namespace and cluster. It may have one that is not there, never lack one that is.
+/// Object names by namespace and cluster. The index may name an object that is not in the store,
+/// but never omits one that is.
 type Names = HashMap<(String, String), BTreeSet<String>>;
 
-/// Objects of a kind. Its clones are the same.
+/// The cached objects of one kind. Clones share the same cache.
 #[derive(Clone, Debug)]
 pub struct Cache<K: Kind> {
     store: Store<K>,
@@ -73,23 +76,24 @@ impl<K: Kind> Cache<K> {
         }
     }
 
-    /// Just these, as if a watch had shown them.
+    /// Creates a synced cache that holds exactly these objects.
     #[must_use]
     pub fn of(objects: impl IntoIterator<Item = K>) -> Self {
         let (store, mut writer) = reflector::store();
-        let shown = Self::new(store);
+        let cache = Self::new(store);
         writer.apply_watcher_event(&Event::Init);
         for object in objects {
-            shown.note(&object);
+            cache.index(&object);
             writer.apply_watcher_event(&Event::InitApply(object));
         }
         writer.apply_watcher_event(&Event::InitDone);
-        shown.listed.notify();
-        shown
+        cache.listed.notify();
+        cache
     }
 
-    /// Keeps what there is of a kind that bears our label, for as long as the stream is read: it tells what has changed. `prune` takes away what
-    /// nobody reads.
+    /// Watches the objects that have the operator's label. Returns the cache and a stream of
+    /// changed objects. The cache is updated only while the stream is polled. `prune` removes
+    /// unused fields.
     pub fn watch(
         api: Api<K>,
         prune: fn(&mut K),
@@ -98,49 +102,49 @@ impl<K: Kind> Cache<K> {
         impl Stream<Item = Result<K, watcher::Error>> + Send + 'static,
     ) {
         let (store, writer) = reflector::store();
-        let shown = Self::new(store);
-        let (before, after) = (shown.clone(), shown.clone());
-        let ours = format!("{}={}", names::MANAGED_BY, names::OPERATOR);
-        let events = watcher(api, watcher::Config::default().labels(&ours))
+        let cache = Self::new(store);
+        let (before, after) = (cache.clone(), cache.clone());
+        let selector = format!("{}={}", names::MANAGED_BY, names::OPERATOR);
+        let events = watcher(api, watcher::Config::default().labels(&selector))
             .default_backoff()
             .modify(move |object: &mut K| {
-                // More than half of an object.
+                // Managed fields make up more than half of an object.
                 object.managed_fields_mut().clear();
                 prune(object);
             })
-            // A name comes before its object and goes after it.
+            // A name is indexed before its object is stored, and removed after it is deleted.
             .inspect_ok(move |event| {
                 if let Event::Apply(object) | Event::InitApply(object) = event {
-                    before.note(object);
+                    before.index(object);
                 }
             })
             .reflect(writer)
             .inspect_ok(move |event| match event {
-                Event::Delete(object) => after.forget(object),
+                Event::Delete(object) => after.unindex(object),
                 Event::InitDone => {
-                    after.forget_missing();
+                    after.unindex_missing();
                     after.listed.notify();
                 }
                 Event::Init | Event::InitApply(_) | Event::Apply(_) => {}
             });
-        let changes = watches::changes(events, shown.store.clone());
-        (shown, changes)
+        let changes = watches::changes(events, cache.store.clone());
+        (cache, changes)
     }
 
-    /// An object by its name.
+    /// Returns an object by name.
     #[must_use]
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
         self.store.get(&ObjectRef::new(name).within(namespace))
     }
 
-    /// All objects of a cluster, by name.
+    /// Returns all objects of a cluster, sorted by name.
     #[must_use]
     pub fn of_cluster(&self, namespace: &str, cluster: &str) -> Vec<Arc<K>> {
         let key = (namespace.to_owned(), cluster.to_owned());
         let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
         let objects = { names.get(&key).into_iter().flatten() }
             .filter_map(|name| self.get(namespace, name))
-            // Somebody may have given it to another.
+            // The label may have been changed to another cluster.
             .filter(|object| names::label(object.meta(), names::CLUSTER) == Some(cluster));
         objects.collect()
     }
@@ -149,32 +153,32 @@ impl<K: Kind> Cache<K> {
         self.listed.wait().await;
     }
 
-    fn note(&self, object: &K) {
+    fn index(&self, object: &K) {
         if let Some(key) = key_of(object) {
             let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
             names.entry(key).or_default().insert(object.name_any());
         }
     }
 
-    fn forget(&self, object: &K) {
+    fn unindex(&self, object: &K) {
         let Some(key) = key_of(object) else {
             return;
         };
         let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(of_it) = names.get_mut(&key) {
-            of_it.remove(&object.name_any());
-            if of_it.is_empty() {
+        if let Some(cluster_names) = names.get_mut(&key) {
+            cluster_names.remove(&object.name_any());
+            if cluster_names.is_empty() {
                 names.remove(&key);
             }
         }
     }
 
-    /// Forgets what went while nobody watched.
-    fn forget_missing(&self) {
+    /// Removes the names of objects that were deleted while the watch was disconnected.
+    fn unindex_missing(&self) {
         let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
-        names.retain(|(namespace, _), of_it| {
-            of_it.retain(|name| self.get(namespace, name).is_some());
-            !of_it.is_empty()
+        names.retain(|(namespace, _), cluster_names| {
+            cluster_names.retain(|name| self.get(namespace, name).is_some());
+            !cluster_names.is_empty()
         });
     }
 }
@@ -184,7 +188,8 @@ fn key_of<K: Kind>(object: &K) -> Option<(String, String)> {
     Some((object.namespace()?, cluster.to_owned()))
 }
 
-/// Leaves of a pod where it runs, as what, and how it is. Pods are never compared with what is wanted: their `StatefulSet`s are.
+/// Removes the parts of a pod's spec and status that the operator does not read. The operator
+/// compares `StatefulSet`s with the desired state, not pods.
 pub fn prune_pod(pod: &mut Pod) {
     if let Some(spec) = pod.spec.take() {
         let image = |container: Container| Container {
@@ -222,35 +227,35 @@ mod tests {
         serde_json::from_value(json!({"metadata": meta})).expect("a Service")
     }
 
-    fn names_of(shown: &Cache<Service>, cluster: &str) -> Vec<String> {
-        let found = shown.of_cluster("there", cluster);
+    fn names_of(cache: &Cache<Service>, cluster: &str) -> Vec<String> {
+        let found = cache.of_cluster("there", cluster);
         found.iter().map(|object| object.name_any()).collect()
     }
 
     #[test]
-    fn objects_are_found_by_their_cluster() {
-        let shown = Cache::of([
+    fn indexes_objects_by_cluster() {
+        let cache = Cache::of([
             service("a", "one"),
             service("b", "two"),
             service("c", "one"),
         ]);
-        assert_eq!(names_of(&shown, "one"), ["a", "c"]);
-        assert_eq!(names_of(&shown, "three"), Vec::<String>::new());
-        assert_eq!(shown.of_cluster("elsewhere", "one").len(), 0);
-        shown.forget(&service("a", "one"));
-        assert_eq!(names_of(&shown, "one"), ["c"]);
-        // Told of, and gone before it was shown.
-        shown.note(&service("d", "one"));
-        assert_eq!(names_of(&shown, "one"), ["c"]);
-        shown.forget_missing();
-        shown.forget(&service("c", "one"));
-        let left = shown.names.read().expect("no panic before").len();
-        assert_eq!(left, 1, "nothing is kept of a cluster without objects");
+        assert_eq!(names_of(&cache, "one"), ["a", "c"]);
+        assert_eq!(names_of(&cache, "three"), Vec::<String>::new());
+        assert_eq!(cache.of_cluster("elsewhere", "one").len(), 0);
+        cache.unindex(&service("a", "one"));
+        assert_eq!(names_of(&cache, "one"), ["c"]);
+        // The name is indexed, but the object never reached the store.
+        cache.index(&service("d", "one"));
+        assert_eq!(names_of(&cache, "one"), ["c"]);
+        cache.unindex_missing();
+        cache.unindex(&service("c", "one"));
+        let left = cache.names.read().expect("not poisoned").len();
+        assert_eq!(left, 1, "a cluster without objects has no index entry");
     }
 
     #[test]
-    fn what_is_read_of_a_pod_stays() {
-        let whole = json!({
+    fn pruning_keeps_the_fields_in_use() {
+        let full = json!({
             "metadata": {"name": "rides-1-0", "labels": {"a": "b"}},
             "spec": {
                 "nodeName": "worker-1", "tolerations": [{"key": "a"}],
@@ -258,7 +263,7 @@ mod tests {
             },
             "status": {"phase": "Running", "podIP": "10.0.0.1", "conditions": [{"type": "Ready", "status": "True"}]},
         });
-        let mut pod: Pod = serde_json::from_value(whole).expect("a pod");
+        let mut pod: Pod = serde_json::from_value(full).expect("a pod");
         prune_pod(&mut pod);
         let left = json!({
             "apiVersion": "v1", "kind": "Pod",

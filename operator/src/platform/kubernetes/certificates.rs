@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::desired::Desired;
 use super::identity::IdentitySecret;
 use super::objects::NodeRef;
-use super::observer::IDENTITY_KEPT;
+use super::observer::SECRET_CACHE_TTL;
 use super::{Error, Observer};
 use crate::model::tls::Offered;
 use crate::platform::pki;
@@ -27,23 +27,27 @@ pub(super) fn text(secret: Option<&Secret>, key: &str) -> Option<String> {
 /// # Errors
 /// The CA is damaged.
 pub(super) fn files(
-    kept: &IdentitySecret,
-    there: Option<&Secret>,
+    stored_identity: &IdentitySecret,
+    existing: Option<&Secret>,
     member: &NodeRef,
     desired: &Desired,
     config: String,
 ) -> Result<BTreeMap<String, ByteString>, Error> {
-    let pair = text(there, "tls.crt").zip(text(there, "tls.key"));
+    let pair = text(existing, "tls.crt").zip(text(existing, "tls.key"));
     let pair = pair.map(|(cert, key)| pki::Pair { cert, key });
     let now = Timestamp::now().as_second();
-    let good = pair.filter(|pair| kept.authorities().is_good(pair, &desired.tls, now));
+    let good = pair.filter(|pair| {
+        stored_identity
+            .authorities()
+            .is_good(pair, &desired.tls, now)
+    });
     let pair = match good {
         Some(pair) => pair,
-        None => kept.issue(member.id, &member.name, &desired.tls)?,
+        None => stored_identity.issue(member.id, &member.name, &desired.tls)?,
     };
     let files = [
         ("node.json", config),
-        ("ca.crt", kept.authorities().bundle()),
+        ("ca.crt", stored_identity.authorities().bundle()),
         ("tls.crt", pair.cert),
         ("tls.key", pair.key),
     ];
@@ -53,7 +57,7 @@ pub(super) fn files(
 
 /// The supplied CA as it was last read.
 #[derive(Debug)]
-pub(super) struct Offer {
+pub(super) struct SuppliedCa {
     secret_name: String,
     read: Instant,
     pair: Result<pki::Pair, String>,
@@ -62,10 +66,14 @@ pub(super) struct Offer {
 /// Returns the CA in a Secret, or the reason why it is unusable.
 fn parse_ca(name: &str, secret: Option<&Secret>) -> Result<pki::Pair, String> {
     let Some(secret) = secret else {
-        return Err(format!("the Secret {name} of spec.tls does not exist"));
+        return Err(format!(
+            "the Secret {name} in spec.tls.secretName does not exist: create it with the entries ca.crt and ca.key"
+        ));
     };
     let file = |key: &str| {
-        text(Some(secret), key).ok_or_else(|| format!("the Secret {name} has no text in {key}"))
+        text(Some(secret), key).ok_or_else(|| {
+            format!("the Secret {name} has no valid entry {key}: add it in PEM format")
+        })
     };
     let now = Timestamp::now().as_second();
     pki::offered(&file("ca.crt")?, &file("ca.key")?, now)
@@ -77,16 +85,17 @@ impl Observer {
     ///
     /// # Errors
     /// The request failed or timed out.
-    pub(super) async fn read_offer(&mut self) -> Result<(), Error> {
+    pub(super) async fn read_supplied_ca(&mut self) -> Result<(), Error> {
         let Some(name) = self.desired.tls.secret_name.clone() else {
-            self.offer = None;
+            self.supplied_ca = None;
             return Ok(());
         };
-        let is_fresh =
-            |offer: &Offer| offer.secret_name == name && offer.read.elapsed() < IDENTITY_KEPT;
-        if !self.offer.as_ref().is_some_and(is_fresh) {
+        let is_fresh = |supplied_ca: &SuppliedCa| {
+            supplied_ca.secret_name == name && supplied_ca.read.elapsed() < SECRET_CACHE_TTL
+        };
+        if !self.supplied_ca.as_ref().is_some_and(is_fresh) {
             let secret = self.reader.secret(&name).await?;
-            self.offer = Some(Offer {
+            self.supplied_ca = Some(SuppliedCa {
                 pair: parse_ca(&name, secret.as_ref()),
                 secret_name: name,
                 read: Instant::now(),
@@ -96,18 +105,18 @@ impl Observer {
     }
 
     /// Returns the supplied CA if it is usable.
-    pub(super) fn offered_pair(&self) -> Option<&pki::Pair> {
-        self.offer.as_ref()?.pair.as_ref().ok()
+    pub(super) fn supplied_pair(&self) -> Option<&pki::Pair> {
+        self.supplied_ca.as_ref()?.pair.as_ref().ok()
     }
 
     /// Returns the state of the supplied CA for the planner.
     pub(super) fn offered(&self) -> Option<Offered> {
-        let offer = self.offer.as_ref()?;
+        let supplied_ca = self.supplied_ca.as_ref()?;
         let fingerprint = |pair: &pki::Pair| match pki::facts(&pair.cert) {
             Ok(facts) => Offered::Fit(facts.fingerprint),
             Err(error) => Offered::Refused(error.to_string()),
         };
         let refused = |why: &String| Offered::Refused(why.clone());
-        Some(offer.pair.as_ref().map_or_else(refused, fingerprint))
+        Some(supplied_ca.pair.as_ref().map_or_else(refused, fingerprint))
     }
 }

@@ -1,157 +1,157 @@
-//! What the Kubernetes platform runs into.
+//! The errors of the Kubernetes platform, and their classification for retries and metrics.
 
 use crate::platform::pki;
 
-/// How the API server took a request.
+/// The category of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Something else changed it, or is there already: look again.
+    /// The object has changed or already exists. The caller should observe it again.
     Conflict,
-    /// It is not there.
+    /// The object does not exist.
     NotFound,
-    /// A PodDisruptionBudget holds an eviction.
+    /// A PodDisruptionBudget blocks an eviction.
     Disruption,
-    /// It will be refused until somebody changes something: forbidden, invalid.
+    /// The request is forbidden or invalid, and will fail until an administrator intervenes.
     Refused,
-    /// It may pass: a timeout, too many requests, no connection.
+    /// A retry may succeed: a timeout, throttling or a connection failure.
     Passing,
 }
 
 impl Class {
-    /// For a metric's label.
+    /// Returns the value of the `outcome` metric label.
     #[must_use]
     pub const fn label(self) -> &'static str {
         match self {
             Self::Conflict => "conflict",
             Self::NotFound => "not_found",
             Self::Disruption => "disruption",
-            Self::Refused => "refused",
-            Self::Passing => "passing",
+            Self::Refused => "rejected",
+            Self::Passing => "transient",
         }
     }
 }
 
-/// Why something could not be done.
+/// A failed observation or write.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The API server refused or did not answer.
-    #[error("can't {verb} {kind} {name}: {}", said(source))]
+    /// The API server rejected a request, or could not be reached.
+    #[error("cannot {verb} {kind} {name}: {}", server_message(source))]
     Api {
-        /// What was tried.
+        /// The verb of the request.
         verb: &'static str,
-        /// On what kind.
+        /// The kind of the object.
         kind: &'static str,
-        /// Its name.
+        /// The name of the object.
         name: String,
-        /// What it said.
+        /// The client's error.
         source: Box<kube::Error>,
     },
-    /// The API server took too long.
-    #[error("the API server took more than {seconds} s to {verb} {kind} {name}")]
-    Slow {
-        /// What was tried.
+    /// A request timed out.
+    #[error("cannot {verb} {kind} {name}: the API server did not respond within {seconds} s")]
+    Timeout {
+        /// The verb of the request.
         verb: &'static str,
-        /// On what kind.
+        /// The kind of the object.
         kind: &'static str,
-        /// Its name.
+        /// The name of the object.
         name: String,
-        /// How long was waited.
+        /// The timeout.
         seconds: u64,
     },
-    /// A Secret of ours that is not as we write it.
+    /// A Secret that the operator wrote has invalid content.
     #[error("Secret {name} is damaged ({what}): restore it from a backup")]
     Damaged {
-        /// The Secret.
+        /// The name of the Secret.
         name: String,
-        /// What is wrong with it.
+        /// A description of the defect.
         what: String,
     },
-    /// A Secret of a newer operator.
+    /// A newer operator wrote the Secret.
     #[error(
-        "Secret {name} has format {found}, this operator knows formats up to {known}: use the newer operator"
+        "Secret {name} has format version {found}, but this operator supports only versions up to {known}: upgrade the operator"
     )]
     Newer {
-        /// The Secret.
+        /// The name of the Secret.
         name: String,
-        /// Its format.
+        /// The format version of the Secret.
         found: u32,
-        /// Ours.
+        /// The newest format version that this operator supports.
         known: u32,
     },
-    /// An identity is never replaced.
+    /// The identity Secret belongs to another cluster, and is not overwritten.
     #[error("Secret {name} already holds the identity of another cluster")]
     IdentityTaken {
-        /// The Secret.
+        /// The name of the Secret.
         name: String,
     },
-    /// What a step was decided on is not so any more.
-    #[error("Secret {name} has changed meanwhile")]
+    /// The Secret changed after the step was planned.
+    #[error("Secret {name} was changed concurrently; the operator will retry")]
     Changed {
-        /// The Secret.
+        /// The name of the Secret.
         name: String,
     },
-    /// A step came before the identity.
-    #[error("Secret {name} is missing: put it back from a backup")]
+    /// A step needs the cluster's identity, which does not exist.
+    #[error("Secret {name} is missing: restore it from a backup")]
     IdentityMissing {
-        /// The Secret.
+        /// The name of the Secret.
         name: String,
     },
-    /// The Secret with access keys that a person should have made.
+    /// The Secret with the supplied access keys is missing or incomplete.
     #[error(
-        "Secret {name} of spec.auth.secretName must have AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY: {what}"
+        "Secret {name} with the cluster's access keys {what}: provide it with the entries AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
     )]
     Credentials {
-        /// The Secret.
+        /// The name of the Secret.
         name: String,
-        /// What is wrong with it.
+        /// A description of the defect.
         what: &'static str,
     },
-    /// A certificate can't be made.
-    #[error("can't make certificates of cluster {cluster_id}")]
+    /// A certificate could not be generated.
+    #[error("cannot generate certificates for cluster {cluster_id}")]
     Certificate {
-        /// The cluster.
+        /// The ID of the cluster.
         cluster_id: String,
-        /// Why.
+        /// The cause.
         source: pki::Error,
     },
-    /// A PodDisruptionBudget holds the eviction.
-    #[error("{pod} is not evicted yet: {why}")]
-    Held {
-        /// The pod.
+    /// A PodDisruptionBudget blocks the eviction.
+    #[error("cannot evict pod {pod} yet: {why}")]
+    EvictionBlocked {
+        /// The name of the pod.
         pod: String,
-        /// What the API server said.
+        /// The API server's error message.
         why: String,
     },
-    /// Something of another bears a name of ours.
+    /// An object that belongs to someone else has a name that the cluster needs.
     #[error(
-        "{kind} {name} is there and is not of this cluster: it is left alone; remove it, or rename the KvCluster"
+        "{kind} {name} already exists and does not belong to this cluster: delete it, or use another name for the KvCluster"
     )]
     Foreign {
-        /// The kind.
+        /// The kind of the object.
         kind: &'static str,
-        /// The name.
+        /// The name of the object.
         name: String,
     },
-    /// What is left of a node that was removed bears the name.
+    /// The retained volume of a removed node has a name that a new node needs.
     #[error(
-        "PersistentVolumeClaim {name} holds what a node that was removed has left: delete it once nobody needs that"
+        "PersistentVolumeClaim {name} holds the data of a removed node, and a new node needs its name: delete it if you no longer need the data"
     )]
     Retired {
-        /// The volume.
+        /// The name of the volume.
         name: String,
     },
-    /// An object of ours that makes no JSON.
-    #[error("a {kind} makes no JSON")]
+    /// An object could not be serialized.
+    #[error("cannot serialize a {kind} as JSON")]
     Json {
-        /// The kind.
+        /// The kind of the object.
         kind: &'static str,
-        /// Why.
+        /// The cause.
         source: serde_json::Error,
     },
 }
 
-/// The API server's own words, without the client's.
-fn said(error: &kube::Error) -> String {
+/// Returns the API server's error message without the client's prefix.
+fn server_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
@@ -159,13 +159,13 @@ fn said(error: &kube::Error) -> String {
 }
 
 impl Error {
-    /// How the API server took it.
+    /// Returns the category of the error.
     #[must_use]
     pub fn class(&self) -> Class {
         match self {
             Self::Api { source, .. } => class(source),
-            Self::Slow { .. } => Class::Passing,
-            Self::Held { .. } => Class::Disruption,
+            Self::Timeout { .. } => Class::Passing,
+            Self::EvictionBlocked { .. } => Class::Disruption,
             Self::IdentityTaken { .. } | Self::Changed { .. } => Class::Conflict,
             Self::Damaged { .. }
             | Self::Newer { .. }
@@ -179,7 +179,7 @@ impl Error {
     }
 }
 
-/// How the API server took a request.
+/// Returns the category of a client error.
 #[must_use]
 pub fn class(error: &kube::Error) -> Class {
     match error {

@@ -28,20 +28,20 @@ pub(super) struct FailedCreate {
     pub name: String,
     pub since: Timestamp,
     /// The time of the last retry.
-    pub asked: Timestamp,
+    pub retried: Timestamp,
 }
 
 impl FailedCreate {
     /// Returns the time until the next retry, which is negative if it is overdue.
     fn due_in(&self, now: Timestamp) -> SignedDuration {
-        let pause = self.asked.duration_since(self.since) / RETRY_DIVISOR;
-        pause.clamp(RETRY_INTERVAL_MIN, RETRY_INTERVAL_MAX) - now.duration_since(self.asked)
+        let pause = self.retried.duration_since(self.since) / RETRY_DIVISOR;
+        pause.clamp(RETRY_INTERVAL_MIN, RETRY_INTERVAL_MAX) - now.duration_since(self.retried)
     }
 }
 
 impl Observer {
     /// Updates the set of nodes without a pod.
-    pub(super) fn note_failed_creates(&mut self, members: &BTreeMap<NodeId, NodeRef>) {
+    pub(super) fn track_failed_creates(&mut self, members: &BTreeMap<NodeId, NodeRef>) {
         let has_no_pod = |member: &NodeRef| {
             let set = self.cached(&self.caches.stateful_sets, &member.name);
             let pod = self.cached(&self.caches.pods, &member.name_of_pod());
@@ -50,14 +50,14 @@ impl Observer {
         let new = |member: &NodeRef| FailedCreate {
             name: member.name.clone(),
             since: self.now,
-            asked: self.now,
+            retried: self.now,
         };
-        let noted = members.iter().filter(|(_, member)| has_no_pod(member));
-        let noted = noted.map(|(id, member)| {
+        let revision_tag = members.iter().filter(|(_, member)| has_no_pod(member));
+        let revision_tag = revision_tag.map(|(id, member)| {
             let before = self.failed_create.get(id).cloned();
             (*id, before.unwrap_or_else(|| new(member)))
         });
-        self.failed_create = noted.collect();
+        self.failed_create = revision_tag.collect();
     }
 
     /// Returns the nodes for which another attempt to create the pod is due.

@@ -1,5 +1,5 @@
-//! The Secret `<cluster>-identity`: the identity that is chosen once, and the CA that vouches for it. It outlives every node, and the
-//! `KvCluster` too where its volumes do.
+//! The Secret `<cluster>-identity`, which holds the cluster's identity and its CAs. It outlives
+//! every node, and also outlives the `KvCluster` if the volumes are retained.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,24 +30,25 @@ const OPERATOR_CERT: &str = "operator.crt";
 const OPERATOR_KEY: &str = "operator.key";
 const SALT: &str = "salt";
 
-/// What the Secret holds.
+/// The parsed content of the identity Secret.
 #[derive(Clone, Debug)]
 pub struct IdentitySecret {
-    /// As it was read, for the next write.
+    /// The Secret as it was read. The next write starts from it.
     secret: Secret,
     /// The identity, in the format of the local platform's file.
     pub file: IdentityFile,
-    /// The `KvCluster` that it belongs to.
+    /// The UID of the `KvCluster` that owns the identity.
     pub owner_uid: String,
     authorities: Authorities,
     operator: Pair,
-    /// What is to be known of its CAs.
+    /// The summary of the CAs for the planner.
     pub trust: Trust,
-    /// Random, never changes: keeps digests of secrets from being guessed. A Secret of an earlier operator has none.
+    /// A random, constant salt that protects digests of secrets against guessing. Secrets from
+    /// earlier operators have none.
     pub salt: Option<String>,
 }
 
-/// How far a rotation is, beside the CAs themselves. A Secret of before there were rotations has none.
+/// The progress of a CA rotation. Secrets from releases without rotation lack it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Rotation {
@@ -56,10 +57,10 @@ struct Rotation {
     rotated_for: Option<String>,
 }
 
-/// A Secret for a new identity.
+/// Builds the Secret of a new identity.
 ///
 /// # Errors
-/// Certificates can't be made.
+/// The certificates could not be generated.
 pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Result<Secret, Error> {
     let failed = |source| Error::Certificate {
         cluster_id: cluster_id.to_owned(),
@@ -77,7 +78,7 @@ pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Resu
         founders: BTreeSet::new(),
     };
     let mut secret = Secret {
-        metadata: objects::kept_meta(desired, names::identity(&desired.name), file.is_formed),
+        metadata: objects::retained_meta(desired, names::identity(&desired.name), file.is_formed),
         type_: Some("Opaque".to_owned()),
         ..Secret::default()
     };
@@ -137,10 +138,10 @@ fn write_file(data: &mut BTreeMap<String, ByteString>, file: &IdentityFile) -> R
 }
 
 impl IdentitySecret {
-    /// Reads a Secret.
+    /// Parses a Secret.
     ///
     /// # Errors
-    /// It is damaged, or of a newer operator.
+    /// The Secret is damaged, or a newer operator wrote it.
     pub fn read(secret: Secret) -> Result<Self, Error> {
         let name = secret.name_any();
         let damaged = |what: String| Error::Damaged {
@@ -150,7 +151,8 @@ impl IdentitySecret {
         let text = |key: &str| {
             let bytes = secret.data.as_ref().and_then(|data| data.get(key));
             let bytes = bytes.ok_or_else(|| damaged(format!("{key} is missing")))?;
-            String::from_utf8(bytes.0.clone()).map_err(|_| damaged(format!("{key} is no text")))
+            String::from_utf8(bytes.0.clone())
+                .map_err(|_| damaged(format!("{key} is not UTF-8 text")))
         };
         let file: serde_json::Value = serde_json::from_str(&text(IDENTITY)?)
             .map_err(|error| damaged(format!("{IDENTITY}: {error}")))?;
@@ -209,7 +211,7 @@ impl IdentitySecret {
         })
     }
 
-    /// The operator's certificates.
+    /// Returns the operator's client certificate and the trusted CAs.
     #[must_use]
     pub fn operator(&self) -> ClientTls {
         ClientTls {
@@ -219,15 +221,15 @@ impl IdentitySecret {
         }
     }
 
-    /// The CAs.
+    /// Returns the CAs.
     #[must_use]
     pub const fn authorities(&self) -> &Authorities {
         &self.authorities
     }
 
-    /// What certificates that are issued now differ by from others: the CAs that are trusted, and which of them issues.
+    /// Returns a marker of the trusted CAs and the issuing CA. It changes with each rotation step.
     #[must_use]
-    pub fn issue_mark(&self) -> String {
+    pub fn issuer_marker(&self) -> String {
         let Trust {
             current,
             next,
@@ -239,11 +241,12 @@ impl IdentitySecret {
         format!("{}.{next}.{is_issuing}", short(current))
     }
 
-    /// The Secret after a step of a rotation, to be put in the place of this very one; none if nothing is left to do of it.
+    /// Returns the Secret after a rotation step, or `None` if the step changes nothing. The result
+    /// keeps the resource version that was read.
     ///
     /// # Errors
-    /// Certificates can't be made.
-    pub fn certified(
+    /// The certificates could not be generated.
+    pub fn after_rotation_step(
         &self,
         step: &Certify,
         desired: &Desired,
@@ -279,10 +282,10 @@ impl IdentitySecret {
         Ok(Some(secret))
     }
 
-    /// A certificate for a node.
+    /// Issues a certificate for a node.
     ///
     /// # Errors
-    /// The CA is damaged.
+    /// The CA's certificate or key is invalid.
     pub fn issue(&self, id: u64, name: &str, policy: &Policy) -> Result<Pair, Error> {
         let cluster_id = &self.file.cluster_id;
         let subject = Subject::Node(id, name);
@@ -293,10 +296,11 @@ impl IdentitySecret {
         })
     }
 
-    /// The Secret of a cluster that is made now, to be put in the place of this very one.
+    /// Returns the Secret with the cluster marked as bootstrapped. The result keeps the resource
+    /// version that was read.
     ///
     /// # Errors
-    /// None in practice.
+    /// The identity could not be serialized, which does not happen in practice.
     pub fn formed(&self, desired: &Desired, founders: BTreeSet<u64>) -> Result<Secret, Error> {
         let file = IdentityFile {
             is_formed: true,
@@ -304,15 +308,15 @@ impl IdentitySecret {
             ..self.file.clone()
         };
         let mut secret = self.secret.clone();
-        let meta = objects::kept_meta(desired, names::identity(&desired.name), true);
+        let meta = objects::retained_meta(desired, names::identity(&desired.name), true);
         secret.metadata.owner_references = meta.owner_references;
         write_file(secret.data.get_or_insert_default(), &file)?;
         Ok(secret)
     }
 
-    /// The same Secret, to be made where it is gone.
+    /// Returns a copy without server-set metadata, from which a deleted Secret can be recreated.
     #[must_use]
-    pub fn anew(&self) -> Secret {
+    pub fn for_recreation(&self) -> Secret {
         let mut secret = self.secret.clone();
         secret.metadata = ObjectMeta {
             name: secret.metadata.name,
@@ -325,10 +329,11 @@ impl IdentitySecret {
         secret
     }
 
-    /// The Secret as another cluster's, with a CA of its own, to be put in the place of this very one.
+    /// Returns the Secret of a new cluster with a new CA. The result keeps the resource version
+    /// that was read, so that it replaces this Secret.
     ///
     /// # Errors
-    /// Certificates can't be made.
+    /// The certificates could not be generated.
     pub fn reinitialized(
         &self,
         desired: &Desired,
@@ -340,10 +345,12 @@ impl IdentitySecret {
         Ok(secret)
     }
 
-    /// The Secret as it should be for its `KvCluster` of now, if it differs: whose it is, and whether it goes with it.
+    /// Returns the Secret with the UID and the owner references that the current `KvCluster`
+    /// requires, or `None` if it already has them.
     #[must_use]
     pub fn adopted(&self, desired: &Desired) -> Option<Secret> {
-        let meta = objects::kept_meta(desired, names::identity(&desired.name), self.file.is_formed);
+        let meta =
+            objects::retained_meta(desired, names::identity(&desired.name), self.file.is_formed);
         let mut secret = self.secret.clone();
         secret.metadata.owner_references = meta.owner_references;
         secret
@@ -378,80 +385,106 @@ mod tests {
     }
 
     #[test]
-    fn what_is_made_is_read() {
+    fn round_trips_through_a_secret() {
         let desired = desired("uid-1");
-        let kept = IdentitySecret::read(make(&desired, "c-1", None).expect("made")).expect("read");
+        let stored_identity =
+            IdentitySecret::read(make(&desired, "c-1", None).expect("created")).expect("read");
         assert_eq!(
-            (kept.file.cluster_id.as_str(), kept.owner_uid.as_str()),
+            (
+                stored_identity.file.cluster_id.as_str(),
+                stored_identity.owner_uid.as_str()
+            ),
             ("c-1", "uid-1")
         );
-        assert!(!kept.file.is_formed);
-        assert!(kept.issue(1, "rides-1", &desired.tls).is_ok());
-        assert!(kept.adopted(&desired).is_none(), "it is as it should be");
+        assert!(!stored_identity.file.is_formed);
+        assert!(stored_identity.issue(1, "rides-1", &desired.tls).is_ok());
+        assert!(
+            stored_identity.adopted(&desired).is_none(),
+            "the owner is already correct"
+        );
         let owners = |secret: &Secret| secret.metadata.owner_references.clone();
         assert!(
-            owners(&kept.secret).is_some(),
-            "what was never made goes with its KvCluster"
+            owners(&stored_identity.secret).is_some(),
+            "before bootstrap, it is deleted with its KvCluster"
         );
-        let formed = kept.formed(&desired, [1, 2].into()).expect("made");
-        assert_eq!(owners(&formed), None, "by its policy it stays");
+        let formed = stored_identity
+            .formed(&desired, [1, 2].into())
+            .expect("created");
+        assert_eq!(owners(&formed), None, "the Retain policy keeps it");
         let formed = IdentitySecret::read(formed).expect("read");
         assert!(formed.file.is_formed && formed.file.founders == [1, 2].into());
-        assert!(formed.adopted(&desired).is_none(), "it is as it should be");
+        assert!(
+            formed.adopted(&desired).is_none(),
+            "the owner is already correct"
+        );
         assert_eq!(
             formed.authorities(),
-            kept.authorities(),
-            "a CA outlives the mark"
+            stored_identity.authorities(),
+            "bootstrap keeps the CA"
         );
     }
 
     #[test]
-    fn another_kvcluster_takes_it_over_as_it_is() {
-        let kept = IdentitySecret::read(make(&desired("uid-1"), "c-1", None).expect("made"))
-            .expect("read");
-        let adopted = kept.adopted(&desired("uid-2")).expect("it differs");
+    fn adoption_keeps_the_identity_and_the_ca() {
+        let stored_identity =
+            IdentitySecret::read(make(&desired("uid-1"), "c-1", None).expect("created"))
+                .expect("read");
+        let adopted = stored_identity
+            .adopted(&desired("uid-2"))
+            .expect("it differs");
         let adopted = IdentitySecret::read(adopted).expect("read");
         assert_eq!(adopted.owner_uid, "uid-2");
-        let both = |kept: &IdentitySecret| (kept.authorities().clone(), kept.file.clone());
-        assert_eq!(both(&adopted), both(&kept));
+        let both = |stored_identity: &IdentitySecret| {
+            (
+                stored_identity.authorities().clone(),
+                stored_identity.file.clone(),
+            )
+        };
+        assert_eq!(both(&adopted), both(&stored_identity));
     }
 
     #[test]
-    fn a_rotation_is_kept_step_by_step() {
+    fn stores_each_rotation_step() {
         let desired = desired("uid-1");
-        let mut secret = make(&desired, "c-1", None).expect("made");
-        // As a Secret of before there were rotations.
+        let mut secret = make(&desired, "c-1", None).expect("created");
+        // Simulate a Secret from a release without rotation.
         secret.data.get_or_insert_default().remove(ROTATION);
-        let mut kept = IdentitySecret::read(secret).expect("read");
-        let first = kept.trust.clone();
+        let mut stored_identity = IdentitySecret::read(secret).expect("read");
+        let first = stored_identity.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
-        let give = Certify::Give(BTreeSet::new());
-        for idle in [Certify::RenewOperator, Certify::DropOld, give] {
-            let after = kept.certified(&idle, &desired, None).expect("made");
+        let deliver = Certify::Give(BTreeSet::new());
+        for idle in [Certify::RenewOperator, Certify::DropOld, deliver] {
+            let after = stored_identity
+                .after_rotation_step(&idle, &desired, None)
+                .expect("created");
             assert!(after.is_none(), "{idle:?} has nothing to do");
         }
-        let mut marks = BTreeSet::from([kept.issue_mark()]);
+        let mut marks = BTreeSet::from([stored_identity.issuer_marker()]);
         for step in [Certify::TrustNext, Certify::IssueByNext, Certify::DropOld] {
-            let after = kept.certified(&step, &desired, None).expect("made");
-            kept = IdentitySecret::read(after.expect("one more step")).expect("read");
-            marks.insert(kept.issue_mark());
-            let again = kept.certified(&step, &desired, None).expect("made");
+            let after = stored_identity
+                .after_rotation_step(&step, &desired, None)
+                .expect("created");
+            stored_identity = IdentitySecret::read(after.expect("one more step")).expect("read");
+            marks.insert(stored_identity.issuer_marker());
+            let again = stored_identity
+                .after_rotation_step(&step, &desired, None)
+                .expect("created");
             assert!(again.is_none(), "{step:?} was done");
         }
-        assert_eq!(marks.len(), 4, "nodes are given each of them");
+        assert_eq!(marks.len(), 4, "each step has its own marker");
         let Trust {
             current,
             next,
             operator_issuer,
             ..
-        } = &kept.trust;
+        } = &stored_identity.trust;
         assert_ne!(*current, first.current);
         assert_eq!((next, operator_issuer), (&None, &current.fingerprint));
     }
 
     #[test]
-    fn newer_and_damaged_secrets_are_told_apart() {
-        let mut secret = make(&desired("uid-1"), "c-1", None).expect("made");
+    fn distinguishes_newer_from_damaged_secrets() {
+        let mut secret = make(&desired("uid-1"), "c-1", None).expect("created");
         let data = secret.data.get_or_insert_default();
         data.insert(IDENTITY.into(), ByteString(b"{\"format\": 99}".to_vec()));
         assert!(matches!(

@@ -20,8 +20,8 @@ impl Observer {
     /// Builds the inventory from the caches, without a request to the API server.
     pub fn inventory(&mut self) -> Inventory {
         let mut inventory = Inventory::default();
-        if let Some(kept) = self.kept() {
-            let file = &kept.file;
+        if let Some(stored_identity) = self.stored_identity() {
+            let file = &stored_identity.file;
             if self.own().is_err() {
                 inventory.orphaned = Some(file.cluster_id.clone());
                 inventory.resources = Some(self.resources(&inventory));
@@ -34,18 +34,18 @@ impl Observer {
             });
             inventory.trust = Some(Trust {
                 offered: self.offered(),
-                ..kept.trust.clone()
+                ..stored_identity.trust.clone()
             });
         }
         self.seen.clone_from(&inventory.identity);
         let members = self.members();
-        self.note_failed_creates(&members);
+        self.track_failed_creates(&members);
         for (id, member) in members {
             if self.is_doomed(id, &member) {
                 inventory.doomed.insert(id);
             }
             let (object, kube_node) = self.object(id, member);
-            if self.finds_no_room(&object) {
+            if self.was_never_scheduled(&object) {
                 inventory.refused.insert(id);
             }
             if self.runs_other_image(&object) {
@@ -59,7 +59,7 @@ impl Observer {
         let peers = inventory.nodes.values();
         self.seeds
             .extend(peers.map(|node| (node.id.0, node.addresses.peer.clone())));
-        inventory.refused.extend(&self.refused_nodes);
+        inventory.refused.extend(&self.rejected_nodes);
         self.doomed.clone_from(&inventory.doomed);
         inventory.resources = Some(self.resources(&inventory));
         inventory
@@ -73,7 +73,7 @@ impl Observer {
         };
         let overscaled = ids(&|node| {
             let set = self.cached(&self.caches.stateful_sets, &node.name);
-            running_as(set.as_deref()).0 > 1
+            applied_settings(set.as_deref()).0 > 1
         });
         let ready_pods = ids(&|node| {
             let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
@@ -110,7 +110,9 @@ impl Observer {
 
     /// Returns the nodes that have a `StatefulSet` or a volume that is not retired.
     pub(super) fn members(&self) -> BTreeMap<NodeId, NodeRef> {
-        let ours = self.kept().map(|kept| kept.file.cluster_id.as_str());
+        let ours = self
+            .stored_identity()
+            .map(|stored_identity| stored_identity.file.cluster_id.as_str());
         // Deleting a volume can take long. Without a `StatefulSet` or a pod, it is no longer a
         // node.
         let has_more = |meta: &ObjectMeta| {
@@ -157,7 +159,7 @@ impl Observer {
 
     /// Whether a node's pod was never scheduled. A volume is normally bound when its pod is
     /// scheduled, so a pending volume shows that the node never ran.
-    pub(super) fn finds_no_room(&self, node: &NodeObject) -> bool {
+    pub(super) fn was_never_scheduled(&self, node: &NodeObject) -> bool {
         let volume = self.cached(&self.caches.volumes, &names::volume(&node.name));
         let status = volume.as_ref().and_then(|volume| volume.status.as_ref());
         let is_unbound = status.is_some_and(|status| status.phase.as_deref() == Some("Pending"));
@@ -172,7 +174,7 @@ impl Observer {
         let template = set
             .as_ref()
             .and_then(|set| set.spec.template.metadata.as_ref());
-        let noted = template.and_then(|meta| names::annotation(meta, names::REVISION));
+        let revision_tag = template.and_then(|meta| names::annotation(meta, names::REVISION));
         let (phase, trouble) = match (&pod, self.failed_create.get(&id)) {
             (None, Some(failed_create)) => {
                 pod_state::failed_create(&member.name, failed_create.since, self.now)
@@ -183,7 +185,7 @@ impl Observer {
         let hanging = pod
             .as_deref()
             .filter(|_| phase == Phase::Unknown && !self.is_formed());
-        let trouble = trouble.or_else(|| pod_state::in_the_way(hanging?));
+        let trouble = trouble.or_else(|| pod_state::stuck_terminating(hanging?));
         let kube_node = pod
             .as_ref()
             .and_then(|pod| pod.spec.as_ref())
@@ -200,7 +202,7 @@ impl Observer {
         let is_used = volume
             .as_ref()
             .is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
-        let is_of_before = |pod: &Pod| {
+        let has_old_template = |pod: &Pod| {
             active(Mutant::RollsOnOwnTemplate)
                 && names::annotation(&pod.metadata, names::TEMPLATE)
                     != Some(&objects::template_digest(
@@ -210,11 +212,13 @@ impl Observer {
                     ))
         };
         let started_revision = match &pod {
-            Some(pod) if is_of_before(pod) => Some(String::new()),
-            Some(pod) => pod_state::revision(pod).map(|noted| self.revision_of(&noted)),
+            Some(pod) if has_old_template(pod) => Some(String::new()),
+            Some(pod) => {
+                pod_state::revision(pod).map(|revision_tag| self.revision_of(&revision_tag))
+            }
             None => {
-                let noted = noted.filter(|noted| !noted.is_empty());
-                noted.map(|noted| self.revision_of(noted))
+                let revision_tag = revision_tag.filter(|revision_tag| !revision_tag.is_empty());
+                revision_tag.map(|revision_tag| self.revision_of(revision_tag))
             }
         };
         let object = NodeObject {
@@ -260,7 +264,7 @@ fn member_of(meta: &ObjectMeta, prefix: &str) -> Option<NodeRef> {
 
 /// Returns the replica count, the revision and the drain seconds of a `StatefulSet`. A missing one
 /// has no replicas.
-pub(super) fn running_as(set: Option<&StatefulSet>) -> (i32, String, Option<u32>) {
+pub(super) fn applied_settings(set: Option<&StatefulSet>) -> (i32, String, Option<u32>) {
     let Some(spec) = set.map(|set| &set.spec) else {
         return (0, String::new(), None);
     };
@@ -271,7 +275,7 @@ pub(super) fn running_as(set: Option<&StatefulSet>) -> (i32, String, Option<u32>
         .spec
         .as_ref()
         .and_then(|pod| pod.termination_grace_period_seconds);
-    let drain = grace.and_then(|grace| u32::try_from(grace - objects::FORCE_AFTER_SECONDS).ok());
+    let drain = grace.and_then(|grace| u32::try_from(grace - objects::KILL_AFTER_SECONDS).ok());
     (
         spec.replicas.unwrap_or(1),
         revision.unwrap_or_default().to_owned(),

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::error::{Class, Error};
 use super::objects::{self, NodeRef};
-use super::observer::IDENTITY_KEPT;
+use super::observer::SECRET_CACHE_TTL;
 use super::{Observer, certificates, names, pod_state};
 use crate::model::Auth;
 use crate::platform::node_config::{AccessKey, NodeConfig};
@@ -75,15 +75,15 @@ pub(super) fn access_key(secret: &Secret) -> Option<AccessKey> {
 impl Observer {
     /// Reads the access keys of a bootstrapped cluster, if the cached copy has expired.
     pub(super) async fn read_keys(&mut self) -> Result<(), Error> {
-        let is_fresh = |seen: &Seen| seen.at.elapsed() < IDENTITY_KEPT;
+        let is_fresh = |seen: &Seen| seen.at.elapsed() < SECRET_CACHE_TTL;
         if !self.is_formed() || self.keys.as_ref().is_some_and(is_fresh) {
             return Ok(());
         }
         let Some(name) = self.credentials_name() else {
-            return self.note_keys(&[], false);
+            return self.cache_keys(&[], false);
         };
         let secret = match self.reader.secret(&name).await {
-            Err(error) if error.class() == Class::Refused => return self.note_keys(&[], false),
+            Err(error) if error.class() == Class::Refused => return self.cache_keys(&[], false),
             result => result?,
         };
         let is_wrong = |secret: &Secret| self.with_desired_owner(secret).is_some();
@@ -91,11 +91,11 @@ impl Observer {
             self.desired.auth == Auth::Generated && secret.as_ref().is_none_or(is_wrong);
         // Running nodes keep their keys if the Secret is unusable. The next start reports it.
         let key = secret.and_then(|secret| access_key(&secret));
-        self.note_keys(key.as_slice(), needs_repair)
+        self.cache_keys(key.as_slice(), needs_repair)
     }
 
     /// Caches the digest of the current keys.
-    pub(super) fn note_keys(
+    pub(super) fn cache_keys(
         &mut self,
         keys: &[AccessKey],
         needs_repair: bool,
@@ -127,9 +127,11 @@ impl Observer {
     /// Returns a corrected copy of the generated Secret if its owner is wrong. Credentials are
     /// retained or deleted together with the volumes.
     pub(super) fn with_desired_owner(&self, secret: &Secret) -> Option<Secret> {
-        let meta = objects::kept_meta(&self.desired, secret.name_any(), self.is_formed());
+        let meta = objects::retained_meta(&self.desired, secret.name_any(), self.is_formed());
         let owners = meta.owner_references.as_deref().unwrap_or_default();
-        if !names::is_alike(&meta, &secret.metadata) || owners == secret.owner_references() {
+        if !names::has_same_owner_labels(&meta, &secret.metadata)
+            || owners == secret.owner_references()
+        {
             return None;
         }
         let mut secret = secret.clone();
@@ -142,7 +144,7 @@ impl Observer {
     }
 
     /// Returns the value to record for a starting node: its revision and the digest of its keys.
-    pub(super) fn noted(&self, revision: &str) -> String {
+    pub(super) fn revision_tag(&self, revision: &str) -> String {
         match self.digest_of_keys() {
             Some(digest) => format!("{revision}.{digest}"),
             None => revision.to_owned(),
@@ -151,12 +153,12 @@ impl Observer {
 
     /// Extracts the revision from a recorded value. If the keys have changed, the result matches no
     /// spec.
-    pub(super) fn revision_of(&self, noted: &str) -> String {
-        match noted.split_once('.') {
+    pub(super) fn revision_of(&self, revision_tag: &str) -> String {
+        match revision_tag.split_once('.') {
             Some((revision, keys)) if self.digest_of_keys().is_none_or(|now| now == keys) => {
                 revision.to_owned()
             }
-            _ => noted.to_owned(),
+            _ => revision_tag.to_owned(),
         }
     }
 
@@ -167,19 +169,22 @@ impl Observer {
         &self,
         member: &NodeRef,
         revision: &str,
-        there: Option<&Secret>,
+        existing: Option<&Secret>,
         now: Vec<AccessKey>,
     ) -> Vec<AccessKey> {
         let pods = self.all(&self.caches.pods);
         let all_know = pods.iter().all(|pod| {
-            let noted = pod_state::revision(pod);
-            let known = noted.as_ref().and_then(|noted| noted.split_once('.'));
+            let revision_tag = pod_state::revision(pod);
+            let known = revision_tag
+                .as_ref()
+                .and_then(|revision_tag| revision_tag.split_once('.'));
             known.map(|(_, keys)| keys) == self.digest_of_keys()
         });
         let own = self.cached(&self.caches.pods, &names::pod(&member.name));
         let runs_as = own.and_then(|pod| pod_state::revision(&pod));
-        let is_changed = runs_as.is_some_and(|noted| self.revision_of(&noted) != revision);
-        let config = certificates::text(there, "node.json");
+        let is_changed =
+            runs_as.is_some_and(|revision_tag| self.revision_of(&revision_tag) != revision);
+        let config = certificates::text(existing, "node.json");
         let before = config.and_then(|text| serde_json::from_str::<NodeConfig>(&text).ok());
         let Some(before) = before.filter(|_| !(now.is_empty() || all_know && is_changed)) else {
             return now;

@@ -1,4 +1,5 @@
-//! Names, labels and annotations of all objects of a cluster. They are a format: objects of earlier releases carry them.
+//! The names, labels and annotations of a cluster's objects. Existing objects carry them, so
+//! changing one is a format change.
 
 use std::collections::BTreeMap;
 
@@ -6,102 +7,106 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::model::Addresses;
 
-/// The cluster that an object belongs to.
+/// Label: the cluster that an object belongs to.
 pub const CLUSTER: &str = "ringkv.dev/cluster";
-/// The node that an object belongs to.
+/// Label: the node that an object belongs to.
 pub const NODE_ID: &str = "ringkv.dev/node-id";
-/// The node's zone.
+/// Label: the node's zone.
 pub const ZONE: &str = "ringkv.dev/zone";
-/// The node's group.
+/// Label: the node's group.
 pub const GROUP: &str = "ringkv.dev/group";
-/// On a volume whose node has left: the cluster id that it held data of.
+/// Label of a removed node's volume: the ID of the cluster whose data it holds.
 pub const RETIRED: &str = "ringkv.dev/retired";
-/// Tells nodes' objects from others of the cluster.
+/// Label that distinguishes the objects of nodes from the cluster's other objects.
 pub const COMPONENT: &str = "app.kubernetes.io/component";
-/// Who made an object.
+/// Label: the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-/// The value of [`MANAGED_BY`], and the field manager of specs.
+/// The value of [`MANAGED_BY`], and the field manager of all writes except the status.
 pub const OPERATOR: &str = "ringkv-operator";
 /// The field manager of the status.
 pub const STATUS_MANAGER: &str = "ringkv-operator-status";
 
-/// Annotation: the cluster id, the same as in the identity.
+/// Annotation: the cluster ID from the identity.
 pub const CLUSTER_ID: &str = "ringkv.dev/cluster-id";
-/// Annotation of the identity: UID of the `KvCluster` that it belongs to.
+/// Annotation of the identity Secret: the UID of its `KvCluster`.
 pub const CLUSTER_UID: &str = "ringkv.dev/cluster-uid";
-/// Annotation of a pod: as what it was started ([`crate::model::NodeObject::started_revision`]).
+/// Annotation of a pod: the revision with which it was started
+/// ([`crate::model::NodeObject::started_revision`]).
 pub const REVISION: &str = "ringkv.dev/revision";
-/// Annotation of a pod: digest of the template that it was made from ([`super::objects::template_digest`]).
+/// Annotation of a pod: the digest of its template ([`super::objects::template_digest`]).
 pub const TEMPLATE: &str = "ringkv.dev/template";
-/// Annotation of a pod: the image that its node was to have, whatever admission has made of it.
+/// Annotation of a pod: the image that the operator chose, before admission could rewrite it.
 pub const IMAGE: &str = "ringkv.dev/image";
-/// Annotation of a volume: a node was started on it.
+/// Annotation of a volume: a node has been started on it.
 pub const USED: &str = "ringkv.dev/used";
-/// Annotation of a pod: the size that its volume is to be grown to, so that the kubelet looks at once.
+/// Annotation of a pod: the requested size of its volume. Setting it makes the kubelet resize the
+/// file system at once.
 pub const VOLUME_BYTES: &str = "ringkv.dev/volume-bytes";
-/// Annotation of all that is applied: digest of what was asked for, so that what is asked for no more is noticed too.
+/// Annotation of every applied object: the digest of the desired object. It reveals fields that
+/// were removed from the desired state.
 pub const APPLIED: &str = "ringkv.dev/applied";
-/// Annotation of a `StatefulSet` that makes no pod: when its controller was asked last to try again.
-pub const ASKED: &str = "ringkv.dev/asked";
-/// Annotation of a `KvCluster`: what a person ordered beside the spec.
-pub const OPERATIONS: &str = "ringkv.dev/orders";
-/// Annotation of a pod: which certificates were put before its node last, so that the kubelet looks at them soon.
+/// Annotation of a `StatefulSet` that creates no pod: the time of the last requested retry.
+pub const RETRIED_AT: &str = "ringkv.dev/retried-at";
+/// Annotation of a `KvCluster`: an administrator's operation requests, such as restarts and drains.
+pub const OPERATIONS: &str = "ringkv.dev/operations";
+/// Annotation of a pod: the certificate state that was last delivered to it. Setting it makes the
+/// kubelet refresh the mounted Secret.
 pub const CERTIFICATES: &str = "ringkv.dev/certificates";
-/// Finalizer of a `KvTable` whose table goes with it.
+/// Finalizer of a `KvTable` whose table is deleted with it.
 pub const TABLE_FINALIZER: &str = "ringkv.dev/table";
-/// Where the scheduler put a volume.
+/// Annotation of a volume: the Kubernetes node that the scheduler selected for it.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
-/// The zone of a worker.
+/// Label of a Kubernetes node: its zone.
 pub const TOPOLOGY_ZONE: &str = "topology.kubernetes.io/zone";
-/// The name of a worker.
+/// Label of a Kubernetes node: its host name.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// The container of a pod that is the node; admission may put others beside it, in any order.
+/// The name of the node's container. Admission may add other containers, in any order.
 pub const CONTAINER: &str = "node";
 
-/// Ports of every node.
+/// The ports on which every node listens.
 pub mod port {
     /// The DynamoDB API.
     pub const DYNAMO: i32 = 8000;
-    /// Client gRPC.
+    /// The gRPC API for clients.
     pub const KV: i32 = 7000;
-    /// Peers and admin.
+    /// The peer and admin APIs.
     pub const PEER: i32 = 7001;
-    /// Metrics and health.
+    /// The metrics and health endpoints.
     pub const METRICS: i32 = 9090;
 }
 
-/// The Secret with identity and CA.
+/// Returns the name of the Secret with the cluster's identity and CA.
 #[must_use]
 pub fn identity(cluster: &str) -> String {
     format!("{cluster}-identity")
 }
 
-/// The Secret with the access keys that the operator makes.
+/// Returns the name of the Secret with the generated access keys.
 #[must_use]
 pub fn credentials(cluster: &str) -> String {
     format!("{cluster}-credentials")
 }
 
-/// The headless Service of the nodes.
+/// Returns the name of the nodes' headless Service.
 #[must_use]
 pub fn nodes_service(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
 
-/// The volume of a node.
+/// Returns the name of a node's volume.
 #[must_use]
 pub fn volume(node: &str) -> String {
     format!("data-{node}")
 }
 
-/// The one pod of a node's `StatefulSet`.
+/// Returns the name of the only pod of a node's `StatefulSet`.
 #[must_use]
 pub fn pod(node: &str) -> String {
     format!("{node}-0")
 }
 
-/// Where a node is reached: a name that outlives its pods.
+/// Returns a node's addresses. They use a DNS name that stays the same when the pod is replaced.
 #[must_use]
 pub fn addresses(namespace: &str, cluster: &str, node: &str) -> Addresses {
     let host = format!("{}.{}.{namespace}.svc", pod(node), nodes_service(cluster));
@@ -112,7 +117,7 @@ pub fn addresses(namespace: &str, cluster: &str, node: &str) -> Addresses {
     }
 }
 
-/// Labels of all objects of a cluster.
+/// Returns the labels that all objects of a cluster have.
 #[must_use]
 pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     [
@@ -125,7 +130,7 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     .into()
 }
 
-/// What selects the pods of all nodes of a cluster.
+/// Returns the labels that select the pods of all nodes of a cluster.
 #[must_use]
 pub fn pod_selector(cluster: &str) -> BTreeMap<String, String> {
     [(CLUSTER, cluster), (COMPONENT, "node")]
@@ -133,27 +138,28 @@ pub fn pod_selector(cluster: &str) -> BTreeMap<String, String> {
         .into()
 }
 
-/// The same as text.
+/// Returns [`pod_selector`] as a label selector string.
 #[must_use]
 pub fn pod_selector_text(cluster: &str) -> String {
     format!("{CLUSTER}={cluster},{COMPONENT}=node")
 }
 
-/// A label of an object.
+/// Returns the value of a label.
 #[must_use]
 pub fn label<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.labels.as_ref()?.get(name).map(String::as_str)
 }
 
-/// Whether an object bears the labels of one of ours: of the same cluster and node. Objects of all releases do.
+/// Whether an existing object has the same manager, cluster and node labels as the desired one.
+/// Every release of the operator sets these labels.
 #[must_use]
-pub fn is_alike(desired: &ObjectMeta, there: &ObjectMeta) -> bool {
+pub fn has_same_owner_labels(desired: &ObjectMeta, existing: &ObjectMeta) -> bool {
     [MANAGED_BY, CLUSTER, NODE_ID]
         .iter()
-        .all(|name| label(desired, name) == label(there, name))
+        .all(|name| label(desired, name) == label(existing, name))
 }
 
-/// An annotation of an object.
+/// Returns the value of an annotation.
 #[must_use]
 pub fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(name).map(String::as_str)

@@ -1,4 +1,4 @@
-//! The objects of a cluster, built from what is wanted. Pure.
+//! Pure functions that build a cluster's Kubernetes objects from the desired state.
 
 use std::collections::BTreeMap;
 
@@ -23,31 +23,31 @@ use super::names::{self, port};
 use crate::crd::ServiceType;
 use crate::model::Auth;
 
-/// Who the processes are: nobody that a system knows.
+/// The user and group ID of the nodes: the conventional non-root ID, which no system account uses.
 const USER: i64 = 65532;
-/// How long a node that is told to end may take beyond the time for which it serves on, seconds.
-pub const FORCE_AFTER_SECONDS: i64 = 30;
-/// For how long a node may replay its log before it counts as stuck, seconds.
+/// How many seconds a stopping node has after its drain period, before it is killed.
+pub const KILL_AFTER_SECONDS: i64 = 30;
+/// How many seconds a starting node may take to replay its log, before its startup probe fails.
 const STARTUP_SECONDS: i32 = 1800;
-/// Where the configuration and certificates are mounted.
+/// The mount path of the configuration and the certificates.
 pub const CONFIG_DIR: &str = "/etc/ringkv";
-/// Where the volume is mounted.
+/// The mount path of the volume.
 pub const DATA_DIR: &str = "/data";
 
-/// One node, as far as its objects go.
+/// The attributes of a node from which its objects are built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRef {
-    /// Its id.
+    /// The node's ID.
     pub id: u64,
-    /// `<cluster>-<id>`.
+    /// The node's name, `<cluster>-<id>`.
     pub name: String,
-    /// Its zone.
+    /// The node's zone.
     pub zone: String,
-    /// Its group.
+    /// The node's group.
     pub group: String,
 }
 
-/// Metadata of an object that goes with its `KvCluster`.
+/// Returns the metadata of an object that is deleted with its `KvCluster`.
 fn meta(desired: &Desired, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
@@ -58,9 +58,10 @@ fn meta(desired: &Desired, name: String) -> ObjectMeta {
     }
 }
 
-/// Metadata of an object that goes or stays by the policy. What belongs to a cluster that was never made goes: there is nothing in it to be kept, and
-/// whoever corrects what could not be made begins anew.
-pub fn kept_meta(desired: &Desired, name: String, is_formed: bool) -> ObjectMeta {
+/// Returns the metadata of an object that the storage policy retains or deletes. Before bootstrap,
+/// the object is always deleted with its `KvCluster`: it holds no data, and a corrected `KvCluster`
+/// should start from scratch.
+pub fn retained_meta(desired: &Desired, name: String, is_formed: bool) -> ObjectMeta {
     let mut meta = meta(desired, name);
     if is_formed && !desired.deletes_volumes {
         meta.owner_references = None;
@@ -90,7 +91,8 @@ fn service_port(name: &str, number: i32) -> ServicePort {
     }
 }
 
-/// Gives every node a name of its own, before it is ready too: peers need each other to become so.
+/// Builds the headless Service that gives each node a DNS name. It includes nodes that are not
+/// ready, because they need their peers to become ready.
 pub fn nodes_service(desired: &Desired) -> Service {
     let mut metadata = meta(desired, names::nodes_service(&desired.name));
     metadata.annotations = desired.is_annotated.then(scrape_annotations);
@@ -110,7 +112,7 @@ pub fn nodes_service(desired: &Desired) -> Service {
     }
 }
 
-/// By which Prometheus is told of what lies behind a Service, where it is set up so.
+/// Returns the annotations for annotation-based Prometheus service discovery.
 fn scrape_annotations() -> BTreeMap<String, String> {
     let port = port::METRICS.to_string();
     [("scrape", "true"), ("port", &port), ("path", "/metrics")]
@@ -118,7 +120,7 @@ fn scrape_annotations() -> BTreeMap<String, String> {
         .into()
 }
 
-/// What clients use: any node that is ready.
+/// Builds the Service through which clients reach any ready node.
 pub fn client_service(desired: &Desired) -> Service {
     let mut metadata = meta(desired, desired.name.clone());
     metadata
@@ -144,7 +146,8 @@ pub fn client_service(desired: &Desired) -> Service {
     }
 }
 
-/// How many pods must stay. An integer: a `maxUnavailable` would count only controllers whose pods exist.
+/// Builds the disruption budget. It uses an integer `minAvailable`, because `maxUnavailable` would
+/// count only the controllers whose pods exist.
 pub fn budget(desired: &Desired, min_available: i32) -> PodDisruptionBudget {
     PodDisruptionBudget {
         metadata: meta(desired, desired.name.clone()),
@@ -154,7 +157,7 @@ pub fn budget(desired: &Desired, min_available: i32) -> PodDisruptionBudget {
                 match_labels: Some(names::pod_selector(&desired.name)),
                 ..LabelSelector::default()
             }),
-            // A pod that isn't ready can be evicted whatever the budget says: what crashes must not hold up a drain.
+            // A crashing pod must not block the drain of a Kubernetes node.
             unhealthy_pod_eviction_policy: Some("AlwaysAllow".to_owned()),
             ..PodDisruptionBudgetSpec::default()
         }),
@@ -162,7 +165,7 @@ pub fn budget(desired: &Desired, min_available: i32) -> PodDisruptionBudget {
     }
 }
 
-/// A node's volume.
+/// Builds a node's volume claim.
 pub fn volume(
     desired: &Desired,
     member: &NodeRef,
@@ -171,7 +174,7 @@ pub fn volume(
     class_name: Option<String>,
     size: String,
 ) -> PersistentVolumeClaim {
-    let mut metadata = kept_meta(desired, names::volume(&member.name), is_formed);
+    let mut metadata = retained_meta(desired, names::volume(&member.name), is_formed);
     metadata.labels = Some(node_labels(desired, member));
     metadata.annotations = Some([(names::CLUSTER_ID.to_owned(), cluster_id.to_owned())].into());
     PersistentVolumeClaim {
@@ -189,7 +192,7 @@ pub fn volume(
     }
 }
 
-/// A node's configuration and certificate.
+/// Builds the Secret with a node's configuration and certificate.
 pub fn node_secret(
     desired: &Desired,
     member: &NodeRef,
@@ -205,7 +208,8 @@ pub fn node_secret(
     }
 }
 
-/// A node: one pod that keeps its name, replaced only when somebody takes it away.
+/// Builds a node's `StatefulSet`. Its one pod has a stable name, and is replaced only when it is
+/// deleted.
 pub fn stateful_set(
     desired: &Desired,
     member: &NodeRef,
@@ -258,8 +262,9 @@ fn template(
     template
 }
 
-/// Digest of a node's template but for its revision and its group: they change with the spec, and restart it or mean nothing to it. Pods
-/// carry it, so that one of an older template can be told whatever admission has added to it.
+/// Returns a digest of a node's pod template. It excludes the revision, whose changes already cause
+/// a restart, and the group, which does not affect the process. Pods carry the digest, so an
+/// outdated pod is recognized even if admission has modified it.
 #[must_use]
 pub fn template_digest(desired: &Desired, member: &NodeRef, drain_seconds: u32) -> String {
     let member = NodeRef {
@@ -268,7 +273,7 @@ pub fn template_digest(desired: &Desired, member: &NodeRef, drain_seconds: u32) 
     };
     let labels = node_labels(desired, &member);
     let template = bare_template(desired, &member, "", drain_seconds, labels);
-    // Maps and strings: it always becomes JSON.
+    // Serialization cannot fail, because the template has only maps and strings.
     let json = serde_json::to_value(template).unwrap_or_default();
     Token::of(json.to_string().as_bytes()).to_string()
 }
@@ -306,7 +311,7 @@ fn bare_template(
                 run_as_user: Some(USER),
                 run_as_group: Some(USER),
                 fs_group: Some(USER),
-                // Else each start walks through all files.
+                // Otherwise every start would change the owner of every file.
                 fs_group_change_policy: Some("OnRootMismatch".to_owned()),
                 seccomp_profile: Some(SeccompProfile {
                     type_: "RuntimeDefault".to_owned(),
@@ -315,7 +320,7 @@ fn bare_template(
                 ..PodSecurityContext::default()
             }),
             service_account_name: desired.pod.service_account_name.clone(),
-            termination_grace_period_seconds: Some(i64::from(drain_seconds) + FORCE_AFTER_SECONDS),
+            termination_grace_period_seconds: Some(i64::from(drain_seconds) + KILL_AFTER_SECONDS),
             tolerations: desired.pod.tolerations.clone(),
             volumes: Some(vec![
                 Volume {
@@ -374,7 +379,7 @@ fn container(desired: &Desired, member: &NodeRef) -> Container {
         args: Some(args),
         ports: Some(ports.into()),
         resources: desired.resources(&member.group).cloned(),
-        // What a node depends on must not get it restarted: alive is the process alone.
+        // Liveness checks only the process, so that a failing dependency causes no restart.
         liveness_probe: Some(probe("/healthz", 10, 6)),
         readiness_probe: Some(probe("/readyz", 2, 2)),
         startup_probe: Some(probe("/healthz", 1, STARTUP_SECONDS)),
@@ -437,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_one_pod_that_nobody_replaces_but_the_operator() {
+    fn a_node_is_one_restricted_pod_with_on_delete_updates() {
         let set = stateful_set(&desired("nodes: 3"), &member(), "r1", 10, 1);
         assert_eq!(set.spec.replicas, Some(1));
         let strategy = set.spec.update_strategy.clone().expect("a strategy");
@@ -459,24 +464,24 @@ mod tests {
                 .last()
                 .map(String::as_str),
             Some("/etc/ringkv/node.json"),
-            "without keys of its own a node would have to be told so"
+            "authentication is required by default"
         );
     }
 
     #[test]
-    fn zones_bind_pods_only_where_a_spec_names_them() {
+    fn requires_a_zone_only_if_the_spec_names_zones() {
         for (spec, binds) in [("nodes: 3", false), ("{nodes: 3, zones: [zone-a]}", true)] {
             let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
             let affinity = pod(&set).affinity.expect("affinity");
             assert_eq!(affinity.node_affinity.is_some(), binds, "{spec}");
-            let apart = affinity.pod_anti_affinity.expect("apart");
-            let required = apart.required_during_scheduling_ignored_during_execution;
-            assert!(required.is_none(), "apart is a wish");
+            let anti_affinity = affinity.pod_anti_affinity.expect("anti-affinity");
+            let required = anti_affinity.required_during_scheduling_ignored_during_execution;
+            assert!(required.is_none(), "anti-affinity is only preferred");
         }
     }
 
     #[test]
-    fn what_holds_data_goes_with_the_cluster_only_if_the_policy_says_so() {
+    fn volume_ownership_follows_the_storage_policy() {
         let cases = [
             ("Retain", true, 0),
             ("Delete", true, 1),
@@ -486,14 +491,14 @@ mod tests {
             let desired = desired(&format!("{{nodes: 3, storage: {{policy: {policy}}}}}"));
             let volume = volume(&desired, &member(), "c-1", is_formed, None, "1Gi".into());
             let found = volume.metadata.owner_references.unwrap_or_default();
-            assert_eq!(found.len(), owners, "{policy}, made: {is_formed}");
+            assert_eq!(found.len(), owners, "{policy}, bootstrapped: {is_formed}");
             let set = stateful_set(&desired, &member(), "r1", 10, 1);
             assert_eq!(set.metadata.owner_references.unwrap_or_default().len(), 1);
         }
     }
 
     #[test]
-    fn a_nodes_objects_are_named_after_it_and_its_volume_says_whose_it_is() {
+    fn names_and_labels_the_objects_of_a_node() {
         let desired = desired("nodes: 3");
         let set = stateful_set(&desired, &member(), "r1", 10, 1);
         let secret = node_secret(&desired, &member(), BTreeMap::new());
@@ -510,12 +515,15 @@ mod tests {
         assert_eq!(names::label(meta, names::NODE_ID), Some("7"));
         assert_eq!(names::label(meta, names::CLUSTER), Some("rides"));
         for meta in [&set.metadata, &secret.metadata, meta] {
-            assert_eq!(meta.finalizers, None, "nothing waits for the operator");
+            assert_eq!(
+                meta.finalizers, None,
+                "deletion does not wait for the operator"
+            );
         }
     }
 
     #[test]
-    fn alive_is_the_process_alone_and_a_long_replay_is_waited_for() {
+    fn probes_allow_a_long_log_replay() {
         let set = stateful_set(&desired("nodes: 3"), &member(), "r1", 10, 1);
         let container = pod(&set).containers.remove(0);
         let probes = [
@@ -523,7 +531,7 @@ mod tests {
             container.startup_probe,
             container.readiness_probe,
         ];
-        let [alive, started, ready] = probes.map(|probe| {
+        let [liveness, started, ready] = probes.map(|probe| {
             let probe = probe.expect("a probe");
             let path = probe.http_get.expect("over HTTP").path.expect("a path");
             let seconds =
@@ -531,7 +539,7 @@ mod tests {
             (path, seconds)
         });
         assert_eq!(
-            (alive.0.as_str(), started.0.as_str()),
+            (liveness.0.as_str(), started.0.as_str()),
             ("/healthz", "/healthz")
         );
         assert_eq!(ready.0, "/readyz");
@@ -539,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_reach_each_other_by_names_before_they_are_ready() {
+    fn publishes_dns_names_of_unready_nodes() {
         let service = nodes_service(&desired("nodes: 3"));
         let name = service.metadata.name.clone().expect("a name");
         let spec = service.spec.expect("a spec");
@@ -552,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn the_operators_labels_win() {
+    fn operator_labels_override_spec_labels() {
         let spec =
             "{nodes: 3, pod: {labels: {ringkv.dev/cluster: other, team: a}}, auth: {mode: None}}";
         let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
@@ -565,7 +573,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_pulled_with_the_secrets_that_a_spec_names() {
+    fn uses_the_pull_secrets_of_the_spec() {
         let secrets = |spec: &str| {
             let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
             let secrets = pod(&set).image_pull_secrets;
@@ -577,34 +585,40 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_tells_whether_it_is_of_an_older_template_and_not_of_another_revision() {
+    fn template_digest_ignores_revision_and_group() {
         let digest = |set: &StatefulSet| {
             let meta = set.spec.template.metadata.clone().expect("metadata");
             names::annotation(&meta, names::TEMPLATE).map(str::to_owned)
         };
         let plain = desired("nodes: 3");
-        let made = digest(&stateful_set(&plain, &member(), "r1", 10, 1));
-        assert_eq!(made, Some(template_digest(&plain, &member(), 10)));
+        let original = digest(&stateful_set(&plain, &member(), "r1", 10, 1));
+        assert_eq!(original, Some(template_digest(&plain, &member(), 10)));
         let other_group = NodeRef {
             group: "big".into(),
             ..member()
         };
         assert_eq!(
             digest(&stateful_set(&plain, &other_group, "r2", 10, 0)),
-            made
+            original
         );
-        assert_ne!(digest(&stateful_set(&plain, &member(), "r1", 20, 1)), made);
+        assert_ne!(
+            digest(&stateful_set(&plain, &member(), "r1", 20, 1)),
+            original
+        );
         let mut newer = plain;
         newer.image = "ringkv/kv-node:2".into();
-        assert_ne!(digest(&stateful_set(&newer, &member(), "r1", 10, 1)), made);
+        assert_ne!(
+            digest(&stateful_set(&newer, &member(), "r1", 10, 1)),
+            original
+        );
     }
 
     #[test]
-    fn prometheus_is_told_of_the_nodes_where_the_spec_says_so() {
+    fn adds_scrape_annotations_on_request() {
         let annotations = |spec| nodes_service(&desired(spec)).metadata.annotations;
         assert_eq!(annotations("nodes: 3"), None);
-        let told = annotations("{nodes: 3, monitoring: {annotations: true}}").expect("told");
-        assert_eq!(told["prometheus.io/port"], "9090");
+        let found = annotations("{nodes: 3, monitoring: {annotations: true}}").expect("present");
+        assert_eq!(found["prometheus.io/port"], "9090");
     }
 
     #[test]

@@ -22,7 +22,7 @@ use super::{Cache, Caches, Error, certificates, keys, names};
 use crate::model::{ClusterIdentity, Inventory};
 
 /// How long the content of a Secret is cached. Secrets are not watched.
-pub(super) const IDENTITY_KEPT: Duration = Duration::from_secs(30);
+pub(super) const SECRET_CACHE_TTL: Duration = Duration::from_secs(30);
 
 /// Observes the objects of one cluster, and caches what no watch reports.
 #[derive(Debug)]
@@ -47,13 +47,13 @@ pub struct Observer {
     /// Nodes whose `StatefulSet` creates no pod.
     pub(super) failed_create: BTreeMap<NodeId, FailedCreate>,
     /// Nodes whose last creation or start the API server rejected.
-    pub(super) refused_nodes: BTreeSet<NodeId>,
+    pub(super) rejected_nodes: BTreeSet<NodeId>,
     /// See [`Inventory::doomed`].
     pub(super) doomed: BTreeSet<NodeId>,
     /// The volumes on which the plan of this reconcile is based.
     pub(super) volumes: BTreeMap<NodeId, Arc<PersistentVolumeClaim>>,
     pub(super) keys: Option<keys::Seen>,
-    pub(super) offer: Option<certificates::Offer>,
+    pub(super) supplied_ca: Option<certificates::SuppliedCa>,
     /// The digests of the desired pod templates, cached until the desired state changes.
     pub(super) digests: BTreeMap<NodeId, String>,
 }
@@ -73,11 +73,11 @@ impl Observer {
             hosts: BTreeMap::new(),
             seeds: BTreeMap::new(),
             failed_create: BTreeMap::new(),
-            refused_nodes: BTreeSet::new(),
+            rejected_nodes: BTreeSet::new(),
             doomed: BTreeSet::new(),
             volumes: BTreeMap::new(),
             keys: None,
-            offer: None,
+            supplied_ca: None,
             digests: BTreeMap::new(),
         }
     }
@@ -89,11 +89,11 @@ impl Observer {
         caches: Caches,
         reader: Reader,
         desired: Desired,
-        kept: IdentitySecret,
+        stored_identity: IdentitySecret,
     ) -> Self {
         Self {
             now: Timestamp::now(),
-            identity: Some((Instant::now(), Some(kept))),
+            identity: Some((Instant::now(), Some(stored_identity))),
             ..Self::new(caches, reader, desired)
         }
     }
@@ -105,15 +105,15 @@ impl Observer {
         // A cached identity is safe to use: it is replaced only at the version that was read, and
         // it is read again before a node starts.
         let read_at = self.identity.as_ref().map(|(at, _)| at);
-        let is_fresh = read_at.is_some_and(|at| at.elapsed() < IDENTITY_KEPT);
+        let is_fresh = read_at.is_some_and(|at| at.elapsed() < SECRET_CACHE_TTL);
         if !is_fresh || self.own().is_err() || self.identity_needs_repair() {
             self.read_identity().await?;
         }
         if self.own().is_ok() {
             self.read_volumes().await?;
         }
-        if self.kept().is_none() || self.own().is_ok() {
-            self.read_offer().await?;
+        if self.stored_identity().is_none() || self.own().is_ok() {
+            self.read_supplied_ca().await?;
             self.read_keys().await?;
         }
         Ok(self.inventory())
@@ -149,13 +149,13 @@ impl Observer {
         let name = names::identity(&self.desired.name);
         match self.reader.secret(&name).await? {
             Some(secret) if secret.metadata.deletion_timestamp.is_none() => {
-                self.note_identity(Some(IdentitySecret::read(secret)?));
+                self.cache_identity(Some(IdentitySecret::read(secret)?));
             }
-            Some(_) => self.note_identity(None),
+            Some(_) => self.cache_identity(None),
             None => {
                 let remembered = self.remembered.clone();
-                self.note_identity(remembered.filter(|lost| lost.owner_uid == self.desired.uid));
-                self.is_identity_deleted = self.kept().is_some();
+                self.cache_identity(remembered.filter(|lost| lost.owner_uid == self.desired.uid));
+                self.is_identity_deleted = self.stored_identity().is_some();
             }
         }
         Ok(())
@@ -163,38 +163,40 @@ impl Observer {
 
     /// Whether the identity Secret was deleted, must be adopted, or has the wrong owner.
     pub(super) fn identity_needs_repair(&self) -> bool {
-        self.own()
-            .is_ok_and(|kept| self.is_identity_deleted || kept.adopted(&self.desired).is_some())
+        self.own().is_ok_and(|stored_identity| {
+            self.is_identity_deleted || stored_identity.adopted(&self.desired).is_some()
+        })
     }
 
     /// Caches the identity as it was just read or written.
-    pub(super) fn note_identity(&mut self, kept: Option<IdentitySecret>) {
-        self.identity = Some((Instant::now(), kept));
+    pub(super) fn cache_identity(&mut self, stored_identity: Option<IdentitySecret>) {
+        self.identity = Some((Instant::now(), stored_identity));
         self.is_identity_deleted = false;
         if let Ok(own) = self.own() {
             self.remembered = Some(own.clone());
         }
     }
 
-    pub(super) fn kept(&self) -> Option<&IdentitySecret> {
+    pub(super) fn stored_identity(&self) -> Option<&IdentitySecret> {
         self.identity.as_ref()?.1.as_ref()
     }
 
     /// Whether the cluster was bootstrapped, so that volumes may hold data.
     pub(super) fn is_formed(&self) -> bool {
-        self.own().is_ok_and(|kept| kept.file.is_formed)
+        self.own()
+            .is_ok_and(|stored_identity| stored_identity.file.is_formed)
     }
 
     /// Returns the identity if it belongs to this `KvCluster` or the spec adopts it.
     pub(super) fn own(&self) -> Result<&IdentitySecret, Error> {
-        let is_ours = |kept: &&IdentitySecret| {
-            kept.owner_uid == self.desired.uid
-                || self.desired.adopt.as_ref() == Some(&kept.file.cluster_id)
+        let is_ours = |stored_identity: &&IdentitySecret| {
+            stored_identity.owner_uid == self.desired.uid
+                || self.desired.adopt.as_ref() == Some(&stored_identity.file.cluster_id)
         };
         let missing = || Error::IdentityMissing {
             name: names::identity(&self.desired.name),
         };
-        self.kept().filter(is_ours).ok_or_else(missing)
+        self.stored_identity().filter(is_ours).ok_or_else(missing)
     }
 
     /// Returns the operator's client certificate, once the cluster has an identity.
@@ -202,13 +204,13 @@ impl Observer {
         self.own().ok().map(IdentitySecret::operator)
     }
 
-    pub(super) fn cached<K: Kind>(&self, shown: &Cache<K>, name: &str) -> Option<Arc<K>> {
-        shown.get(&self.desired.namespace, name)
+    pub(super) fn cached<K: Kind>(&self, cache: &Cache<K>, name: &str) -> Option<Arc<K>> {
+        cache.get(&self.desired.namespace, name)
     }
 
     /// Returns the cluster's cached objects of one kind.
-    pub(super) fn all<K: Kind>(&self, shown: &Cache<K>) -> Vec<Arc<K>> {
-        shown.of_cluster(&self.desired.namespace, &self.desired.name)
+    pub(super) fn all<K: Kind>(&self, cache: &Cache<K>) -> Vec<Arc<K>> {
+        cache.of_cluster(&self.desired.namespace, &self.desired.name)
     }
 
     fn belongs(&self, meta: &ObjectMeta) -> bool {

@@ -1,9 +1,12 @@
-//! What a pod's status says of a node's process. Pure.
+//! Pure functions that derive the state of a node's process from its pod.
 //!
-//! A container that isn't running counts as Absent, though a pod stands for it: then what is wanted now takes hold at once. One on a
-//! worker that is out of reach is told from one that runs by the node's own silence alone. One that was told to end and should be gone by
-//! now can't be told from either: nobody hears of it until its worker is back, or is taken out of the cluster. One whose container is not made within
-//! minutes counts as Absent as well: it is set up anew, and nobody else waits for it.
+//! A container that is not running counts as [`Phase::Absent`] even though its pod exists, so that
+//! the desired template can be applied at once. So does a container that is not created within
+//! minutes, so that no other node waits for it.
+//!
+//! A pod on an unreachable Kubernetes node still appears to run, and only the node's failure to
+//! respond reveals the problem. A terminating pod that is overdue counts as [`Phase::Unknown`]
+//! until its Kubernetes node returns or is deleted.
 
 use std::time::Duration;
 
@@ -16,26 +19,26 @@ use crate::crd::condition::Reason;
 use crate::model::{Phase, RETIRED_STATUS, Trouble};
 use crate::mutants::{Mutant, active};
 
-/// For so long a pod may be there after its time, for a kubelet that is busy and clocks that differ.
+/// How long a pod may outlive its deletion deadline. This allows for a busy kubelet and clock skew.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_secs(30);
-/// A `StatefulSet` that has no pod for so long does not get one.
+/// How long a `StatefulSet` may lack its pod before that is reported as a failure.
 pub const FAILED_CREATE_AFTER: SignedDuration = SignedDuration::from_secs(15);
-/// For so long a container may be on its way: a large image comes over a slow line.
-const MAKING_FOR: SignedDuration = SignedDuration::from_mins(3);
-/// A process that ended sooner after its start may not run at all as it was made.
-const RUNS_FOR: SignedDuration = SignedDuration::from_mins(1);
-/// What a container waits for whose process has ended again and again.
+/// How long the creation of a container may take. This allows for pulling a large image slowly.
+const CREATION_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
+/// A process that exits sooner than this after its start may be unable to run with its template.
+const STABLE_UPTIME: SignedDuration = SignedDuration::from_mins(1);
+/// The waiting reason of a container that has exited repeatedly.
 const BACK_OFF: &str = "CrashLoopBackOff";
 
-/// Whether the process is there, and what keeps it from being.
+/// Returns the phase of a node's process, and the problem that keeps it from running, if any.
 #[must_use]
 pub fn phase(pod: Option<&Pod>, now: Timestamp) -> (Phase, Option<Trouble>) {
     let Some(pod) = pod else {
         return (Phase::Absent, None);
     };
-    // By then its processes have ended, by force if need be.
-    if let Some(ends) = &pod.metadata.deletion_timestamp {
-        let is_overdue = now.duration_since(ends.0) > OVERDUE_AFTER;
+    // The timestamp is the deadline at which the kubelet kills the processes.
+    if let Some(deadline) = &pod.metadata.deletion_timestamp {
+        let is_overdue = now.duration_since(deadline.0) > OVERDUE_AFTER;
         let phase = if is_overdue {
             Phase::Unknown
         } else {
@@ -52,42 +55,43 @@ pub fn phase(pod: Option<&Pod>, now: Timestamp) -> (Phase, Option<Trouble>) {
             let why = status
                 .and_then(|status| status.message.clone().or(status.reason.clone()))
                 .unwrap_or_default();
-            return absent(Reason::NodesDown, format!("{name} ended: {why}"));
+            return absent(Reason::NodesDown, format!("{name} has terminated: {why}"));
         }
         _ => {}
     }
     let found = match container(pod) {
-        Some(container) => of_container(name, container),
+        Some(container) => container_phase(name, container),
         None => match unschedulable(pod) {
             Some(why) => absent(
                 Reason::CannotStart,
-                format!("{name} has no worker to run on: {why}"),
+                format!("{name} cannot be scheduled: {why}"),
             ),
             None => (Phase::Starting, None),
         },
     };
-    let is_late = last_news(pod).is_some_and(|at| now.duration_since(at) > MAKING_FOR);
+    let is_late = last_transition(pod).is_some_and(|at| now.duration_since(at) > CREATION_TIMEOUT);
     if found.0 == Phase::Starting && is_late {
-        let minutes = MAKING_FOR.as_mins();
+        let minutes = CREATION_TIMEOUT.as_mins();
         let why = format!(
-            "{name} has no container after {minutes} min: `kubectl describe pod {name}` tells what it waits for"
+            "the container of {name} was not created within {minutes} minutes: run `kubectl describe pod {name}` to find the cause"
         );
         return absent(Reason::CannotStart, why);
     }
     found
 }
 
-/// When a pod was made, or changed last as its conditions tell: a worker that starts again makes old pods anew.
-fn last_news(pod: &Pod) -> Option<Timestamp> {
+/// Returns the time of a pod's creation or of its latest condition change. The conditions matter
+/// because a rebooted Kubernetes node recreates the containers of old pods.
+fn last_transition(pod: &Pod) -> Option<Timestamp> {
     let conditions = pod.status.iter().flat_map(|status| &status.conditions);
-    let turned = conditions
+    let transitions = conditions
         .flatten()
         .filter_map(|condition| condition.last_transition_time.as_ref());
-    let made = pod.metadata.creation_timestamp.as_ref();
-    turned.chain(made).map(|time| time.0).max()
+    let created = pod.metadata.creation_timestamp.as_ref();
+    transitions.chain(created).map(|time| time.0).max()
 }
 
-/// Whether a `StatefulSet` should have a pod, and its controller has seen that and made none.
+/// Whether a `StatefulSet` should have a pod, and its controller has seen that but created none.
 #[must_use]
 pub fn lacks_pod(set: &StatefulSet) -> bool {
     let is_seen = |status: &StatefulSetStatus| {
@@ -96,19 +100,19 @@ pub fn lacks_pod(set: &StatefulSet) -> bool {
     set.spec.replicas.unwrap_or(1) > 0 && set.status.as_ref().is_some_and(is_seen)
 }
 
-/// How a node is whose `StatefulSet` makes no pod.
+/// Returns the state of a node whose `StatefulSet` has created no pod since `since`.
 #[must_use]
 pub fn failed_create(name: &str, since: Timestamp, now: Timestamp) -> (Phase, Option<Trouble>) {
     if now.duration_since(since) <= FAILED_CREATE_AFTER {
         return (Phase::Absent, None);
     }
     let why = format!(
-        "no pod is made for {name}: `kubectl describe statefulset {name}` tells why, for one a quota, or a service account that is not there"
+        "cannot create the pod of {name}: run `kubectl describe statefulset {name}` to find the cause, such as an exhausted quota or a missing service account"
     );
     absent(Reason::CannotStart, why)
 }
 
-/// How the node's own container is.
+/// Returns the status of the node's container, ignoring sidecars.
 fn container(pod: &Pod) -> Option<&ContainerStatus> {
     let all = pod.status.as_ref()?.container_statuses.as_ref()?;
     all.iter()
@@ -119,7 +123,7 @@ fn absent(reason: Reason, message: String) -> (Phase, Option<Trouble>) {
     (Phase::Absent, Some(Trouble { reason, message }))
 }
 
-fn of_container(name: &str, container: &ContainerStatus) -> (Phase, Option<Trouble>) {
+fn container_phase(name: &str, container: &ContainerStatus) -> (Phase, Option<Trouble>) {
     let state = container.state.clone().unwrap_or_default();
     if state.running.is_some() {
         return (Phase::Running, None);
@@ -127,7 +131,7 @@ fn of_container(name: &str, container: &ContainerStatus) -> (Phase, Option<Troub
     if state.terminated.is_some() {
         return absent(
             Reason::NodesDown,
-            format!("{name} ended{}", last_words(&state)),
+            format!("{name} exited{}", exit_summary(&state)),
         );
     }
     let waiting = state.waiting.unwrap_or_default();
@@ -137,27 +141,27 @@ fn of_container(name: &str, container: &ContainerStatus) -> (Phase, Option<Troub
             let last = container.last_state.clone().unwrap_or_default();
             absent(
                 Reason::NodesDown,
-                format!("{name} ends by itself{}", last_words(&last)),
+                format!("{name} keeps exiting{}", exit_summary(&last)),
             )
         }
         Some(reason) => {
             let why = waiting.message.unwrap_or_default();
             absent(
                 Reason::CannotStart,
-                format!("{name} can't be started: {reason}: {why}"),
+                format!("{name} cannot start: {reason}: {why}"),
             )
         }
     }
 }
 
-/// How a container ended, as it said itself.
-fn last_words(state: &ContainerState) -> String {
+/// Formats a container's exit status and the last line of its termination message.
+fn exit_summary(state: &ContainerState) -> String {
     let Some(ended) = &state.terminated else {
         return String::new();
     };
     let reason = ended.reason.as_deref().unwrap_or("Error");
-    let words = ended.message.as_deref().unwrap_or_default();
-    let last = words.lines().rev().find(|line| !line.trim().is_empty());
+    let message = ended.message.as_deref().unwrap_or_default();
+    let last = message.lines().rev().find(|line| !line.trim().is_empty());
     let last = last.map(|line| format!(": {line}")).unwrap_or_default();
     format!(" with status {} ({reason}){last}", ended.exit_code)
 }
@@ -171,52 +175,54 @@ fn unschedulable(pod: &Pod) -> Option<String> {
         .then(|| scheduled.message.clone().unwrap_or_default())
 }
 
-/// How the node's process ended last, if it has.
-fn last_end(pod: &Pod) -> Option<&ContainerStateTerminated> {
+/// Returns the most recent termination of the node's process.
+fn last_termination(pod: &Pod) -> Option<&ContainerStateTerminated> {
     let node = container(pod)?;
     let mut states = [&node.state, &node.last_state].into_iter().flatten();
     states.find_map(|state| state.terminated.as_ref())
 }
 
-/// Whether the node's process ended last with the word that its disk is good for nothing any more. Started again it says so again.
+/// Whether the node's process last exited with the status that marks its volume as permanently
+/// unusable. A restart would fail in the same way.
 #[must_use]
 pub fn is_retired(pod: &Pod) -> bool {
-    last_end(pod).is_some_and(|end| end.exit_code == RETIRED_STATUS)
+    last_termination(pod).is_some_and(|end| end.exit_code == RETIRED_STATUS)
 }
 
-/// Whether the node's process, if it has ended, had run for a while before and is started again at once. Where it has ended again and again its
-/// worker waits longer each time.
+/// Whether the kubelet is expected to restart the process promptly and successfully: it is not in a
+/// crash loop, and its last run, if any, lasted at least a minute.
 #[must_use]
-pub fn comes_back(pod: &Pod) -> bool {
+pub fn will_restart(pod: &Pod) -> bool {
     let waits_for = |node: &ContainerStatus| node.state.as_ref()?.waiting.as_ref()?.reason.clone();
     let ran = |end: &ContainerStateTerminated| {
         let (from, to) = (end.started_at.as_ref()?, end.finished_at.as_ref()?);
         Some(to.0.duration_since(from.0))
     };
     container(pod).and_then(waits_for).as_deref() != Some(BACK_OFF)
-        && last_end(pod)
+        && last_termination(pod)
             .and_then(ran)
-            .is_none_or(|ran| ran >= RUNS_FOR)
+            .is_none_or(|ran| ran >= STABLE_UPTIME)
 }
 
-/// For how long the node's process has run, if it does.
+/// Returns the uptime of the node's process, if it is running.
 #[must_use]
 pub fn runs_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
     let running = container(pod)?.state.as_ref()?.running.as_ref()?;
     let since = running.started_at.as_ref()?.0;
-    // A worker's clock may be ahead.
+    // The clock of the Kubernetes node may be ahead.
     Some(Duration::try_from(now.duration_since(since)).unwrap_or_default())
 }
 
-/// What a person can do about a pod that was told to end, on a worker that doesn't answer, where a cluster is to be made under its name.
+/// Describes a terminating pod on an unreachable Kubernetes node, whose name a new cluster needs.
+/// Returns `None` if the pod is not terminating or not scheduled.
 #[must_use]
-pub fn in_the_way(pod: &Pod) -> Option<Trouble> {
+pub fn stuck_terminating(pod: &Pod) -> Option<Trouble> {
     pod.metadata.deletion_timestamp.as_ref()?;
     let kube_node = pod.spec.as_ref()?.node_name.as_deref()?;
     let name = pod.metadata.name.as_deref().unwrap_or_default();
     let message = format!(
-        "{name} was told to end and hangs on worker {kube_node}, which does not answer: the cluster can't be made before it has gone; start that worker, \
-         or delete its Node (`kubectl delete node {kube_node}`)"
+        "{name} is stuck terminating on the unreachable Kubernetes node {kube_node}, and blocks the creation of the cluster: start that Kubernetes node, \
+         or delete it (`kubectl delete node {kube_node}`)"
     );
     Some(Trouble {
         reason: Reason::CannotStart,
@@ -224,7 +230,7 @@ pub fn in_the_way(pod: &Pod) -> Option<Trouble> {
     })
 }
 
-/// Whether Services send requests there.
+/// Whether Services route requests to the pod.
 #[must_use]
 pub fn is_ready(pod: &Pod) -> bool {
     let conditions = pod
@@ -238,20 +244,21 @@ pub fn is_ready(pod: &Pod) -> bool {
             .any(|condition| condition.type_ == "Ready" && condition.status == "True")
 }
 
-/// Whether the pod was made from another template than the `StatefulSet` has now, as far as its controller has seen it.
+/// Whether the pod was created from an earlier template of the `StatefulSet`. It is false until the
+/// controller has observed the latest generation.
 #[must_use]
-pub fn is_of_an_older_template(pod: &Pod, set: &StatefulSet) -> bool {
+pub fn has_outdated_template(pod: &Pod, set: &StatefulSet) -> bool {
     let Some(status) = &set.status else {
         return false;
     };
-    let made_of = names::label(&pod.metadata, "controller-revision-hash");
+    let pod_revision = names::label(&pod.metadata, "controller-revision-hash");
     status.observed_generation == set.metadata.generation
         && status.update_revision.is_some()
-        && made_of.is_some()
-        && status.update_revision.as_deref() != made_of
+        && pod_revision.is_some()
+        && status.update_revision.as_deref() != pod_revision
 }
 
-/// As what the process was started.
+/// Returns the revision with which the pod was started.
 #[must_use]
 pub fn revision(pod: &Pod) -> Option<String> {
     names::annotation(&pod.metadata, names::REVISION).map(str::to_owned)
@@ -281,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_container_that_runs_is_there() {
+    fn derives_the_phase_from_the_container_state() {
         for (state, expected) in [
             (json!({"running": {}}), Phase::Running),
             (
@@ -302,9 +309,9 @@ mod tests {
     }
 
     #[test]
-    fn what_admission_puts_beside_a_node_is_not_taken_for_it() {
+    fn ignores_sidecars() {
         let one = |name: &str, state: serde_json::Value| json!({"name": name, "image": "i", "imageID": "", "ready": true, "restartCount": 0, "state": state});
-        // Kubelets tell them by name.
+        // The kubelet sorts container statuses by name.
         let (mesh, node) = (
             one("mesh", json!({"running": {}})),
             one("node", json!({"terminated": {"exitCode": 65}})),
@@ -315,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retired_disk_is_known_by_how_the_container_ended_last() {
+    fn detects_a_retired_disk_from_the_last_exit_status() {
         let ended = |status: i32| json!({"terminated": {"exitCode": status}});
         let (waits, runs) = (
             json!({"waiting": {"reason": "CrashLoopBackOff"}}),
@@ -338,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ends_soon_or_again_and_again_does_not_come_back() {
+    fn no_restart_is_expected_after_an_early_exit_or_a_crash_loop() {
         let ended = |at: &str| json!({"terminated": {"exitCode": 1, "startedAt": "2026-11-23T12:00:00Z", "finishedAt": at}});
         let waits = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         let (soon, late) = (ended("2026-11-23T12:00:59Z"), ended("2026-11-23T12:01:00Z"));
@@ -353,16 +360,16 @@ mod tests {
                 "name": "node", "image": "i", "imageID": "", "ready": false, "restartCount": 1,
                 "state": state, "lastState": last_state,
             }]}));
-            assert_eq!(comes_back(&pod), expected, "{state} {last_state}");
+            assert_eq!(will_restart(&pod), expected, "{state} {last_state}");
         }
         assert!(
-            comes_back(&pod(json!({"phase": "Pending"}))),
+            will_restart(&pod(json!({"phase": "Pending"}))),
             "nothing is known"
         );
     }
 
     #[test]
-    fn a_container_tells_how_long_its_process_has_run() {
+    fn reports_the_uptime() {
         let running = json!({"running": {"startedAt": "1970-01-01T00:01:00Z"}});
         let ended = json!({"terminated": {"exitCode": 1, "startedAt": "1970-01-01T00:01:00Z"}});
         for (state, seconds, expected) in [
@@ -378,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_should_have_ended_long_ago_is_out_of_reach() {
+    fn an_overdue_terminating_pod_is_unknown() {
         let mut pod = with_container(&json!({"running": {}}));
         pod.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
         for (seconds, expected) in [
@@ -393,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_is_not_made_for_minutes_keeps_nobody_waiting() {
+    fn container_creation_times_out() {
         let at = |seconds| Time(Timestamp::from_second(seconds).expect("in range"));
         let scheduled =
             json!({"type": "PodScheduled", "status": "True", "lastTransitionTime": at(100)});
@@ -411,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_refused_is_told_after_a_while() {
+    fn reports_a_missing_pod_after_a_delay() {
         let set = |status: serde_json::Value| -> StatefulSet {
             let spec = json!({"replicas": 1, "selector": {}, "serviceName": "s", "template": {}});
             let set = json!({"metadata": {"generation": 2}, "spec": spec, "status": status});
@@ -427,18 +434,18 @@ mod tests {
             !lacks_pod(&set(json!({"observedGeneration": 1, "replicas": 0}))),
             "not seen yet"
         );
-        let told = |seconds| {
+        let trouble_after = |seconds| {
             let now = Timestamp::from_second(seconds).expect("in range");
             failed_create("rides-4", Timestamp::UNIX_EPOCH, now).1
         };
-        assert_eq!(told(15), None);
-        let trouble = told(16).expect("trouble");
+        assert_eq!(trouble_after(15), None);
+        let trouble = trouble_after(16).expect("trouble");
         assert_eq!(trouble.reason, Reason::CannotStart);
         assert!(trouble.message.contains("describe statefulset rides-4"));
     }
 
     #[test]
-    fn troubles_tell_what_was_said_last() {
+    fn messages_include_the_cause() {
         let (_, trouble) = of(&with_container(
             &json!({"waiting": {"reason": "CrashLoopBackOff"}}),
         ));
@@ -446,7 +453,7 @@ mod tests {
         assert_eq!(trouble.reason, Reason::NodesDown);
         assert_eq!(
             trouble.message,
-            "rides-1-0 ends by itself with status 74 (Error): kv-node: disk"
+            "rides-1-0 keeps exiting with status 74 (Error): kv-node: disk"
         );
         let conditions = json!([{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes"}]);
         let (phase, trouble) = of(&pod(json!({"phase": "Pending", "conditions": conditions})));

@@ -38,8 +38,8 @@ pub fn pending_resize(volume: &PersistentVolumeClaim, pod: &Pod) -> Option<Strin
         return None;
     }
     let size = claim(volume).request.to_string();
-    let is_told = names::annotation(&pod.metadata, names::VOLUME_BYTES) == Some(&size);
-    (!is_told).then_some(size)
+    let is_annotated = names::annotation(&pod.metadata, names::VOLUME_BYTES) == Some(&size);
+    (!is_annotated).then_some(size)
 }
 
 #[cfg(test)]
@@ -59,8 +59,8 @@ mod tests {
             }))
             .expect("a claim")
         };
-        let pod = |told: Option<&str>| -> Pod {
-            let annotations = told.map(|told| json!({names::VOLUME_BYTES: told}));
+        let pod = |size: Option<&str>| -> Pod {
+            let annotations = size.map(|size| json!({names::VOLUME_BYTES: size}));
             serde_json::from_value(json!({"metadata": {"annotations": annotations}}))
                 .expect("a pod")
         };

@@ -1,4 +1,5 @@
-//! What watches tell a queue. None of them may keep it from the others: neither one that fails, nor an object that can't be read.
+//! Helpers that feed watch events into a work queue. Neither a failing watch nor an unreadable
+//! object may delay the events of other watches.
 
 use std::convert::identity;
 use std::fmt::Debug;
@@ -15,24 +16,26 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
-/// Says that a watch has shown what there is. A store can be waited for too, but wakes only who asked it last.
+/// Signals that a watch has completed its initial list. A `Store` can also be awaited, but it wakes
+/// only the most recent waiter.
 #[derive(Clone, Debug, Default)]
 pub struct Listed(Arc<tokio::sync::watch::Sender<bool>>);
 
 impl Listed {
-    /// From now on nobody waits.
+    /// Wakes all waiters, and lets later ones return at once.
     pub fn notify(&self) {
         self.0.send_replace(true);
     }
 
-    /// Returns once it was told.
+    /// Waits until [`Self::notify`] has been called.
     pub async fn wait(&self) {
-        // What tells it lives as long as this.
+        // This cannot fail, because `self` keeps the sender alive.
         let _ = self.0.subscribe().wait_for(|is_listed| *is_listed).await;
     }
 }
 
-/// Each watch pauses by itself after a failure. Their queue must not pause besides: what the others tell would wait.
+/// A zero backoff for the work queue. Each watch backs off by itself after a failure, and a backoff
+/// of the queue would delay the events of the other watches.
 #[derive(Debug)]
 pub struct NoPause;
 
@@ -48,7 +51,8 @@ impl Backoff for NoPause {
     fn reset(&mut self) {}
 }
 
-/// What has changed, told once the cache has it: who is woken by it must find it there. After a list that is all there is.
+/// Yields each changed object after the cache has been updated, so that the triggered reconcile
+/// sees the change. After a list, it yields every cached object.
 pub fn changes<K>(
     events: impl Stream<Item = Result<Event<K>, watcher::Error>> + Send + 'static,
     cache: Store<K>,
@@ -71,8 +75,9 @@ where
     })
 }
 
-/// Watches a kind that people write. An object that can't be read, since it has fields of a newer definition, is left alone and told, as if it were not
-/// there; `blank` makes one of its metadata.
+/// Watches a kind that users write. An object that cannot be deserialized, for example because it
+/// has fields of a newer CRD, is logged and treated as deleted. `blank` builds a placeholder object
+/// from its metadata.
 pub fn readable<K>(
     api: Api<DeserializeGuard<K>>,
     blank: fn(ObjectMeta) -> K,
@@ -92,21 +97,21 @@ where
     let read = |DeserializeGuard(object): DeserializeGuard<K>| {
         object.map_err(|unread| (blank(unread.metadata), unread.error))
     };
-    let notify = |(object, why): (K, String)| {
+    let warn = |(object, why): (K, String)| {
         tracing::warn!(
             kind = %K::kind(&()),
             name = object.name_any(),
             namespace = object.namespace(),
             why,
-            "an object can't be read and is left alone: take the field out, or bring this operator up to date"
+            "ignoring an object that cannot be parsed: remove the unknown field, or upgrade the operator"
         );
         object
     };
     match event {
         Event::Init => Some(Event::Init),
         Event::InitDone => Some(Event::InitDone),
-        Event::InitApply(object) => read(object).map_err(notify).ok().map(Event::InitApply),
-        Event::Apply(object) => Some(match read(object).map_err(notify) {
+        Event::InitApply(object) => read(object).map_err(warn).ok().map(Event::InitApply),
+        Event::Apply(object) => Some(match read(object).map_err(warn) {
             Ok(object) => Event::Apply(object),
             Err(object) => Event::Delete(object),
         }),
@@ -139,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_who_wait_for_a_list_are_woken() {
+    async fn wakes_all_waiters() {
         let listed = Listed::default();
         let waiting = [(); 3].map(|()| {
             let listed = listed.clone();
@@ -148,13 +153,13 @@ mod tests {
         tokio::task::yield_now().await;
         listed.notify();
         for task in waiting {
-            task.await.expect("it ends");
+            task.await.expect("the task finishes");
         }
         listed.wait().await;
     }
 
     #[tokio::test]
-    async fn who_is_woken_finds_in_the_cache_what_woke_it() {
+    async fn yields_changes_after_the_cache_is_updated() {
         let (cache, writer) = reflector::store::<Service>();
         let events = [
             Event::Init,
@@ -166,13 +171,13 @@ mod tests {
         ];
         let events = stream::iter(events.map(Ok)).reflect(writer);
         let mut changes = pin!(changes(events, cache.clone()));
-        let mut told = Vec::new();
+        let mut seen = Vec::new();
         while let Some(changed) = changes.next().await {
             let name = changed.expect("no failure").name_any();
-            let is_there = cache.get(&ObjectRef::new(&name).within("there")).is_some();
-            told.push((name, is_there));
+            let is_cached = cache.get(&ObjectRef::new(&name).within("there")).is_some();
+            seen.push((name, is_cached));
         }
         let expected = [("a", true), ("b", true), ("c", true), ("a", false)];
-        assert_eq!(told, expected.map(|(name, is)| (name.to_owned(), is)));
+        assert_eq!(seen, expected.map(|(name, is)| (name.to_owned(), is)));
     }
 }

@@ -10,19 +10,19 @@ use kv_ring::NodeId;
 use super::KubernetesPlatform;
 use crate::crd::condition::Reason;
 use crate::model::Phase;
-use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::inventory::applied_settings;
 use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{api, names, pod_state};
 
 impl KubernetesPlatform {
     /// Whether a stopped node keeps its old template instead of starting with this revision.
-    pub(super) fn is_left_alone(&self, id: NodeId, revision: &str) -> bool {
+    pub(super) fn keeps_old_template(&self, id: NodeId, revision: &str) -> bool {
         let mut members = self.observer.members();
         let Some(own) = members.remove(&id) else {
             return false;
         };
         let group = own.group.clone();
-        self.comes_back(id, own)
+        self.will_restart(id, own)
             && members.iter().any(|(&id, member)| {
                 let revision = (member.group == group).then_some(revision);
                 self.is_canary(id, member, revision)
@@ -32,7 +32,7 @@ impl KubernetesPlatform {
     /// Whether Kubernetes is expected to restart a node successfully: its pod was deleted, or its
     /// process exited after running for a while. A node that exits soon after starting, is in a
     /// crash loop or cannot start does not qualify.
-    fn comes_back(&self, id: NodeId, member: NodeRef) -> bool {
+    fn will_restart(&self, id: NodeId, member: NodeRef) -> bool {
         let set = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
@@ -40,8 +40,8 @@ impl KubernetesPlatform {
             .observer
             .cached(&self.observer.caches.pods, &member.name_of_pod());
         let trouble = self.observer.object(id, member).0.trouble;
-        running_as(set.as_deref()).0 > 0
-            && pod.is_none_or(|pod| pod_state::comes_back(&pod))
+        applied_settings(set.as_deref()).0 > 0
+            && pod.is_none_or(|pod| pod_state::will_restart(&pod))
             && trouble.is_none_or(|trouble| trouble.reason != Reason::CannotStart)
     }
 
@@ -53,12 +53,12 @@ impl KubernetesPlatform {
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
         let object = self.observer.object(id, member.clone()).0;
-        if running_as(set.as_deref()).0 == 0 || self.observer.finds_no_room(&object) {
+        if applied_settings(set.as_deref()).0 == 0 || self.observer.was_never_scheduled(&object) {
             return false;
         }
         // The watches may not show a recent write yet.
-        let given = self.set_up.get(&id);
-        if given.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
+        let delivered = self.set_up.get(&id);
+        if delivered.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
             return true;
         }
         if object.phase == Phase::Running {
@@ -70,9 +70,10 @@ impl KubernetesPlatform {
             self.observer.desired.drain_seconds,
         );
         let is_new = |meta: &ObjectMeta| {
-            let noted = names::annotation(meta, names::REVISION).unwrap_or_default();
+            let revision_tag = names::annotation(meta, names::REVISION).unwrap_or_default();
             names::annotation(meta, names::TEMPLATE) == Some(&digest)
-                && revision.is_none_or(|revision| self.observer.revision_of(noted) == revision)
+                && revision
+                    .is_none_or(|revision| self.observer.revision_of(revision_tag) == revision)
         };
         let pod = self
             .observer

@@ -15,15 +15,15 @@ use super::KubernetesPlatform;
 use crate::model::Certify;
 use crate::platform::kubernetes::certificates::{files, text};
 use crate::platform::kubernetes::identity::IdentitySecret;
-use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::inventory::applied_settings;
 use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, names};
 
 /// How long a node may take to load its certificates before they are delivered again.
-const GIVEN_KEPT: Duration = Duration::from_secs(10);
+const REDELIVERY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The certificate state that was last delivered to each node, and when.
-pub(super) type Given = BTreeMap<NodeId, (String, Instant)>;
+pub(super) type Deliveries = BTreeMap<NodeId, (String, Instant)>;
 
 impl KubernetesPlatform {
     /// Applies one step of a rotation.
@@ -32,9 +32,9 @@ impl KubernetesPlatform {
     /// A request failed, or a certificate could not be issued.
     pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
         let after = match step {
-            Certify::Give(ids) => return self.give(ids).await,
+            Certify::Give(ids) => return self.deliver(ids).await,
             step => {
-                let offered = self.observer.offered_pair();
+                let offered = self.observer.supplied_pair();
                 // If the spec names a Secret, no CA is generated in its place.
                 let is_named = self.observer.desired.tls.secret_name.is_some();
                 if *step == Certify::TrustNext && is_named && offered.is_none() {
@@ -42,7 +42,7 @@ impl KubernetesPlatform {
                 }
                 self.observer
                     .own()?
-                    .certified(step, &self.observer.desired, offered)?
+                    .after_rotation_step(step, &self.observer.desired, offered)?
             }
         };
         let Some(secret) = after else {
@@ -52,7 +52,7 @@ impl KubernetesPlatform {
         match self.writer.replace(&secret).await {
             Ok(replaced) => {
                 self.observer
-                    .note_identity(Some(IdentitySecret::read(replaced)?));
+                    .cache_identity(Some(IdentitySecret::read(replaced)?));
                 Ok(())
             }
             Err(error) => {
@@ -62,51 +62,56 @@ impl KubernetesPlatform {
         }
     }
 
-    async fn give(&mut self, ids: &BTreeSet<NodeId>) -> Result<(), Error> {
-        let mark = self.observer.own()?.issue_mark();
-        self.given.retain(|_, (_, at)| at.elapsed() < GIVEN_KEPT);
-        let is_new = |id: &NodeId| self.given.get(id).is_none_or(|(given, _)| *given != mark);
+    async fn deliver(&mut self, ids: &BTreeSet<NodeId>) -> Result<(), Error> {
+        let mark = self.observer.own()?.issuer_marker();
+        self.delivered
+            .retain(|_, (_, at)| at.elapsed() < REDELIVERY_INTERVAL);
+        let is_new = |id: &NodeId| {
+            self.delivered
+                .get(id)
+                .is_none_or(|(delivered, _)| *delivered != mark)
+        };
         let due: Vec<NodeId> = ids.iter().copied().filter(is_new).collect();
         if due.is_empty() {
             return Ok(());
         }
         // Nodes must not receive certificates from a state that another operator has left.
         self.reload_identity().await?;
-        let mark = self.observer.own()?.issue_mark();
+        let mark = self.observer.own()?.issuer_marker();
         let mut members = self.observer.members();
         for id in due {
             if let Some(member) = members.remove(&id) {
-                self.give_one(&member, &mark).await?;
+                self.deliver_to(&member, &mark).await?;
             }
-            self.given.insert(id, (mark.clone(), Instant::now()));
+            self.delivered.insert(id, (mark.clone(), Instant::now()));
         }
         Ok(())
     }
 
-    async fn give_one(&mut self, member: &NodeRef, mark: &str) -> Result<(), Error> {
-        let there = self.observer.reader.secret(&member.name).await?;
-        let there = there.filter(|there| self.observer.is_of_node(there, member));
-        if let Some(config) = text(there.as_ref(), "node.json") {
+    async fn deliver_to(&mut self, member: &NodeRef, mark: &str) -> Result<(), Error> {
+        let existing = self.observer.reader.secret(&member.name).await?;
+        let existing = existing.filter(|existing| self.observer.is_of_node(existing, member));
+        if let Some(config) = text(existing.as_ref(), "node.json") {
             let files = files(
                 self.observer.own()?,
-                there.as_ref(),
+                existing.as_ref(),
                 member,
                 &self.observer.desired,
                 config,
             )?;
             let secret = objects::node_secret(&self.observer.desired, member, files);
-            self.writer.apply(&secret, there.as_ref()).await?;
+            self.writer.apply(&secret, existing.as_ref()).await?;
         } else {
             let set = self
                 .observer
                 .cached(&self.observer.caches.stateful_sets, &member.name);
-            let (replicas, noted, drain) = running_as(set.as_deref());
+            let (replicas, revision_tag, drain) = applied_settings(set.as_deref());
             if replicas == 0 {
                 // The node was never started. It gets its Secret when it starts.
                 return Ok(());
             }
             // The node's Secret was deleted.
-            let revision = self.observer.revision_of(&noted);
+            let revision = self.observer.revision_of(&revision_tag);
             let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
             self.apply_secret(member, &revision, drain).await?;
         }
@@ -125,7 +130,7 @@ impl KubernetesPlatform {
                 tracing::debug!(
                     pod,
                     error = &error as &dyn std::error::Error,
-                    "not annotated"
+                    "cannot annotate the pod to refresh its certificates"
                 );
                 Ok(())
             }

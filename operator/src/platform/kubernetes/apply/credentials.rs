@@ -18,7 +18,7 @@ impl KubernetesPlatform {
     pub(super) async fn repair_credentials(&mut self) -> Result<(), Error> {
         match self.access_keys().await {
             // Running nodes keep their keys. The next start of a node reports the error.
-            Err(error) if error.class() == Class::Refused => self.observer.note_keys(&[], false),
+            Err(error) if error.class() == Class::Refused => self.observer.cache_keys(&[], false),
             result => result.map(|_| ()),
         }
     }
@@ -32,7 +32,7 @@ impl KubernetesPlatform {
             Some(name) => vec![self.ensure_access_key(name).await?],
             None => Vec::new(),
         };
-        self.observer.note_keys(&keys, false)?;
+        self.observer.cache_keys(&keys, false)?;
         Ok(keys)
     }
 
@@ -41,17 +41,17 @@ impl KubernetesPlatform {
         let secret = match self.observer.reader.secret(&name).await? {
             Some(secret) if is_generated => self.correct_owner(secret).await?,
             Some(secret) => secret,
-            None if is_generated => self.make_credentials(&name).await?,
+            None if is_generated => self.create_credentials(&name).await?,
             None => {
                 return Err(Error::Credentials {
                     name,
-                    what: "it does not exist",
+                    what: "does not exist",
                 });
             }
         };
         access_key(&secret).ok_or(Error::Credentials {
             name,
-            what: "one is missing or empty",
+            what: "has a missing or empty entry",
         })
     }
 
@@ -84,7 +84,7 @@ impl KubernetesPlatform {
     /// Creates the Secret, with names and formats that a pod can use as environment variables for
     /// an AWS SDK. If nodes already use a generated pair, the Secret was deleted, and that pair is
     /// restored so that clients keep working.
-    async fn make_credentials(&self, name: &str) -> Result<Secret, Error> {
+    async fn create_credentials(&self, name: &str) -> Result<Secret, Error> {
         let random = |chars: usize| -> String {
             const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
             (0..chars)
@@ -109,7 +109,7 @@ impl KubernetesPlatform {
         let data = pair.into_iter().chain(account);
         let data = data.map(|(key, text)| (key.to_owned(), ByteString(text.into_bytes())));
         let secret = Secret {
-            metadata: objects::kept_meta(
+            metadata: objects::retained_meta(
                 &self.observer.desired,
                 name.to_owned(),
                 self.observer.is_formed(),
@@ -118,8 +118,8 @@ impl KubernetesPlatform {
             type_: Some("Opaque".to_owned()),
             ..Secret::default()
         };
-        if let Some(made) = self.writer.create(&secret).await? {
-            return Ok(made);
+        if let Some(created) = self.writer.create(&secret).await? {
+            return Ok(created);
         }
         self.observer
             .reader

@@ -16,7 +16,7 @@ impl KubernetesPlatform {
     /// A request failed. The error is a conflict if the Secret changed after it was observed.
     pub(super) async fn repair_identity(&mut self) -> Result<(), Error> {
         if self.observer.is_identity_deleted {
-            let secret = self.observer.own()?.anew();
+            let secret = self.observer.own()?.for_recreation();
             let name = secret.name_any();
             let Some(created) = self.writer.create(&secret).await? else {
                 // Another operator or an administrator restored it first.
@@ -24,16 +24,18 @@ impl KubernetesPlatform {
             };
             tracing::warn!(
                 secret = name,
-                "the cluster's identity was deleted, and is made again as it was"
+                "the identity Secret was deleted, and has been restored from memory"
             );
             self.observer
-                .note_identity(Some(IdentitySecret::read(created)?));
+                .cache_identity(Some(IdentitySecret::read(created)?));
         }
         let own = self.observer.own().ok();
-        if let Some(secret) = own.and_then(|kept| kept.adopted(&self.observer.desired)) {
+        if let Some(secret) =
+            own.and_then(|stored_identity| stored_identity.adopted(&self.observer.desired))
+        {
             let replaced = self.writer.replace(&secret).await?;
             self.observer
-                .note_identity(Some(IdentitySecret::read(replaced)?));
+                .cache_identity(Some(IdentitySecret::read(replaced)?));
         }
         Ok(())
     }
@@ -45,8 +47,8 @@ impl KubernetesPlatform {
     }
 
     pub(super) async fn keep_identity(&mut self, cluster_id: &str) -> Result<(), Error> {
-        if let Some(kept) = self.observer.kept() {
-            return if kept.file.cluster_id == cluster_id {
+        if let Some(stored_identity) = self.observer.stored_identity() {
+            return if stored_identity.file.cluster_id == cluster_id {
                 Ok(())
             } else {
                 Err(Error::IdentityTaken {
@@ -57,17 +59,17 @@ impl KubernetesPlatform {
         let secret = identity::make(
             &self.observer.desired,
             cluster_id,
-            self.observer.offered_pair(),
+            self.observer.supplied_pair(),
         )?;
-        let is_made = self.writer.create(&secret).await?.is_some();
+        let is_created = self.writer.create(&secret).await?.is_some();
         // If another operator created an identity first, the next reconcile continues with that
         // one.
         self.reload_identity().await?;
-        if is_made
+        if is_created
             || self
                 .observer
-                .kept()
-                .is_some_and(|kept| kept.file.cluster_id == cluster_id)
+                .stored_identity()
+                .is_some_and(|stored_identity| stored_identity.file.cluster_id == cluster_id)
         {
             Ok(())
         } else {
@@ -94,7 +96,7 @@ impl KubernetesPlatform {
             self.observer.identity = None;
         }
         self.observer
-            .note_identity(Some(IdentitySecret::read(replaced?)?));
+            .cache_identity(Some(IdentitySecret::read(replaced?)?));
         // The credentials need their final owner too, which the next observation detects.
         self.observer.keys = None;
         Ok(())
@@ -107,16 +109,16 @@ impl KubernetesPlatform {
         old_id: &str,
         cluster_id: &str,
     ) -> Result<(), Error> {
-        let kept = self.observer.own()?;
-        if kept.file.cluster_id != old_id {
+        let stored_identity = self.observer.own()?;
+        if stored_identity.file.cluster_id != old_id {
             return Err(Error::IdentityTaken {
                 name: names::identity(&self.observer.desired.name),
             });
         }
-        let secret = kept.reinitialized(
+        let secret = stored_identity.reinitialized(
             &self.observer.desired,
             cluster_id,
-            self.observer.offered_pair(),
+            self.observer.supplied_pair(),
         )?;
         let ids: Vec<NodeId> = self.observer.members().into_keys().collect();
         for id in ids {
@@ -124,7 +126,7 @@ impl KubernetesPlatform {
         }
         let replaced = self.writer.replace(&secret).await?;
         self.observer
-            .note_identity(Some(IdentitySecret::read(replaced)?));
+            .cache_identity(Some(IdentitySecret::read(replaced)?));
         Ok(())
     }
 }

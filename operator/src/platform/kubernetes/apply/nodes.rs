@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::KubernetesPlatform;
 use crate::model::{DesiredMember, Phase};
-use crate::platform::kubernetes::inventory::running_as;
+use crate::platform::kubernetes::inventory::applied_settings;
 use crate::platform::kubernetes::names::{self, port};
 use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, api, certificates, error, pod_state};
@@ -18,11 +18,11 @@ use crate::platform::node_config::{
 
 /// How long a disruption budget may block an eviction before that is reported. A relaxed budget
 /// takes effect only after the disruption controller has seen it.
-const HELD_TIMEOUT: Duration = Duration::from_secs(30);
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An eviction that the disruption budget blocks, with the times of the first and the last attempt.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Held {
+pub(super) struct EvictionBlocked {
     id: NodeId,
     first: Instant,
     last: Instant,
@@ -44,7 +44,7 @@ impl KubernetesPlatform {
                 group: member.group.clone(),
             };
             let done = self.prepare_one(cluster_id, &member).await;
-            self.note_refusal(NodeId(member.id), &done);
+            self.record_rejection(NodeId(member.id), &done);
             all = all.and(done);
         }
         all
@@ -61,14 +61,14 @@ impl KubernetesPlatform {
         self.set_up.remove(&NodeId(member.id));
         let is_formed = self.observer.is_formed();
         self.apply_volume(cluster_id, member, is_formed).await?;
-        let there = self
+        let existing = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
         // An existing node keeps its replica count and its revision.
-        let (replicas, revision, drain) = running_as(there.as_deref());
+        let (replicas, revision, drain) = applied_settings(existing.as_deref());
         let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
         let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
-        self.writer.apply(&set, there.as_deref()).await?;
+        self.writer.apply(&set, existing.as_deref()).await?;
         Ok(())
     }
 
@@ -78,7 +78,7 @@ impl KubernetesPlatform {
         revision: &str,
         drain_seconds: u32,
     ) -> Result<(), Error> {
-        let there = self.observer.reader.secret(&member.name).await?;
+        let existing = self.observer.reader.secret(&member.name).await?;
         // A node must not start with an identity that another operator has replaced, or on an empty
         // disk after the cluster was bootstrapped.
         self.reload_identity().await?;
@@ -95,7 +95,7 @@ impl KubernetesPlatform {
         let now = self.access_keys().await?;
         let access_keys = self
             .observer
-            .accepted(member, revision, there.as_ref(), now);
+            .accepted(member, revision, existing.as_ref(), now);
         let config = self.node_config(&cluster_id, member, access_keys, drain_seconds);
         let config = serde_json::to_string_pretty(&config).map_err(|source| Error::Json {
             kind: "Secret",
@@ -103,13 +103,13 @@ impl KubernetesPlatform {
         })?;
         let files = certificates::files(
             self.observer.own()?,
-            there.as_ref(),
+            existing.as_ref(),
             member,
             &self.observer.desired,
             config,
         )?;
         let secret = objects::node_secret(&self.observer.desired, member, files);
-        self.writer.apply(&secret, there.as_ref()).await?;
+        self.writer.apply(&secret, existing.as_ref()).await?;
         Ok(())
     }
 
@@ -174,25 +174,32 @@ impl KubernetesPlatform {
         };
         self.set_up
             .retain(|_, (_, at)| at.elapsed() < api::SENT_KEPT);
-        let as_what = |noted: &str| format!("{noted}/{drain_seconds}");
-        let before = self.set_up.get(&id).map(|(as_what, _)| as_what);
-        if before == Some(&as_what(&self.observer.noted(revision))) {
+        let setup_key = |revision_tag: &str| format!("{revision_tag}/{drain_seconds}");
+        let before = self.set_up.get(&id).map(|(setup_key, _)| setup_key);
+        if before == Some(&setup_key(&self.observer.revision_tag(revision))) {
             return Ok(Some(member));
         }
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
         self.apply_secret(&member, revision, drain_seconds).await?;
-        let noted = self.observer.noted(revision);
+        let revision_tag = self.observer.revision_tag(revision);
         // The volume is marked before the pod exists, because a started node may hold data even if
         // the operator crashes next.
         let is_formed = self.observer.is_formed();
         self.apply_volume(&cluster_id, &member, is_formed).await?;
         self.mark_used(&member).await?;
-        let there = self
+        let existing = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
-        let set = objects::stateful_set(&self.observer.desired, &member, &noted, drain_seconds, 1);
-        self.writer.apply(&set, there.as_deref()).await?;
-        self.set_up.insert(id, (as_what(&noted), Instant::now()));
+        let set = objects::stateful_set(
+            &self.observer.desired,
+            &member,
+            &revision_tag,
+            drain_seconds,
+            1,
+        );
+        self.writer.apply(&set, existing.as_deref()).await?;
+        self.set_up
+            .insert(id, (setup_key(&revision_tag), Instant::now()));
         Ok(Some(member))
     }
 
@@ -202,7 +209,7 @@ impl KubernetesPlatform {
         revision: &str,
         drain_seconds: u32,
     ) -> Result<(), Error> {
-        if self.is_left_alone(id, revision) {
+        if self.keeps_old_template(id, revision) {
             return Ok(());
         }
         let Some(member) = self.set_up(id, revision, drain_seconds).await? else {
@@ -215,11 +222,11 @@ impl KubernetesPlatform {
             return Ok(());
         };
         let is_running = pod_state::phase(Some(&pod), self.observer.now).0 == Phase::Running;
-        let is_outdated = pod_state::revision(&pod) != Some(self.observer.noted(revision))
+        let is_outdated = pod_state::revision(&pod) != Some(self.observer.revision_tag(revision))
             || self
                 .observer
                 .cached(&self.observer.caches.stateful_sets, &member.name)
-                .is_some_and(|set| pod_state::is_of_an_older_template(&pod, &set));
+                .is_some_and(|set| pod_state::has_outdated_template(&pod, &set));
         // A deleted volume would disappear with the pod, so the pod stays until the node is
         // replaced.
         if !is_running && is_outdated && !self.observer.is_doomed(id, &member) {
@@ -245,8 +252,8 @@ impl KubernetesPlatform {
         };
         match self.writer.evict(&pod).await {
             // The budget is relaxed only after the restart lock has been observed.
-            Err(Error::Held { .. }) if self.is_held_for_now(id) => {
-                self.overtaken += 1;
+            Err(Error::EvictionBlocked { .. }) if self.is_briefly_blocked(id) => {
+                self.stale_steps += 1;
                 Ok(())
             }
             result => result,
@@ -254,19 +261,19 @@ impl KubernetesPlatform {
     }
 
     /// Records a blocked eviction, and returns whether it has been blocked for less than
-    /// [`HELD_TIMEOUT`].
-    fn is_held_for_now(&mut self, id: NodeId) -> bool {
+    /// [`BLOCKED_TIMEOUT`].
+    fn is_briefly_blocked(&mut self, id: NodeId) -> bool {
         let before = self
-            .held
-            .filter(|held| held.id == id && held.last.elapsed() < HELD_TIMEOUT);
+            .blocked
+            .filter(|blocked| blocked.id == id && blocked.last.elapsed() < BLOCKED_TIMEOUT);
         let now = Instant::now();
-        let first = before.map_or(now, |held| held.first);
-        self.held = Some(Held {
+        let first = before.map_or(now, |blocked| blocked.first);
+        self.blocked = Some(EvictionBlocked {
             id,
             first,
             last: now,
         });
-        first.elapsed() < HELD_TIMEOUT
+        first.elapsed() < BLOCKED_TIMEOUT
     }
 
     pub(super) async fn stop(&mut self, id: NodeId) -> Result<(), Error> {
@@ -275,10 +282,10 @@ impl KubernetesPlatform {
             return Ok(());
         };
         // If the `StatefulSet` was deleted without its pod, a new one adopts the pod and stops it.
-        let there = self
+        let existing = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
-        self.scale(&member, there.as_deref(), 0).await
+        self.scale(&member, existing.as_deref(), 0).await
     }
 
     /// Scales a node's `StatefulSet` back to one pod. A second pod cannot join the cluster.
@@ -286,11 +293,11 @@ impl KubernetesPlatform {
         let Some(member) = self.observer.members().remove(&id) else {
             return Ok(());
         };
-        let there = self
+        let existing = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
-        match there.filter(|there| running_as(Some(there)).0 > 1) {
-            Some(there) => self.scale(&member, Some(&there), 1).await,
+        match existing.filter(|existing| applied_settings(Some(existing)).0 > 1) {
+            Some(existing) => self.scale(&member, Some(&existing), 1).await,
             None => Ok(()),
         }
     }
@@ -300,41 +307,41 @@ impl KubernetesPlatform {
         let Some(node) = self.observer.failed_create.get_mut(&id) else {
             return;
         };
-        node.asked = self.observer.now;
-        let time = node.asked.to_string();
-        let annotations = [(names::ASKED, time.as_str())];
-        let asked = self
+        node.retried = self.observer.now;
+        let time = node.retried.to_string();
+        let annotations = [(names::RETRIED_AT, time.as_str())];
+        let retried = self
             .writer
             .annotate::<StatefulSet>(&node.name, &annotations);
-        if let Err(error) = asked.await {
+        if let Err(error) = retried.await {
             tracing::debug!(
                 node = node.name,
                 error = &error as &dyn std::error::Error,
-                "no pod is asked for again"
+                "cannot annotate the StatefulSet to retry its pod"
             );
         }
     }
 
     /// Records whether the creation or the start of a node was permanently rejected.
-    pub(super) fn note_refusal(&mut self, id: NodeId, result: &Result<(), Error>) {
+    pub(super) fn record_rejection(&mut self, id: NodeId, result: &Result<(), Error>) {
         let class = result.as_ref().err().map(Error::class);
         if class == Some(error::Class::Refused) {
-            self.observer.refused_nodes.insert(id);
+            self.observer.rejected_nodes.insert(id);
         } else {
-            self.observer.refused_nodes.remove(&id);
+            self.observer.rejected_nodes.remove(&id);
         }
     }
 
     async fn scale(
         &mut self,
         member: &NodeRef,
-        there: Option<&StatefulSet>,
+        existing: Option<&StatefulSet>,
         replicas: i32,
     ) -> Result<(), Error> {
-        let (_, revision, drain) = running_as(there);
+        let (_, revision, drain) = applied_settings(existing);
         let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
         let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
-        self.writer.apply(&set, there).await?;
+        self.writer.apply(&set, existing).await?;
         Ok(())
     }
 
@@ -366,7 +373,7 @@ impl KubernetesPlatform {
             self.writer.delete(&*set).await?;
         }
         self.observer.hosts.remove(&id);
-        self.observer.refused_nodes.remove(&id);
+        self.observer.rejected_nodes.remove(&id);
         self.observer.seeds.remove(&id.0);
         Ok(())
     }

@@ -8,8 +8,8 @@ use kv_proto::client::ClientTls;
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
-use super::certificates::Given;
-use super::nodes::Held;
+use super::certificates::Deliveries;
+use super::nodes::EvictionBlocked;
 use crate::model::{Action, Inventory, ResourceStep};
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::desired::Desired;
@@ -22,11 +22,11 @@ pub struct KubernetesPlatform {
     pub(super) observer: Observer,
     pub(super) writer: Writer,
     /// The number of steps that were dropped because their observation was stale.
-    pub(super) overtaken: u64,
-    pub(super) held: Option<Held>,
+    pub(super) stale_steps: u64,
+    pub(super) blocked: Option<EvictionBlocked>,
     /// The first write of this reconcile that was rejected without failing its step.
-    refused: Option<String>,
-    pub(super) given: Given,
+    rejection: Option<String>,
+    pub(super) delivered: Deliveries,
     /// The revision and the drain time that were last written for each node, and when.
     pub(super) set_up: BTreeMap<NodeId, (String, Instant)>,
 }
@@ -38,17 +38,17 @@ impl KubernetesPlatform {
         Self {
             observer: Observer::new(caches, writer.reader(), desired),
             writer,
-            overtaken: 0,
-            held: None,
-            refused: None,
-            given: Given::new(),
+            stale_steps: 0,
+            blocked: None,
+            rejection: None,
+            delivered: Deliveries::new(),
             set_up: BTreeMap::new(),
         }
     }
 
     /// Sets the desired state and the time for the next reconcile. It sends no request.
     pub fn set_desired(&mut self, desired: Desired, now: Timestamp) {
-        self.refused = None;
+        self.rejection = None;
         let observer = &mut self.observer;
         observer.now = now;
         if observer.desired != desired {
@@ -69,14 +69,14 @@ impl KubernetesPlatform {
     /// Returns the number of attempted writes, excluding those that were permanently rejected.
     #[must_use]
     pub fn writes(&self) -> u64 {
-        self.writer.writes() + self.overtaken
+        self.writer.writes() + self.stale_steps
     }
 
     /// Records a permanent rejection for the status, so that it does not fail the step.
     pub(super) fn tolerate_rejection<T>(&mut self, result: Result<T, Error>) -> Result<(), Error> {
         match result {
             Err(error) if error.class() == error::Class::Refused => {
-                self.refused.get_or_insert_with(|| error.to_string());
+                self.rejection.get_or_insert_with(|| error.to_string());
                 Ok(())
             }
             result => result.map(|_| ()),
@@ -90,8 +90,8 @@ impl KubernetesPlatform {
             objects::client_service(desired),
         ] {
             let observer = &self.observer;
-            let there = observer.cached(&observer.caches.services, &service.name_any());
-            let applied = self.writer.apply(&service, there.as_deref()).await;
+            let existing = observer.cached(&observer.caches.services, &service.name_any());
+            let applied = self.writer.apply(&service, existing.as_deref()).await;
             self.tolerate_rejection(applied)?;
         }
         Ok(())
@@ -100,8 +100,8 @@ impl KubernetesPlatform {
     async fn apply_budget(&mut self, min_available: i32) -> Result<(), Error> {
         let observer = &self.observer;
         let budget = objects::budget(&observer.desired, min_available);
-        let there = observer.cached(&observer.caches.budgets, &budget.name_any());
-        let applied = self.writer.apply(&budget, there.as_deref()).await;
+        let existing = observer.cached(&observer.caches.budgets, &budget.name_any());
+        let applied = self.writer.apply(&budget, existing.as_deref()).await;
         self.tolerate_rejection(applied)
     }
 }
@@ -145,12 +145,12 @@ impl Platform for KubernetesPlatform {
             Action::Certify(step) => self.certify(step).await,
         };
         if let Action::Start { id, .. } = action {
-            self.note_refusal(*id, &result);
+            self.record_rejection(*id, &result);
         }
         match result {
             // The observation was stale. The next reconcile plans again.
-            Err(error) if error.class() == error::Class::Conflict && is_of_a_node(action) => {
-                self.overtaken += 1;
+            Err(error) if error.class() == error::Class::Conflict && is_independent(action) => {
+                self.stale_steps += 1;
                 Ok(())
             }
             result => result,
@@ -176,12 +176,12 @@ impl Platform for KubernetesPlatform {
     }
 
     fn rejected_write(&self) -> Option<&str> {
-        self.refused.as_deref()
+        self.rejection.as_deref()
     }
 }
 
 /// Whether no other step of the same reconcile depends on this action.
-const fn is_of_a_node(action: &Action) -> bool {
+const fn is_independent(action: &Action) -> bool {
     matches!(
         action,
         Action::Start { .. }

@@ -58,18 +58,18 @@ async fn growing_a_volume_writes_only_its_claim() {
         services: Cache::of([]),
         budgets: Cache::of([]),
     };
-    let identity = identity::make(&before, "c-1", None).expect("made");
+    let identity = identity::make(&before, "c-1", None).expect("created");
     let path = "/api/v1/namespaces/there/secrets/rides-identity".to_owned();
     let identity = serde_json::to_value(identity).expect("JSON");
-    let (writer, heard) = recorder::writer([(path, identity)].into());
+    let (writer, requests) = recorder::writer([(path, identity)].into());
     let mut platform = KubernetesPlatform::new(caches, writer, before);
     platform.set_desired(now, Timestamp::UNIX_EPOCH);
     let inventory = platform.observe().await.expect("observed");
-    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    assert!(requests.take().iter().all(|sent| sent.method == "GET"));
     let claims = inventory.resources.expect("resources").claims;
     assert_eq!(claims[&NodeId(1)].request, 1 << 30);
     platform.apply_resource(GROW).await.expect("done");
-    let sent = heard.take();
+    let sent = requests.take();
     let writes = sent.iter().filter(|sent| sent.method != "GET");
     let (volumes, others): (Vec<_>, Vec<_>) =
         writes.partition(|sent| sent.uri.contains("/persistentvolumeclaims/data-rides-1?"));
@@ -83,35 +83,35 @@ async fn growing_a_volume_writes_only_its_claim() {
     );
     assert_eq!(
         grown.body["metadata"]["resourceVersion"], "7",
-        "as it was seen"
+        "the observed version"
     );
     assert!(others.is_empty(), "{others:?}");
 }
 
 /// The result of starting or restarting a node.
-struct Begun {
+struct Started {
     /// The IDs of the access keys that the node accepts.
     accepts: Vec<String>,
     /// The recorded revision and key digest.
-    noted: String,
+    revision_tag: String,
     /// The node's Secret.
     secret: serde_json::Value,
 }
 
 /// Restarts the only node of a cluster with this access key. Also returns the revision that was
 /// observed for the node's previous run, `before`.
-async fn begin(
+async fn restart_with(
     identity: &serde_json::Value,
     key: &str,
-    before: Option<&Begun>,
+    before: Option<&Started>,
     revision: &str,
-) -> (Option<String>, Begun) {
+) -> (Option<String>, Started) {
     let spec = "{nodes: 1, auth: {mode: Secret, secretName: keys}}";
     let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");
     let desired = of_spec(spec);
     let member = member();
-    let noted = before.map_or("", |before| before.noted.as_str());
-    let set = objects::stateful_set(&desired, &member, noted, 10, 1);
+    let revision_tag = before.map_or("", |before| before.revision_tag.as_str());
+    let set = objects::stateful_set(&desired, &member, revision_tag, 10, 1);
     let pod = before.map(|_| Pod {
         metadata: ObjectMeta {
             name: Some(names::pod(&member.name)),
@@ -141,72 +141,81 @@ async fn begin(
         (path("keys"), keys),
     ]);
     stored.extend(before.map(|before| (path("rides-1"), before.secret.clone())));
-    let (writer, heard) = recorder::writer(stored);
+    let (writer, requests) = recorder::writer(stored);
     let mut platform = KubernetesPlatform::new(caches, writer, desired);
-    let seen = platform.observe().await.expect("looked");
+    let seen = platform.observe().await.expect("observed");
     let start = Action::Restart {
         id: NodeId(1),
         revision: revision.to_owned(),
         drain_seconds: 10,
     };
     platform.apply(&start).await.expect("done");
-    let sent = heard.take();
+    let sent = requests.take();
     let last = |what: &str| {
-        let of_it = |sent: &&recorder::Sent| sent.method == "PATCH" && sent.uri.contains(what);
-        sent.iter().rfind(of_it).map(|sent| sent.body.clone())
+        let matches_path =
+            |sent: &&recorder::Sent| sent.method == "PATCH" && sent.uri.contains(what);
+        sent.iter()
+            .rfind(matches_path)
+            .map(|sent| sent.body.clone())
     };
     let secret = last("/secrets/rides-1?").or(before.map(|before| before.secret.clone()));
-    let secret = secret.expect("made");
+    let secret = secret.expect("created");
     let files: Secret = serde_json::from_value(secret.clone()).expect("a Secret");
     let config = certificates::text(Some(&files), "node.json").expect("a configuration");
     let config: NodeConfig = serde_json::from_str(&config).expect("read");
     let ids = config.auth.access_keys.into_iter().map(|key| key.id);
-    let noted = last("/statefulsets/rides-1?").map(|set| {
-        let noted = &set["spec"]["template"]["metadata"]["annotations"][names::REVISION];
-        noted.as_str().expect("noted").to_owned()
+    let revision_tag = last("/statefulsets/rides-1?").map(|set| {
+        let revision_tag = &set["spec"]["template"]["metadata"]["annotations"][names::REVISION];
+        revision_tag.as_str().expect("noted").to_owned()
     });
-    let begun = Begun {
+    let started = Started {
         accepts: ids.collect(),
-        noted: noted.unwrap_or_else(|| before.expect("as before").noted.clone()),
+        revision_tag: revision_tag
+            .unwrap_or_else(|| before.expect("as before").revision_tag.clone()),
         secret,
     };
-    (seen.nodes[&NodeId(1)].started_revision.clone(), begun)
+    (seen.nodes[&NodeId(1)].started_revision.clone(), started)
 }
 
 #[tokio::test]
 async fn old_keys_are_accepted_until_the_next_spec_change() {
-    let identity = identity::make(&desired("1Gi"), "c-1", None).expect("made");
-    let kept = IdentitySecret::read(identity).expect("read");
-    let formed = kept.formed(&desired("1Gi"), [1].into()).expect("made");
+    let identity = identity::make(&desired("1Gi"), "c-1", None).expect("created");
+    let stored_identity = IdentitySecret::read(identity).expect("read");
+    let formed = stored_identity
+        .formed(&desired("1Gi"), [1].into())
+        .expect("created");
     let identity = serde_json::to_value(formed).expect("JSON");
     let runs_as = |revision: &str| Some(revision.to_owned());
-    let (_, first) = begin(&identity, "A", None, "r1").await;
+    let (_, first) = restart_with(&identity, "A", None, "r1").await;
     assert_eq!(first.accepts, ["A"]);
-    let (seen, again) = begin(&identity, "A", Some(&first), "r1").await;
+    let (seen, again) = restart_with(&identity, "A", Some(&first), "r1").await;
     assert_eq!(
         (seen, again.accepts.as_slice()),
         (runs_as("r1"), &["A".to_owned()][..])
     );
-    let (seen, changed) = begin(&identity, "B", Some(&again), "r1").await;
+    let (seen, changed) = restart_with(&identity, "B", Some(&again), "r1").await;
     assert_ne!(seen, runs_as("r1"), "it is outdated");
     assert_eq!(changed.accepts, ["B", "A"]);
-    let (seen, again) = begin(&identity, "B", Some(&changed), "r1").await;
+    let (seen, again) = restart_with(&identity, "B", Some(&changed), "r1").await;
     assert_eq!(seen, runs_as("r1"));
     assert_eq!(
         again.accepts,
         ["B", "A"],
-        "whoever restarts it by chance changes nothing"
+        "an unrelated restart keeps the old key"
     );
-    let (_, next) = begin(&identity, "B", Some(&again), "r2").await;
+    let (_, next) = restart_with(&identity, "B", Some(&again), "r2").await;
     assert_eq!(next.accepts, ["B"]);
 }
 
 /// Returns a bootstrapped cluster with one node. The identity and credentials Secrets are missing.
-async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
+async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Recorded) {
     let desired = desired("1Gi");
-    let kept =
-        IdentitySecret::read(identity::make(&desired, "c-1", None).expect("made")).expect("read");
-    let formed = kept.formed(&desired, [1].into()).expect("made");
+    let stored_identity =
+        IdentitySecret::read(identity::make(&desired, "c-1", None).expect("created"))
+            .expect("read");
+    let formed = stored_identity
+        .formed(&desired, [1].into())
+        .expect("created");
     let caches = Caches {
         stateful_sets: Cache::of([objects::stateful_set(
             &desired,
@@ -228,9 +237,9 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
         }],
     };
     let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, desired);
-    let kept = IdentitySecret::read(formed).expect("read");
-    platform.observer.identity = Some((Instant::now(), Some(kept.clone())));
-    platform.observer.remembered = Some(kept);
+    let stored_identity = IdentitySecret::read(formed).expect("read");
+    platform.observer.identity = Some((Instant::now(), Some(stored_identity.clone())));
+    platform.observer.remembered = Some(stored_identity);
     let mut config = platform.node_config("c-1", &member(), Vec::new(), 10);
     config.auth = auth;
     let config = ByteString(serde_json::to_vec(&config).expect("JSON"));
@@ -240,62 +249,65 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Heard) {
         [("node.json".to_owned(), config)].into(),
     );
     let path = "/api/v1/namespaces/there/secrets/rides-1".to_owned();
-    let (writer, heard) =
+    let (writer, requests) =
         recorder::writer([(path, serde_json::to_value(secret).expect("JSON"))].into());
     platform.observer.reader = writer.reader();
     platform.writer = writer;
-    (platform, heard)
+    (platform, requests)
 }
 
 #[tokio::test]
 async fn restores_a_deleted_identity() {
-    let (mut platform, heard) = running(1).await;
-    let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
+    let (mut platform, requests) = running(1).await;
+    let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("created");
     platform
         .observer
-        .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
+        .cache_identity(Some(IdentitySecret::read(fresh).expect("read")));
     let founders = [NodeId(1)].into();
     platform.mark_formed(&founders).await.expect("marked");
-    heard.take();
-    platform.reload_identity().await.expect("made");
-    let kept = platform.observer.own().expect("kept");
-    assert!(kept.file.is_formed, "as it was last");
-    let sent = heard.take();
+    requests.take();
+    platform.reload_identity().await.expect("created");
+    let stored_identity = platform.observer.own().expect("kept");
+    assert!(
+        stored_identity.file.is_formed,
+        "the last known state is restored"
+    );
+    let sent = requests.take();
     let made = sent
         .iter()
         .find(|sent| sent.method == "POST")
-        .expect("made");
+        .expect("created");
     assert_eq!(made.body["metadata"]["name"], "rides-identity");
     // Another `KvCluster` of the same name does not inherit the identity.
-    let (mut platform, heard) = running(1).await;
+    let (mut platform, requests) = running(1).await;
     platform.observer.desired.uid = "uid-2".into();
-    platform.reload_identity().await.expect("looked");
-    assert!(platform.observer.kept().is_none());
-    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    platform.reload_identity().await.expect("observed");
+    assert!(platform.observer.stored_identity().is_none());
+    assert!(requests.take().iter().all(|sent| sent.method == "GET"));
 }
 
 #[tokio::test]
 async fn restores_deleted_credentials_from_a_node() {
-    let (mut platform, heard) = running(1).await;
-    let keys = platform.access_keys().await.expect("made");
+    let (mut platform, requests) = running(1).await;
+    let keys = platform.access_keys().await.expect("created");
     let [key] = &keys[..] else {
         panic!("{} keys", keys.len());
     };
     assert_eq!((key.id.as_str(), key.secret.as_str()), ("RKVA", "s"));
-    let sent = heard.take();
+    let sent = requests.take();
     let made = sent
         .iter()
         .find(|sent| sent.method == "POST")
-        .expect("made");
+        .expect("created");
     assert_eq!(made.body["metadata"]["name"], "rides-credentials");
 }
 
 #[tokio::test]
 async fn scales_a_stateful_set_back_to_one_pod() {
     for (replicas, expected) in [(0, None), (1, None), (2, Some(1))] {
-        let (mut platform, heard) = running(replicas).await;
+        let (mut platform, requests) = running(replicas).await;
         platform.scale_to_one(NodeId(1)).await.expect("done");
-        let sent = heard.take();
+        let sent = requests.take();
         let set = sent.iter().find(|sent| sent.method == "PATCH");
         let found = set.map(|set| set.body["spec"]["replicas"].clone());
         assert_eq!(found, expected.map(serde_json::Value::from), "{replicas}");
@@ -334,11 +346,11 @@ async fn reports_a_rejected_node_until_it_is_prepared() {
         members: members.into(),
     };
     assert!(platform.apply(&prepare).await.is_err());
-    let seen = platform.observe().await.expect("looked");
+    let seen = platform.observe().await.expect("observed");
     assert_eq!(seen.refused, BTreeSet::from([NodeId(2)]));
     platform.observer.caches.volumes = Cache::of([]);
-    platform.apply(&prepare).await.expect("made");
-    let seen = platform.observe().await.expect("looked");
+    platform.apply(&prepare).await.expect("created");
+    let seen = platform.observe().await.expect("observed");
     assert_eq!(seen.refused, BTreeSet::new());
 }
 
@@ -363,27 +375,27 @@ async fn a_terminating_volume_alone_is_not_a_node() {
         ..Pod::default()
     };
     let none = || (Cache::of([]), Cache::of([]));
-    for (is_going, (sets, pods), expected) in [
+    for (is_terminating, (sets, pods), expected) in [
         (false, none(), 1),
         (true, (sets, Cache::of([])), 1),
         (true, (Cache::of([]), Cache::of([pod])), 1),
         (true, none(), 0),
     ] {
-        volume.metadata.deletion_timestamp = is_going.then_some(Time(Timestamp::UNIX_EPOCH));
+        volume.metadata.deletion_timestamp = is_terminating.then_some(Time(Timestamp::UNIX_EPOCH));
         platform.observer.caches.volumes = Cache::of([volume.clone()]);
         (
             platform.observer.caches.stateful_sets,
             platform.observer.caches.pods,
         ) = (sets, pods);
-        let seen = platform.observe().await.expect("looked");
-        assert_eq!(seen.nodes.len(), expected, "{is_going}");
+        let seen = platform.observe().await.expect("observed");
+        assert_eq!(seen.nodes.len(), expected, "{is_terminating}");
     }
 }
 
 /// `kubectl delete statefulset --cascade=orphan` leaves such a pod.
 #[tokio::test]
 async fn stops_an_orphaned_pod_through_a_new_stateful_set() {
-    let (mut platform, heard) = running(1).await;
+    let (mut platform, requests) = running(1).await;
     let volume = objects::volume(
         &platform.observer.desired,
         &member(),
@@ -398,9 +410,9 @@ async fn stops_an_orphaned_pod_through_a_new_stateful_set() {
         .apply(&Action::Stop(NodeId(1)))
         .await
         .expect("done");
-    let sent = heard.take();
+    let sent = requests.take();
     let set = sent.iter().find(|sent| sent.method == "PATCH");
-    let set = set.expect("made");
+    let set = set.expect("created");
     assert!(set.uri.contains("/statefulsets/rides-1?"), "{}", set.uri);
     assert_eq!(set.body["spec"]["replicas"], 0);
 }
@@ -433,9 +445,9 @@ fn set_of(platform: &KubernetesPlatform, id: u64, revision: &str) -> StatefulSet
 }
 
 /// Whether a node's `StatefulSet` was written since the last call.
-fn is_changed_in(heard: &recorder::Heard, id: u64) -> bool {
+fn is_changed_in(requests: &recorder::Recorded, id: u64) -> bool {
     let set = format!("/statefulsets/rides-{id}?");
-    let mut sent = heard.take().into_iter();
+    let mut sent = requests.take().into_iter();
     sent.any(|sent| sent.method == "PATCH" && sent.uri.contains(&set))
 }
 
@@ -466,7 +478,7 @@ async fn a_failing_template_does_not_reach_a_recovering_node() {
         (&no_image, Some(&again), true),
         (&runs, Some(&late), true),
     ] {
-        let (mut platform, heard) = running(1).await;
+        let (mut platform, requests) = running(1).await;
         let before = set_of(&platform, 2, "r1");
         platform.observer.desired.image = "ringkv/kv-node:nowhere".into();
         let now = set_of(&platform, 1, "r2");
@@ -476,9 +488,13 @@ async fn a_failing_template_does_not_reach_a_recovering_node() {
         ];
         platform.observer.caches.pods = Cache::of(pods.into_iter().flatten());
         platform.observer.caches.stateful_sets = Cache::of([now, before]);
-        platform.observe().await.expect("looked");
+        platform.observe().await.expect("observed");
         platform.apply(&start(2)).await.expect("done");
-        assert_eq!(is_changed_in(&heard, 2), is_changed, "{first} {second:?}");
+        assert_eq!(
+            is_changed_in(&requests, 2),
+            is_changed,
+            "{first} {second:?}"
+        );
     }
 }
 
@@ -490,20 +506,20 @@ async fn detects_another_image_despite_admission_rewrites() {
     let mut node = set.spec.template.spec.clone().expect("a pod");
     node.containers[0].image = Some("mirror/ringkv/kv-node:1".into());
     pod.spec = Some(node);
-    let mut of_before = pod.clone();
-    of_before.annotations_mut().remove(names::IMAGE);
+    let mut unannotated = pod.clone();
+    unannotated.annotations_mut().remove(names::IMAGE);
     for (pod, image, drain_seconds, expected) in [
         (&pod, "ringkv/kv-node:1", 10, vec![]),
         (&pod, "ringkv/kv-node:1", 20, vec![]),
         (&pod, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
-        (&of_before, "ringkv/kv-node:1", 10, vec![]),
-        (&of_before, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
+        (&unannotated, "ringkv/kv-node:1", 10, vec![]),
+        (&unannotated, "ringkv/kv-node:0", 10, vec![NodeId(1)]),
     ] {
         platform.observer.caches.pods = Cache::of([pod.clone()]);
         platform.observer.desired.image = image.into();
         platform.observer.desired.drain_seconds = drain_seconds;
         platform.observer.digests.clear();
-        let seen = platform.observe().await.expect("looked");
+        let seen = platform.observe().await.expect("observed");
         let expected = BTreeSet::from_iter(expected);
         assert_eq!(seen.other_image, expected, "{image}, {drain_seconds} s");
     }
@@ -511,7 +527,7 @@ async fn detects_another_image_despite_admission_rewrites() {
 
 #[tokio::test]
 async fn a_volume_that_changed_after_it_was_observed_is_not_written() {
-    let (mut platform, heard) = running(1).await;
+    let (mut platform, requests) = running(1).await;
     let desired = platform.observer.desired.clone();
     let at_version = |version: &str| {
         let mut volume = objects::volume(&desired, &member(), "c-1", true, None, "1Gi".into());
@@ -522,37 +538,37 @@ async fn a_volume_that_changed_after_it_was_observed_is_not_written() {
     platform.observe().await.expect("observed");
     platform.observer.caches.volumes = at_version("8");
     platform.apply_resource(GROW).await.expect("skipped");
-    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    assert!(requests.take().iter().all(|sent| sent.method == "GET"));
 }
 
 #[tokio::test]
 async fn marking_as_formed_confirms_volumes_that_look_up_to_date() {
-    let (mut platform, heard) = running(1).await;
+    let (mut platform, requests) = running(1).await;
     let cluster_id = "c-1";
     // Write the volume once, and cache it with the digest that the writer adds.
     let written = platform.write_volume(cluster_id, &member(), true).await;
     written.expect("written");
-    let sent = heard.take().pop().expect("a request");
+    let sent = requests.take().pop().expect("a request");
     let mut volume: PersistentVolumeClaim = serde_json::from_value(sent.body).expect("a volume");
     volume.metadata.resource_version = Some("7".into());
     platform.observer.caches.volumes = Cache::of([volume]);
     let fresh = identity::make(&platform.observer.desired, cluster_id, None).expect("an identity");
     let fresh = IdentitySecret::read(fresh).expect("readable");
-    platform.observer.note_identity(Some(fresh));
+    platform.observer.cache_identity(Some(fresh));
 
     let founders = [NodeId(1)].into();
     platform.mark_formed(&founders).await.expect("marked");
-    let first = heard.take().remove(0);
+    let first = requests.take().remove(0);
     assert!(first.uri.contains("/persistentvolumeclaims/"), "{first:?}");
     assert_eq!(first.body["metadata"]["resourceVersion"], "7");
 }
 
 #[tokio::test]
 async fn observing_reports_what_needs_repair_and_writes_nothing() {
-    let (mut platform, heard) = running(2).await;
+    let (mut platform, requests) = running(2).await;
     platform.observer.identity = None;
     let inventory = platform.observe().await.expect("observed");
-    assert!(heard.take().iter().all(|sent| sent.method == "GET"));
+    assert!(requests.take().iter().all(|sent| sent.method == "GET"));
     assert!(inventory.identity.is_some(), "the remembered copy counts");
     let resources = inventory.resources.expect("resources");
     assert!(resources.identity_needs_repair && resources.credentials_need_repair);
@@ -564,7 +580,7 @@ async fn observing_reports_what_needs_repair_and_writes_nothing() {
     for step in steps {
         platform.apply_resource(step).await.expect("repaired");
     }
-    let created = heard
+    let created = requests
         .take()
         .into_iter()
         .filter(|sent| sent.method == "POST");
@@ -580,39 +596,39 @@ async fn observing_reports_what_needs_repair_and_writes_nothing() {
 /// The watches show none of the writes in this test.
 #[tokio::test]
 async fn only_one_stopped_node_becomes_the_canary() {
-    let (mut platform, heard) = running(1).await;
+    let (mut platform, requests) = running(1).await;
     let sets = [1, 2, 3].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
     platform.observer.caches.pods = Cache::of(sets.iter().map(|set| pod_of(set, &ended)));
     platform.observer.caches.stateful_sets = Cache::of(sets);
     platform.observer.desired.image = "ringkv/kv-node:nowhere".into();
-    platform.observe().await.expect("looked");
+    platform.observe().await.expect("observed");
     for (id, expected) in [(1, true), (2, false), (3, false)] {
         platform.apply(&start(id)).await.expect("done");
-        assert_eq!(is_changed_in(&heard, id), expected, "{id}");
+        assert_eq!(is_changed_in(&requests, id), expected, "{id}");
     }
 }
 
 /// Settings of a node group affect only the revision, not the template digest.
 #[tokio::test]
 async fn a_node_of_an_earlier_revision_is_not_a_canary() {
-    let (mut platform, heard) = running(1).await;
+    let (mut platform, requests) = running(1).await;
     let sets = [1, 2].map(|id| set_of(&platform, id, "r1"));
     let ended = serde_json::json!({"terminated": {"exitCode": 137}});
     platform.observer.caches.pods = Cache::of(sets.iter().map(|set| pod_of(set, &ended)));
     platform.observer.caches.stateful_sets = Cache::of(sets);
-    platform.observe().await.expect("looked");
+    platform.observe().await.expect("observed");
     platform.apply(&start(2)).await.expect("done");
-    assert!(is_changed_in(&heard, 2));
+    assert!(is_changed_in(&requests, 2));
 }
 
 #[tokio::test]
 async fn an_unscheduled_new_node_is_not_a_canary() {
-    for (phase, finds_no_room) in [("Pending", true), ("Bound", false)] {
-        let (mut platform, heard) = running(1).await;
-        let (newcomer, other) = (set_of(&platform, 1, "r2"), set_of(&platform, 2, "r1"));
+    for (phase, was_never_scheduled) in [("Pending", true), ("Bound", false)] {
+        let (mut platform, requests) = running(1).await;
+        let (new_node, other) = (set_of(&platform, 1, "r2"), set_of(&platform, 2, "r1"));
         let ended = serde_json::json!({"terminated": {"exitCode": 137}});
-        let mut pod = pod_of(&newcomer, &ended);
+        let mut pod = pod_of(&new_node, &ended);
         let conditions = serde_json::json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
         pod.status = serde_json::from_value(conditions).expect("a status");
         let mut volume = objects::volume(
@@ -626,18 +642,22 @@ async fn an_unscheduled_new_node_is_not_a_canary() {
         volume.status.get_or_insert_default().phase = Some(phase.into());
         platform.observer.caches.volumes = Cache::of([volume]);
         platform.observer.caches.pods = Cache::of([pod, pod_of(&other, &ended)]);
-        platform.observer.caches.stateful_sets = Cache::of([newcomer, other]);
-        let seen = platform.observe().await.expect("looked");
-        assert_eq!(seen.refused.contains(&NodeId(1)), finds_no_room, "{phase}");
+        platform.observer.caches.stateful_sets = Cache::of([new_node, other]);
+        let seen = platform.observe().await.expect("observed");
+        assert_eq!(
+            seen.refused.contains(&NodeId(1)),
+            was_never_scheduled,
+            "{phase}"
+        );
         platform.apply(&start(2)).await.expect("done");
-        assert_eq!(is_changed_in(&heard, 2), finds_no_room, "{phase}");
+        assert_eq!(is_changed_in(&requests, 2), was_never_scheduled, "{phase}");
     }
 }
 
 #[tokio::test]
 async fn keeps_a_pod_whose_volume_was_deleted() {
     for is_deleted in [false, true] {
-        let (mut platform, heard) = running(1).await;
+        let (mut platform, requests) = running(1).await;
         let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
         let ended = serde_json::json!({"terminated": {"exitCode": 1}});
         platform.observer.caches.pods = Cache::of([pod_of(&set, &ended)]);
@@ -651,15 +671,15 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
         );
         volume.metadata.deletion_timestamp = is_deleted.then_some(Time(Timestamp::UNIX_EPOCH));
         platform.observer.caches.volumes = Cache::of([volume]);
-        let seen = platform.observe().await.expect("looked");
+        let seen = platform.observe().await.expect("observed");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
         platform.apply(&start(1)).await.expect("done");
-        let sent = heard.take();
-        let is_taken = sent.iter().any(|sent| sent.method == "DELETE");
-        assert_eq!(is_taken, !is_deleted);
+        let sent = requests.take();
+        let is_pod_deleted = sent.iter().any(|sent| sent.method == "DELETE");
+        assert_eq!(is_pod_deleted, !is_deleted);
         // The pod is deleted, and the volume disappears with it.
         platform.observer.caches.volumes = Cache::of([]);
-        let seen = platform.observe().await.expect("looked");
+        let seen = platform.observe().await.expect("observed");
         assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
     }
 }
@@ -667,19 +687,19 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
 #[tokio::test]
 async fn restores_a_deleted_node_secret() {
     let (mut platform, _) = running(1).await;
-    let (writer, heard) = recorder::writer([].into());
+    let (writer, requests) = recorder::writer([].into());
     platform.observer.reader = writer.reader();
     platform.writer = writer;
-    platform.observe().await.expect("looked");
-    let give = crate::model::Certify::Give([NodeId(1)].into());
-    let give = Action::Certify(give);
-    platform.apply(&give).await.expect("given");
-    let sent = heard.take();
+    platform.observe().await.expect("observed");
+    let deliver = crate::model::Certify::Give([NodeId(1)].into());
+    let deliver = Action::Certify(deliver);
+    platform.apply(&deliver).await.expect("delivered");
+    let sent = requests.take();
     let is_secret = |uri: &str| uri.contains("/secrets/rides-1?");
     let made = sent
         .iter()
         .find(|sent| sent.method == "PATCH" && is_secret(&sent.uri));
-    let files = &made.expect("made").body["data"];
+    let files = &made.expect("created").body["data"];
     assert!(files["node.json"].is_string() && files["tls.key"].is_string());
 }
 
@@ -689,10 +709,10 @@ async fn reports_a_stuck_pod_that_blocks_bootstrap() {
     for is_formed in [false, true] {
         let (mut platform, _) = running(1).await;
         if !is_formed {
-            let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("made");
+            let fresh = identity::make(&platform.observer.desired, "c-1", None).expect("created");
             platform
                 .observer
-                .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
+                .cache_identity(Some(IdentitySecret::read(fresh).expect("read")));
         }
         let set = objects::stateful_set(&platform.observer.desired, &member(), "r1", 10, 1);
         let mut pod = pod_of(&set, &serde_json::json!({"running": {}}));
@@ -700,14 +720,17 @@ async fn reports_a_stuck_pod_that_blocks_bootstrap() {
         pod.spec.get_or_insert_default().node_name = Some("worker-2".into());
         platform.observer.caches.pods = Cache::of([pod]);
         platform.observer.now = Timestamp::from_second(60).expect("in range");
-        let seen = platform.observe().await.expect("looked");
+        let seen = platform.observe().await.expect("observed");
         let node = &seen.nodes[&NodeId(1)];
         assert_eq!(node.phase, Phase::Unknown);
-        let told = node
+        let message = node
             .trouble
             .as_ref()
             .map(|trouble| trouble.message.as_str());
-        let advice = "start that worker, or delete its Node (`kubectl delete node worker-2`)";
-        assert_eq!(told.is_some_and(|told| told.contains(advice)), !is_formed);
+        let advice = "start that Kubernetes node, or delete it (`kubectl delete node worker-2`)";
+        assert_eq!(
+            message.is_some_and(|message| message.contains(advice)),
+            !is_formed
+        );
     }
 }

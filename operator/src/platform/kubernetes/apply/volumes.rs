@@ -13,7 +13,7 @@ use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, error, names, volumes};
 
 /// The annotation of a volume whose storage class came from the spec, not from admission.
-const CLASS_OURS: &str = "ringkv.dev/class-named";
+const CLASS_FROM_SPEC: &str = "ringkv.dev/class-named";
 
 impl KubernetesPlatform {
     /// Applies the planned size and the owner to a node's volume.
@@ -37,8 +37,8 @@ impl KubernetesPlatform {
         };
         let file = observer.own()?.file.clone();
         self.notify_kubelet(&current, &member).await;
-        let there = Some((current, bytes));
-        let written = self.write_volume_at(&file.cluster_id, &member, file.is_formed, there);
+        let existing = Some((current, bytes));
+        let written = self.write_volume_at(&file.cluster_id, &member, file.is_formed, existing);
         ignore_conflict(written.await)
     }
 
@@ -60,16 +60,17 @@ impl KubernetesPlatform {
         is_formed: bool,
     ) -> Result<(), Error> {
         let observer = &self.observer;
-        let there = observer.cached(&observer.caches.volumes, &names::volume(&member.name));
-        let there = there.map(|there| {
-            let bytes = volume::bytes(&observer.desired.size).max(volumes::claim(&there).request);
-            (there, bytes)
+        let existing = observer.cached(&observer.caches.volumes, &names::volume(&member.name));
+        let existing = existing.map(|existing| {
+            let bytes =
+                volume::bytes(&observer.desired.size).max(volumes::claim(&existing).request);
+            (existing, bytes)
         });
-        self.write_volume_at(cluster_id, member, is_formed, there)
+        self.write_volume_at(cluster_id, member, is_formed, existing)
             .await
     }
 
-    /// Creates a volume, or updates the existing one in `there` to the size given with it.
+    /// Creates a volume, or updates the existing one in `existing` to the size given with it.
     ///
     /// An existing volume keeps its storage class. It is updated only at the version that was read,
     /// because a stale claim could request a size that the volume has outgrown. If growth is
@@ -79,32 +80,34 @@ impl KubernetesPlatform {
         cluster_id: &str,
         member: &NodeRef,
         is_formed: bool,
-        there: Option<(Arc<PersistentVolumeClaim>, u64)>,
+        existing: Option<(Arc<PersistentVolumeClaim>, u64)>,
     ) -> Result<(), Error> {
-        let (there, aimed) = there.unzip();
-        if let Some(left) = &there
-            && names::label(&left.metadata, names::RETIRED).is_some()
+        let (existing, target_bytes) = existing.unzip();
+        if let Some(retired_claim) = &existing
+            && names::label(&retired_claim.metadata, names::RETIRED).is_some()
         {
-            return self.clear_name(left).await;
+            return self.clear_name(retired_claim).await;
         }
-        let spec = there.as_ref().and_then(|volume| volume.spec.as_ref());
-        let class_name = match &there {
+        let spec = existing.as_ref().and_then(|volume| volume.spec.as_ref());
+        let class_name = match &existing {
             // The operator does not manage a class that admission filled in.
-            Some(volume) => names::annotation(&volume.metadata, CLASS_OURS)
+            Some(volume) => names::annotation(&volume.metadata, CLASS_FROM_SPEC)
                 .is_some()
                 .then(|| spec.and_then(|spec| spec.storage_class_name.clone()))
                 .flatten(),
             None => self.observer.desired.class_name.clone(),
         };
-        let asked = spec
+        let requested = spec
             .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
             .map(|size| size.0.clone());
-        let same = |size: &String| aimed.is_none_or(|aimed| volume::bytes(size) == aimed);
-        let size = asked
+        let same = |size: &String| {
+            target_bytes.is_none_or(|target_bytes| volume::bytes(size) == target_bytes)
+        };
+        let size = requested
             .clone()
             .filter(same)
             .or_else(|| Some(self.observer.desired.size.clone()).filter(same))
-            .unwrap_or_else(|| volume::quantity(aimed.unwrap_or_default()));
+            .unwrap_or_else(|| volume::quantity(target_bytes.unwrap_or_default()));
         let mut volume = objects::volume(
             &self.observer.desired,
             member,
@@ -116,50 +119,50 @@ impl KubernetesPlatform {
         if class_name.is_some() {
             volume
                 .annotations_mut()
-                .insert(CLASS_OURS.to_owned(), "true".to_owned());
+                .insert(CLASS_FROM_SPEC.to_owned(), "true".to_owned());
         }
-        let Some(there) = there.as_deref() else {
+        let Some(existing) = existing.as_deref() else {
             return self.writer.apply(&volume, None).await.map(|_| ());
         };
         // Just before the identity is marked as formed, the cache must not be trusted. It may still
         // show a volume without an owner, although an interrupted attempt was since rolled back.
         let applied = if is_formed && !self.observer.is_formed() {
-            self.writer.apply_confirmed(&volume, there).await
+            self.writer.apply_confirmed(&volume, existing).await
         } else {
-            self.writer.apply_unchanged(&volume, there).await
+            self.writer.apply_unchanged(&volume, existing).await
         };
-        let is_refused = applied
+        let is_rejected = applied
             .as_ref()
             .is_err_and(|error| error.class() == error::Class::Refused);
         self.tolerate_rejection(applied)?;
         // Apply everything except the size.
-        if let Some(asked) = asked.filter(|_| is_refused) {
-            let requests = [("storage".to_owned(), Quantity(asked))].into();
+        if let Some(requested) = requested.filter(|_| is_rejected) {
+            let requests = [("storage".to_owned(), Quantity(requested))].into();
             let resources = volume
                 .spec
                 .get_or_insert_default()
                 .resources
                 .get_or_insert_default();
             resources.requests = Some(requests);
-            let applied = self.writer.apply_unchanged(&volume, there).await;
+            let applied = self.writer.apply_unchanged(&volume, existing).await;
             self.tolerate_rejection(applied)?;
         }
         Ok(())
     }
 
     /// Frees the name of a retired volume for a new node, unless that volume may hold data.
-    async fn clear_name(&mut self, left: &PersistentVolumeClaim) -> Result<(), Error> {
-        let is_used = names::annotation(&left.metadata, names::USED).is_some();
-        let phase = left
+    async fn clear_name(&mut self, retired_claim: &PersistentVolumeClaim) -> Result<(), Error> {
+        let is_used = names::annotation(&retired_claim.metadata, names::USED).is_some();
+        let phase = retired_claim
             .status
             .as_ref()
             .and_then(|status| status.phase.as_deref());
         if is_used || phase == Some("Bound") {
-            let name = left.name_any();
+            let name = retired_claim.name_any();
             return Err(Error::Retired { name });
         }
         // The volume was never used.
-        self.writer.delete(left).await
+        self.writer.delete(retired_claim).await
     }
 
     /// Annotates the pod so that the kubelet grows the file system at once. A failure only delays
@@ -177,7 +180,7 @@ impl KubernetesPlatform {
             tracing::debug!(
                 node = member.name,
                 error = &error as &dyn std::error::Error,
-                "the kubelet is not told of a volume's new size"
+                "cannot annotate the pod with its volume's new size"
             );
         }
     }
@@ -186,9 +189,9 @@ impl KubernetesPlatform {
     /// remove the mark.
     pub(super) async fn mark_used(&mut self, member: &NodeRef) -> Result<(), Error> {
         let name = names::volume(&member.name);
-        let there = self.observer.cached(&self.observer.caches.volumes, &name);
-        let is_used =
-            there.is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
+        let existing = self.observer.cached(&self.observer.caches.volumes, &name);
+        let is_used = existing
+            .is_some_and(|volume| names::annotation(&volume.metadata, names::USED).is_some());
         if is_used {
             return Ok(());
         }
