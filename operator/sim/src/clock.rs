@@ -1,4 +1,4 @@
-//! The time of day in a simulation: it passes as `tokio`'s does, from when the thread first asked.
+//! The simulated wall clock. It starts on a thread's first use and advances with `tokio`'s clock.
 
 use std::cell::Cell;
 
@@ -6,39 +6,39 @@ use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;
 
 thread_local! {
-    static BEGUN: Cell<Option<(Timestamp, Instant)>> = const { Cell::new(None) };
+    static START: Cell<Option<(Timestamp, Instant)>> = const { Cell::new(None) };
 }
 
-/// Begins anew, at a whole second.
-pub fn begin() {
-    // Near to the system's: certificates are made by that.
+/// Restarts the clock at a whole second.
+pub fn start() {
+    // Start near the system time, because certificates are issued with the system clock.
     let now = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
-    BEGUN.set(Some((now, Instant::now())));
+    START.set(Some((now, Instant::now())));
 }
 
-/// Now.
+/// Returns the current simulated time.
 pub fn now() -> Timestamp {
-    if BEGUN.get().is_none() {
-        begin();
+    if START.get().is_none() {
+        start();
     }
-    let Some((then, instant)) = BEGUN.get() else {
+    let Some((then, instant)) = START.get() else {
         return Timestamp::UNIX_EPOCH;
     };
-    let passed = SignedDuration::try_from(instant.elapsed()).unwrap_or_default();
-    then.checked_add(passed).unwrap_or(then)
+    let elapsed = SignedDuration::try_from(instant.elapsed()).unwrap_or_default();
+    then.checked_add(elapsed).unwrap_or(then)
 }
 
-/// Unix time, ms.
+/// Returns the Unix time in milliseconds.
 pub fn now_ms() -> u64 {
     u64::try_from(now().as_millisecond()).unwrap_or(0)
 }
 
-/// Whole seconds, as objects have it.
+/// Returns the current time in whole seconds, formatted as in Kubernetes objects.
 pub fn text() -> String {
     text_after(0)
 }
 
-/// The same of so many seconds later.
+/// Like [`text`], but for a time that is `seconds` later.
 pub fn text_after(seconds: u64) -> String {
     let now = now();
     let later = i64::try_from(seconds).unwrap_or(0);
@@ -47,8 +47,8 @@ pub fn text_after(seconds: u64) -> String {
         .to_string()
 }
 
-/// Since it was begun, ms.
-pub fn passed_ms() -> u64 {
-    let passed = BEGUN.get().map(|(_, instant)| instant.elapsed());
-    u64::try_from(passed.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+/// Returns the milliseconds since the clock was started.
+pub fn elapsed_ms() -> u64 {
+    let elapsed = START.get().map(|(_, instant)| instant.elapsed());
+    u64::try_from(elapsed.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

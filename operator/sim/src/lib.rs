@@ -1,14 +1,21 @@
-//! A model of the API server, and the operator simulated on it: from a seed, with faults, with the invariants checked on every write.
+//! A deterministic simulator of the operator. It runs the production controllers against a model of
+//! the API server, injects faults from a seed, and checks invariants on every write.
 //!
 //! ```text
 //! controller::lead, run_controllers (production code) ──► kube::Client ──► api::Server (model)
 //!                    │                                          ▲
-//!                    │ DataPlane                                │ StatefulSets, kubelet, volumes, garbage
+//!                    │ DataPlane                                │ StatefulSets, kubelet, volumes, GC
 //!                    ▼                                          │
 //!             sim::nodes (model of the nodes) ◄──── processes ──┴── sim::world
 //! ```
 //!
-//! One thread, `tokio`'s time paused: the same seed is the same run. `operator/DESIGN.md` says what is checked.
+//! The simulator uses one thread and `tokio`'s paused clock, so a seed always produces the same
+//! run. `operator/DESIGN.md` lists the invariants.
+//!
+//! - [`api`]: the model of the API server.
+//! - [`sim`]: the simulator, with its scenarios, faults and invariants.
+//! - [`clock`]: the simulated wall clock.
+//! - [`suite`]: conformance tests that both the model and a real API server must pass.
 
 pub mod api;
 pub mod clock;

@@ -1,15 +1,16 @@
-//! The model of the API server does what the real one does: `tests/kubernetes/test_server_suite.py` asks that.
+//! Runs the conformance suite against the model of the API server.
+//! `tests/kubernetes/test_server_suite.py` runs it against a real one.
 
 use std::sync::Arc;
 
-use kv_operator_sim::api::{Open, Server, Store};
-use kv_operator_sim::suite::{self, Place};
+use kv_operator_sim::api::{NoFaults, Server, Store};
+use kv_operator_sim::suite::{self, TestNamespace};
 
 #[tokio::test(start_paused = true)]
 async fn the_model_passes_the_suite() {
     let server = Server::default();
-    let client = server.client(Arc::new(Open));
-    // A real one has a past, too.
+    let client = server.client(Arc::new(NoFaults));
+    // Create some history and compact it, so that version 1 is too old to watch.
     server.change(|store| {
         let key = kv_operator_sim::api::Key {
             kind: &kv_operator_sim::api::kinds::CONFIG_MAP,
@@ -26,12 +27,12 @@ async fn the_model_passes_the_suite() {
         }
     });
     server.change(Store::compact);
-    let place = Place::new(client, "there");
-    let passed = suite::all(&place)
+    let target = TestNamespace::new(client, "there");
+    let passed = suite::all(&target)
         .await
         .unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(passed.len(), 14, "{passed:?}");
-    suite::a_watch_from_too_long_ago_is_refused(&place)
+    suite::watch_rejects_a_compacted_version(&target)
         .await
         .unwrap_or_else(|error| panic!("{error}"));
 }

@@ -1,5 +1,6 @@
-//! A data plane in memory: nodes, a ring, partitions that move one replica at a time, one permit. It refuses what a real one refuses and
-//! asserts what must never be asked of it.
+//! An in-memory model of the data plane: nodes, a ring, partitions that move one replica at a time,
+//! and the restart lock. It rejects the calls that real nodes reject, and panics on calls that the
+//! operator must never make.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use kv_proto::admin::{
 use kv_ring::{NodeId, Ring, Token};
 use serde::{Deserialize, Serialize};
 
-/// A node as the metadata have it.
+/// A node's record in the cluster metadata.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Peer {
     pub name: String,
@@ -41,21 +42,21 @@ pub struct Model {
     pub epoch: u64,
     pub revision: u64,
     pub replication_factor: u32,
-    /// All settings but the replication factor, as they came.
+    /// All settings except the replication factor, as they were last configured.
     pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Part>,
-    /// Node, incarnation, expiry.
+    /// The restart lock: the node's ID, its incarnation, and the expiry in Unix milliseconds.
     pub permit: Option<(u64, u64, u64)>,
-    /// Nodes that run and lag behind their peers.
+    /// Nodes that are running but have not caught up with their peers.
     pub behind: BTreeSet<u64>,
-    /// Moves that nodes make of their own accord, to even out their disks.
+    /// The number of moves that the nodes make on their own to balance disk usage.
     pub balancing: u64,
     pub bootstraps: usize,
     pub version: u32,
 }
 
-fn refused(why: impl Into<String>) -> tonic::Status {
+fn rejected(why: impl Into<String>) -> tonic::Status {
     tonic::Status::failed_precondition(why.into())
 }
 
@@ -99,8 +100,8 @@ impl Model {
     }
 
     fn placement(&self, ring: &Ring, position: Token) -> Vec<u64> {
-        let copies = usize::try_from(self.replication_factor).expect("small");
-        ring.placement(position, copies)
+        let replica_count = usize::try_from(self.replication_factor).expect("small");
+        ring.placement(position, replica_count)
             .into_iter()
             .map(|id| id.0)
             .collect()
@@ -193,14 +194,14 @@ impl Model {
             members.map(|(&id, peer)| member(id, peer)).collect(),
         )
         .expect("a ring");
-        let is_off = |part: &&Part| {
+        let is_misplaced = |part: &&Part| {
             let wanted: BTreeSet<u64> = self
                 .placement(&ring, part.position.parse().expect("a token"))
                 .into_iter()
                 .collect();
             wanted != part.members.iter().copied().collect()
         };
-        self.parts.iter().filter(is_off).count() as u64
+        self.parts.iter().filter(is_misplaced).count() as u64
     }
 
     pub fn call(&mut self, call: Call) -> Result<(), tonic::Status> {
@@ -227,9 +228,9 @@ impl Model {
                 let peer = self
                     .nodes
                     .get_mut(&node.id)
-                    .ok_or_else(|| refused("no such node"))?;
+                    .ok_or_else(|| rejected("no such node"))?;
                 if peer.state == "Removed" {
-                    return Err(refused("it is removed"));
+                    return Err(rejected("the node is removed"));
                 }
                 (peer.zone, peer.host, peer.weight) = (node.zone, node.host, node.weight);
                 peer.addresses = [node.peer_address, node.dynamo_address, node.kv_address];
@@ -237,13 +238,13 @@ impl Model {
             }
             Call::ChangeRing(request) => {
                 if request.expected_epoch != self.epoch {
-                    return Err(refused("the ring has moved on"));
+                    return Err(rejected("the ring epoch has changed"));
                 }
                 for change in request.nodes {
                     let peer = self.nodes.get_mut(&change.node_id).expect("a member");
                     assert!(
                         change.tokens.is_empty() || peer.incarnation > 0,
-                        "tokens for one that never was there"
+                        "tokens for a node that never registered"
                     );
                     peer.tokens = change.tokens;
                     if change.weight > 0 {
@@ -257,12 +258,12 @@ impl Model {
             Call::Remove(request) => {
                 let id = request.node_id;
                 if self.parts.iter().any(|part| part.members.contains(&id)) {
-                    return Err(refused("it still has replicas"));
+                    return Err(rejected("the node still has replicas"));
                 }
                 let peer = self.nodes.get_mut(&id).expect("a member");
-                // A call may come late: another of its time has undone the drain.
+                // The call may be delayed, and a concurrent call may have undone the drain.
                 if peer.state == "Up" || peer.state == "Down" {
-                    return Err(refused("it is not draining"));
+                    return Err(rejected("the node is not draining"));
                 }
                 peer.state = "Removed".into();
                 self.epoch += 1;
@@ -273,7 +274,7 @@ impl Model {
                 if settings.replication_factor as usize
                     > data_nodes.max(self.replication_factor as usize)
                 {
-                    return Err(refused("more copies than nodes"));
+                    return Err(rejected("more replicas than nodes"));
                 }
                 self.replication_factor = settings.replication_factor;
                 self.settings = (
@@ -299,33 +300,34 @@ impl Model {
         Ok(())
     }
 
-    /// Whether a node has served and holds nothing: another operator may want it back just now, and starts it again then.
+    /// Whether a node has joined and now holds no data, so that it may be stopped. If another
+    /// operator wants it back, that operator starts it again.
     pub fn is_done(&self, id: u64) -> bool {
         let peer = self.nodes.get(&id);
         peer.is_some_and(|peer| peer.state != "Joining" && peer.tokens.is_empty())
             && self.parts.iter().all(|part| !part.members.contains(&id))
     }
 
-    /// Whether a partition has lost its quorum with the nodes that were given up, this one among them.
+    /// Whether this node is one of the failed nodes with which a partition has lost its quorum.
     fn is_missed(&self, id: u64) -> bool {
-        let is_left = |id: &&u64| {
+        let is_surviving = |id: &&u64| {
             let peer = self.nodes.get(id);
             peer.is_some_and(|peer| !peer.lost && peer.state != "Removed")
         };
         self.parts.iter().any(|part| {
-            let left = part.members.iter().filter(is_left).count();
+            let left = part.members.iter().filter(is_surviving).count();
             part.members.contains(&id) && left <= part.members.len() / 2
         })
     }
 
-    /// Whether replicas would share a zone without a node.
+    /// Whether replicas would have to share a zone if this node were removed.
     fn loses_zone(&self, id: u64) -> bool {
-        let zones = |but: Option<u64>| {
+        let zones = |except: Option<u64>| {
             let stays = |other: &u64, peer: &Peer| {
                 *other == id || peer.state == "Up" || peer.state == "Down"
             };
             let nodes = { self.nodes.iter() }
-                .filter(|(other, peer)| Some(**other) != but && stays(other, peer));
+                .filter(|(other, peer)| Some(**other) != except && stays(other, peer));
             let zones: BTreeSet<&str> = nodes.map(|(_, peer)| peer.zone.as_str()).collect();
             zones.len().min(self.replication_factor as usize)
         };
@@ -345,21 +347,23 @@ impl Model {
             .iter()
             .filter(|&(&other, peer)| other != id && holds_data(peer))
             .count();
-        let copies = self.replication_factor as usize;
+        let replica_count = self.replication_factor as usize;
         let peer = self.nodes.get_mut(&id).expect("a member");
         if peer.state == "Removed" || (undo && peer.lost) {
-            return Err(refused("it is removed, or given up"));
+            return Err(rejected("the node is removed or marked as failed"));
         }
         if undo {
             if peer.state == "Draining" {
                 peer.state = "Up".into();
             }
         } else {
-            if holds_data(peer) && others < copies {
-                return Err(refused(format!("{copies} copies need as many nodes")));
+            if holds_data(peer) && others < replica_count {
+                return Err(rejected(format!(
+                    "{replica_count} replicas need as many nodes"
+                )));
             }
             if holds_data(peer) && loses_zone {
-                return Err(refused("replicas would share a zone"));
+                return Err(rejected("replicas would share a zone"));
             }
             peer.state = "Draining".into();
             peer.lost |= lost;
@@ -368,7 +372,8 @@ impl Model {
         Ok(())
     }
 
-    /// Given if every partition keeps a majority of replicas on nodes that are up, without this one.
+    /// Grants the restart lock if every partition keeps a quorum of running replicas without the
+    /// requesting node.
     pub fn ask_permit(
         &mut self,
         request: &AskPermitRequest,
@@ -400,7 +405,7 @@ impl Model {
         let why_not = if is_same {
             "a partition would lose its quorum"
         } else {
-            "another node has the permit"
+            "another node holds the restart lock"
         };
         AskPermitReply {
             given,
@@ -409,7 +414,8 @@ impl Model {
         }
     }
 
-    /// A process of a node says that it is there. One that is removed is refused, and one that was given up too, unless data are nowhere else.
+    /// Registers a new process of a node. A removed node is ignored. So is a node that was marked
+    /// as failed, unless a partition needs it for its quorum.
     pub fn register(&mut self, id: u64) {
         let is_missed = self.is_missed(id);
         let peer = self.nodes.get_mut(&id);
@@ -421,7 +427,7 @@ impl Model {
         }
     }
 
-    /// A node is missed, and after a while overdue.
+    /// Marks a node as down, and as overdue once the repair delay has passed.
     pub fn silent(&mut self, id: u64, now_ms: u64) {
         let repair_after = match self.settings.0 {
             0 => 600_000,
@@ -442,7 +448,7 @@ impl Model {
     pub fn alive(&mut self, id: u64) {
         if let Some(peer) = self.nodes.get_mut(&id).filter(|peer| !peer.lost) {
             (peer.down_since_ms, peer.overdue) = (0, false);
-            // A process that waited for a cluster registers as soon as others know where it is.
+            // A process that was waiting to join registers as soon as its address is known.
             if peer.incarnation == 0 && !peer.addresses[0].is_empty() {
                 peer.incarnation = 1;
             }
@@ -452,19 +458,19 @@ impl Model {
         }
     }
 
-    /// Takes the permit back once its node has started again and caught up.
+    /// Releases the restart lock once its node has restarted and caught up.
     pub fn end_restart(&mut self, up: &BTreeSet<u64>) {
         let is_back = self.permit.is_some_and(|(id, incarnation, _)| {
             let peer = self.nodes.get(&id);
-            let is_anew = peer.is_some_and(|peer| peer.incarnation > incarnation);
-            is_anew && up.contains(&id) && !self.behind.contains(&id)
+            let is_restarted = peer.is_some_and(|peer| peer.incarnation > incarnation);
+            is_restarted && up.contains(&id) && !self.behind.contains(&id)
         });
         if is_back {
             self.permit = None;
         }
     }
 
-    /// Moves one replica a partition, where a majority is up and the newcomer too.
+    /// Moves one replica of each partition that has a quorum, if the target node is up.
     pub fn tick(&mut self, up: &BTreeSet<u64>) {
         if !self.is_made() {
             return;

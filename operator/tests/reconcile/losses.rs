@@ -1,20 +1,20 @@
-//! Nodes, workers and whole clusters that are lost: what is told, and what takes their place.
+//! Tests of how lost nodes, Kubernetes nodes and whole clusters are reported and replaced.
 
 use super::*;
 
-/// Of such a pod nobody hears whether it has ended, once it was told to.
+/// A terminating pod on a lost Kubernetes node never reports whether its process has exited.
 #[test]
-fn a_node_on_a_worker_that_is_gone_is_told_of_until_it_is_back() {
+fn reports_an_unreachable_node_until_it_returns() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     let set = |run: &Run, phase| {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(2));
-        node.expect("there").phase = phase;
+        node.expect("present").phase = phase;
     };
     set(&run, Phase::Terminating);
     let status = run.reconcile_times(2);
-    assert_eq!(degraded(&status).0, "AsExpected", "it ends in order");
+    assert_eq!(degraded(&status).0, "AsExpected", "a graceful stop");
     set(&run, Phase::Running);
     run.reconcile();
     run.shared.get().silent = Some(NodeId(2));
@@ -37,15 +37,15 @@ fn a_node_on_a_worker_that_is_gone_is_told_of_until_it_is_back() {
 }
 
 #[test]
-fn what_keeps_a_node_down_is_no_trouble_any_more_once_it_was_given_up() {
+fn a_node_marked_as_failed_is_reported_as_lost() {
     let mut run = Run::new(spec(4));
     run.reconcile_times(15);
     let mut world = run.shared.get();
-    let node = world.inventory.nodes.get_mut(&NodeId(4)).expect("there");
+    let node = world.inventory.nodes.get_mut(&NodeId(4)).expect("present");
     (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
     node.trouble = Some(Trouble {
         reason: Reason::NodesDown,
-        message: "it ends by itself".into(),
+        message: "keeps exiting".into(),
     });
     drop(world);
     assert_eq!(degraded(&run.reconcile()).0, "NodesDown");
@@ -58,20 +58,20 @@ fn what_keeps_a_node_down_is_no_trouble_any_more_once_it_was_given_up() {
 }
 
 #[test]
-fn a_partition_whose_nodes_were_all_given_up_is_not_ready() {
+fn is_not_ready_while_failed_nodes_cost_a_quorum() {
     let mut run = Run::new(spec(5));
     run.reconcile_times(20);
     let gone = [4, 5].map(NodeId);
     for id in gone {
         let mut world = run.shared.get();
-        let node = world.inventory.nodes.get_mut(&id).expect("there");
+        let node = world.inventory.nodes.get_mut(&id).expect("present");
         (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
     }
     run.reconcile_times(2);
     run.shared.get().now_ms += 600_000;
     let status = run.reconcile_times(30);
     assert_eq!(degraded(&status).0, "QuorumLost");
-    let ready = find(&status.conditions, ConditionType::Ready).expect("told");
+    let ready = find(&status.conditions, ConditionType::Ready).expect("present");
     assert_eq!(
         (ready.status.as_str(), ready.reason.as_str()),
         ("False", "Leaderless")
@@ -86,19 +86,19 @@ fn a_partition_whose_nodes_were_all_given_up_is_not_ready() {
 }
 
 #[test]
-fn a_node_that_is_gone_for_long_is_replaced_in_its_zone() {
+fn replaces_an_overdue_node_in_its_zone() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
-    // Its disk is empty: it is not started any more.
+    // A node with an empty disk is not started again.
     let mut world = run.shared.get();
-    let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
+    let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("present");
     (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     drop(world);
     let status = run.reconcile_times(10);
-    assert_eq!(status.nodes_up, 2, "not before its time");
+    assert_eq!(status.nodes_up, 2, "not before the repair delay");
     run.shared.get().now_ms += 600_000;
     let status = run.reconcile_times(40);
-    run.is_as_asked(&status).expect("replaced");
+    run.check_converged(&status).expect("replaced");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
     assert_eq!(world.model.nodes[&2].state, "Removed");
@@ -109,23 +109,23 @@ fn a_node_whose_disk_is_retired_is_replaced_at_once() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     let mut world = run.shared.get();
-    let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
+    let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("present");
     (node.phase, node.is_retired) = (Phase::Absent, true);
     drop(world);
-    // Of a second each: long before spec.repair.after.
+    // Each reconcile takes one second, so this is long before `spec.repair.after`.
     let status = run.reconcile_times(40);
-    run.is_as_asked(&status).expect("replaced");
+    run.check_converged(&status).expect("replaced");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
     assert_eq!(world.model.nodes[&2].state, "Removed");
 }
 
 #[test]
-fn who_must_decide_is_told_with_what_wherever_the_cluster_runs() {
+fn messages_name_the_next_step_for_both_platforms() {
     let mut run = Run::new(spec(3));
     let id = run.reconcile_times(10).cluster_id.expect("an id");
     let told = |status: &KvClusterStatus, type_| {
-        let found = find(&status.conditions, type_).expect("told");
+        let found = find(&status.conditions, type_).expect("present");
         found.message.clone()
     };
     let identity = run.shared.get().inventory.identity.take();
@@ -145,7 +145,7 @@ fn who_must_decide_is_told_with_what_wherever_the_cluster_runs() {
 }
 
 #[test]
-fn a_lost_cluster_is_made_anew_under_a_new_id_once_a_person_says_so() {
+fn reinitializes_a_lost_cluster_on_request() {
     let mut run = Run::new(spec(3));
     let old = run.reconcile_times(10).cluster_id.expect("an id");
     for node in run.shared.get().inventory.nodes.values_mut() {
@@ -160,6 +160,6 @@ fn a_lost_cluster_is_made_anew_under_a_new_id_once_a_person_says_so() {
     ));
     run.operations.reinitialize = Some(old.clone());
     let status = run.reconcile_times(20);
-    run.is_as_asked(&status).expect("made anew");
+    run.check_converged(&status).expect("reinitialized");
     assert_ne!(status.cluster_id, Some(old));
 }

@@ -1,9 +1,11 @@
-//! The reconcile loop whole, on a platform and a data plane of memory: steps fail, replies are lost, processes and the operator die
-//! after any step, and the spec changes half-way. It always ends with what was asked for last, and never breaks an invariant on its way:
-//! the platform and the model assert theirs, the world below asserts that no partition ever has fewer copies than it may.
+//! Tests of the whole reconcile loop, on an in-memory platform and data plane. Steps fail,
+//! responses are lost, nodes and the operator crash after any step, and the spec changes midway.
+//! The cluster must always converge to the latest spec without violating an invariant. The platform
+//! and the model assert their own invariants, and `World` asserts that no partition loses a
+//! required replica.
 
-mod by_hand;
 mod losses;
+mod manual_changes;
 #[path = "../model/mod.rs"]
 mod model;
 mod restarts;
@@ -39,56 +41,58 @@ use model::Model;
 use proptest::prelude::*;
 
 #[derive(Debug, thiserror::Error)]
-#[error("refused")]
-struct Refused;
+#[error("injected failure")]
+struct InjectedFailure;
 
-/// What a step meets with.
+/// The injected outcome of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Delivery {
     Done,
-    /// Nothing happened, and it says so.
+    /// The step has no effect and returns an error.
     Failed,
-    /// It happened, and it says that it did not: as if the operator had died right after it, since a failure ends the round.
-    ReplyLost,
+    /// The step takes effect but returns an error. An error ends the reconcile, so this also
+    /// simulates a crash of the operator right after the step.
+    ResponseLost,
 }
 
-/// What the platform and the nodes share.
+/// The state that the platform and the nodes share.
 #[derive(Default)]
 struct World {
     inventory: Inventory,
     model: Model,
-    fates: Vec<Fate>,
+    deliveries: Vec<Delivery>,
     now_ms: u64,
     silent: Option<NodeId>,
-    /// How many rounds old the metadata are that nodes show, as if those that answer lagged behind.
+    /// The age of the metadata that nodes return, in reconciles. It simulates lagging replicas.
     lag: usize,
     past: VecDeque<GetClusterReply>,
-    /// Nodes whose answers are late: what they said before is shown, and must not be acted on.
+    /// Nodes whose responses are late. The operator sees an earlier response, and must not act on
+    /// it.
     late: BTreeSet<NodeId>,
-    /// By how much the nodes' build is newer than the version that the cluster began with.
+    /// How many versions the nodes' binary is ahead of the initial cluster version.
     newer: u32,
-    /// Bytes of each node's disk and those free; (0, 0): nobody has measured.
+    /// The total and the free bytes of each node's disk, or (0, 0) if they are unknown.
     disk: (u64, u64),
-    /// Nodes that the platform has no room for.
-    no_room: BTreeSet<NodeId>,
+    /// Nodes that the platform cannot create.
+    uncreatable: BTreeSet<NodeId>,
 }
 
-/// How far behind the metadata may be that nodes show.
+/// The maximum age of the metadata that nodes return, in reconciles.
 const LAG_MAX: usize = 12;
 
 impl World {
-    fn fate(&mut self) -> Fate {
-        self.fates.pop().unwrap_or(Fate::Done)
+    fn delivery(&mut self) -> Delivery {
+        self.deliveries.pop().unwrap_or(Delivery::Done)
     }
 
-    /// Who is told to end serves on for a while.
+    /// Returns the nodes that serve requests, which includes terminating ones.
     fn up(&self) -> BTreeSet<u64> {
         let is_up = |node: &&NodeObject| matches!(node.phase, Phase::Running | Phase::Terminating);
         let up = self.inventory.nodes.values().filter(is_up);
         up.map(|node| node.id.0).collect()
     }
 
-    fn do_it(&mut self, action: &Action) {
+    fn execute(&mut self, action: &Action) {
         match action {
             Action::KeepIdentity { cluster_id } => {
                 assert!(
@@ -126,7 +130,7 @@ impl World {
                     Some(cluster_id)
                 );
                 for member in members {
-                    if self.no_room.contains(&member.id) {
+                    if self.uncreatable.contains(&member.id) {
                         self.inventory.refused.insert(member.id);
                         continue;
                     }
@@ -164,7 +168,7 @@ impl World {
                     .nodes
                     .get_mut(id)
                     .expect("prepared before it is started");
-                assert_eq!(node.phase, Phase::Absent, "one process a node");
+                assert_eq!(node.phase, Phase::Absent, "one process per node");
                 let registered = self
                     .model
                     .nodes
@@ -172,10 +176,10 @@ impl World {
                     .map_or(0, |peer| peer.incarnation);
                 assert!(
                     node.disk == Disk::Used || registered == 0,
-                    "a disk that has forgotten its votes"
+                    "a registered node must not start on an empty disk"
                 );
                 if node.is_retired {
-                    // It says so again, and ends.
+                    // The process finds its disk retired again, and exits.
                     return;
                 }
                 (node.phase, node.disk) = (Phase::Running, Disk::Used);
@@ -187,9 +191,9 @@ impl World {
                 let has_permit = self.model.permit.is_some_and(|(node, _, _)| node == id.0);
                 assert!(
                     peer.state == "Removed" || self.model.is_done(id.0) || has_permit,
-                    "{id} is stopped without leave"
+                    "{id} is stopped without the restart lock"
                 );
-                self.inventory.nodes.get_mut(id).expect("there").phase = Phase::Absent;
+                self.inventory.nodes.get_mut(id).expect("present").phase = Phase::Absent;
             }
             Action::Forget {
                 id,
@@ -197,20 +201,21 @@ impl World {
             } => {
                 assert_eq!(
                     self.model.nodes[&id.0].state, "Removed",
-                    "what is not sure to be empty is not deleted"
+                    "only removed nodes are deleted"
                 );
                 self.inventory.nodes.remove(id);
             }
             Action::MarkFormed { founders } => {
                 let identity = self.inventory.identity.as_mut().expect("kept");
-                assert!(!identity.is_formed, "founders are named once");
+                assert!(!identity.is_formed, "the initial members are recorded once");
                 (identity.is_formed, identity.founders) = (true, founders.clone());
             }
-            Action::Certify(_) => panic!("no CA is known of"),
+            Action::Certify(_) => panic!("this platform has no CA"),
         }
     }
 
-    /// Time goes by: who is silent is missed, replicas move, and no partition has fewer copies than before or than it should.
+    /// Advances time by one second: detects failures, moves replicas, and checks that no partition
+    /// drops below both its previous replica count and the replication factor.
     fn elapse(&mut self) {
         self.now_ms += 1_000;
         let up = self.up();
@@ -221,7 +226,7 @@ impl World {
                 self.model.silent(id, self.now_ms);
             }
         }
-        let copies = self.model.replication_factor as usize;
+        let replica_count = self.model.replication_factor as usize;
         let before: Vec<usize> = self
             .model
             .parts
@@ -231,8 +236,8 @@ impl World {
         self.model.tick(&up);
         for (part, before) in self.model.parts.iter().zip(before) {
             assert!(
-                part.members.len() >= before.min(copies),
-                "a partition lost a copy"
+                part.members.len() >= before.min(replica_count),
+                "a partition lost a replica"
             );
             for id in &part.members {
                 assert_ne!(
@@ -249,29 +254,29 @@ struct Shared(Arc<Mutex<World>>);
 
 impl Shared {
     fn get(&self) -> MutexGuard<'_, World> {
-        self.0.lock().expect("no panic before")
+        self.0.lock().expect("not poisoned")
     }
 }
 
 impl Observe for Shared {
-    type Error = Refused;
+    type Error = InjectedFailure;
 
-    async fn observe(&mut self) -> Result<Inventory, Refused> {
+    async fn observe(&mut self) -> Result<Inventory, InjectedFailure> {
         Ok(self.get().inventory.clone())
     }
 }
 
 impl Platform for Shared {
-    async fn apply(&mut self, action: &Action) -> Result<(), Refused> {
+    async fn apply(&mut self, action: &Action) -> Result<(), InjectedFailure> {
         let mut world = self.get();
-        let fate = world.fate();
-        if fate != Fate::Failed {
-            world.do_it(action);
+        let delivery = world.delivery();
+        if delivery != Delivery::Failed {
+            world.execute(action);
         }
-        if fate == Fate::Done {
+        if delivery == Delivery::Done {
             Ok(())
         } else {
-            Err(Refused)
+            Err(InjectedFailure)
         }
     }
 }
@@ -348,11 +353,11 @@ impl DataPlane for Shared {
     ) -> Result<(), admin_client::Error> {
         assert_eq!(address, "localhost:7001", "the node with the lowest id");
         let mut world = self.get();
-        let fate = world.fate();
-        if fate != Fate::Failed {
+        let delivery = world.delivery();
+        if delivery != Delivery::Failed {
             world.model.bootstrap(&request);
         }
-        if fate == Fate::Done {
+        if delivery == Delivery::Done {
             Ok(())
         } else {
             Err(lost(address))
@@ -360,17 +365,17 @@ impl DataPlane for Shared {
     }
 
     async fn call(&mut self, addresses: &[String], call: Call) -> Result<(), admin_client::Error> {
-        assert!(!addresses.is_empty(), "nobody to call");
+        assert!(!addresses.is_empty(), "no address to call");
         let mut world = self.get();
-        let fate = world.fate();
-        if fate != Fate::Failed {
+        let delivery = world.delivery();
+        if delivery != Delivery::Failed {
             let refused = |status| admin_client::Error::Call {
                 address: addresses[0].clone(),
                 source: Box::new(status),
             };
             world.model.call(call).map_err(refused)?;
         }
-        if fate == Fate::Done {
+        if delivery == Delivery::Done {
             Ok(())
         } else {
             Err(lost(&addresses[0]))
@@ -383,12 +388,12 @@ impl DataPlane for Shared {
         request: AskPermitRequest,
     ) -> Result<AskPermitReply, admin_client::Error> {
         let mut world = self.get();
-        let (fate, up, now_ms) = (world.fate(), world.up(), world.now_ms);
-        if fate == Fate::Failed {
+        let (delivery, up, now_ms) = (world.delivery(), world.up(), world.now_ms);
+        if delivery == Delivery::Failed {
             return Err(lost(&addresses[0]));
         }
         let reply = world.model.ask_permit(&request, &up, now_ms);
-        if fate == Fate::Done {
+        if delivery == Delivery::Done {
             Ok(reply)
         } else {
             Err(lost(&addresses[0]))
@@ -396,7 +401,8 @@ impl DataPlane for Shared {
     }
 }
 
-/// A cluster and its operator; only the object and the world survive a round, so that each is a new operator's first.
+/// A cluster and its operator. Only the object and the world survive a reconcile, so each reconcile
+/// behaves like the first of a new operator.
 struct Run {
     shared: Shared,
     object: KvCluster,
@@ -433,17 +439,20 @@ impl Run {
         let (mut platform, mut dataplane) = (self.shared.clone(), self.shared.clone());
         let outcome = runtime
             .block_on(reconcile::run(&mut platform, &mut dataplane, &request))
-            .expect("looked");
+            .expect("observed");
         self.object.status = Some(outcome.status.clone());
         self.shared.get().elapse();
         outcome.status
     }
 
     fn reconcile_times(&mut self, count: usize) -> KvClusterStatus {
-        (0..count).map(|_| self.reconcile()).last().expect("rounds")
+        (0..count)
+            .map(|_| self.reconcile())
+            .last()
+            .expect("at least one reconcile")
     }
 
-    /// Takes a new spec if admission lets it through.
+    /// Replaces the spec if validation accepts the change.
     fn apply(&mut self, spec: KvClusterSpec) {
         if rules::violations(&spec, Some(&self.object.spec)).is_empty() {
             self.object.metadata.generation = self
@@ -455,7 +464,7 @@ impl Run {
         }
     }
 
-    /// Nodes by zone that bear data.
+    /// Returns the number of running nodes that own tokens, by zone.
     fn data_nodes(&self) -> BTreeMap<String, usize> {
         let mut zones = BTreeMap::new();
         for peer in self
@@ -471,27 +480,30 @@ impl Run {
         zones
     }
 
-    /// Everything is as the spec asks.
-    fn is_as_asked(&self, status: &KvClusterStatus) -> Result<(), String> {
-        let progressing = find(&status.conditions, ConditionType::Progressing).expect("told");
+    /// Checks that the cluster has converged to its spec.
+    fn check_converged(&self, status: &KvClusterStatus) -> Result<(), String> {
+        let progressing = find(&status.conditions, ConditionType::Progressing).expect("present");
         if progressing.status == "True" || !holds(&status.conditions, ConditionType::Ready) {
             return Err(format!("{:?}", status.conditions));
         }
         let wanted = usize::try_from(self.object.spec.nodes).expect("small");
         let world = self.shared.get();
         let model = &world.model;
-        let copies = usize::try_from(self.object.spec.replication_factor()).expect("small");
-        let living = model
+        let replica_count = usize::try_from(self.object.spec.replication_factor()).expect("small");
+        let nodes_up = model
             .nodes
             .values()
             .filter(|peer| peer.state == "Up")
             .count();
-        if living != wanted
+        if nodes_up != wanted
             || world.inventory.nodes.len() != wanted
-            || model.parts.iter().any(|part| part.members.len() != copies)
+            || model
+                .parts
+                .iter()
+                .any(|part| part.members.len() != replica_count)
         {
             return Err(format!(
-                "{living} of {wanted} live, {} objects, {:?}",
+                "{nodes_up} of {wanted} live, {} objects, {:?}",
                 world.inventory.nodes.len(),
                 model.parts
             ));
@@ -499,7 +511,7 @@ impl Run {
         drop(world);
         let zones = self.data_nodes();
         let spread = zones.values().max().unwrap_or(&0) - zones.values().min().unwrap_or(&0);
-        // Where the spec names no zones, who is there stays wherever it is.
+        // If the spec names no zones, existing nodes stay in their zones.
         let is_even = self.object.spec.zones.is_some() && self.object.spec.node_groups.is_none();
         if is_even && spread > 1 {
             Err(format!("zones are uneven: {zones:?}"))
@@ -558,25 +570,25 @@ fn specs() -> impl Strategy<Value = KvClusterSpec> {
         )
 }
 
-fn fate() -> impl Strategy<Value = Fate> {
-    prop_oneof![3 => Just(Fate::Done), 1 => Just(Fate::Failed), 1 => Just(Fate::ReplyLost)]
+fn delivery() -> impl Strategy<Value = Delivery> {
+    prop_oneof![3 => Just(Delivery::Done), 1 => Just(Delivery::Failed), 1 => Just(Delivery::ResponseLost)]
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
-    fn whatever_fails_and_however_often_the_mind_is_changed_it_ends_as_asked(
+    fn converges_despite_faults_and_spec_changes(
         first in 1_i32..7,
         changes in prop::collection::vec((1_usize..14, specs()), 0..6),
-        fates in prop::collection::vec(fate(), 0..60),
+        deliveries in prop::collection::vec(delivery(), 0..60),
         kills in prop::collection::vec((0_usize..60, 1_u64..12), 0..8),
         silences in prop::collection::vec((0_usize..60, 1_u64..12), 0..8),
         lags in prop::collection::vec((8_usize..70, 1_usize..LAG_MAX), 0..6),
-        lates in prop::collection::vec((0_usize..60, 1_u64..12), 0..8),
+        late_responses in prop::collection::vec((0_usize..60, 1_u64..12), 0..8),
         replaced in prop::option::of((20_usize..60, 1_u64..8)),
     ) {
         let mut run = Run::new(spec(first));
-        run.shared.get().fates = fates;
+        run.shared.get().deliveries = deliveries;
         let mut due: Vec<(usize, KvClusterSpec)> = Vec::new();
         let mut at = 0;
         for (gap, spec) in changes {
@@ -599,33 +611,34 @@ proptest! {
             world.silent = silences.iter().find(|&&(when, _)| when == reconcile).map(|&(_, id)| NodeId(id));
             let lag = lags.iter().find(|&&(when, _)| when == reconcile);
             world.lag = lag.map_or(0, |&(_, lag)| lag);
-            world.late = lates.iter().filter(|&&(when, _)| when == reconcile).map(|&(_, id)| NodeId(id)).collect();
+            world.late = late_responses.iter().filter(|&&(when, _)| when == reconcile).map(|&(_, id)| NodeId(id)).collect();
             drop(world);
             let status = run.reconcile();
             prop_assert!(!holds(&status.conditions, ConditionType::DataLost));
         }
-        // One copy on one node can't be restarted; the condition says so.
+        // A restart with a single replica causes unavailability, so it must be allowed explicitly.
         run.object.spec.disruption = Some(kv_operator::crd::Disruption { allow_unavailable: Some(true) });
         let status = run.reconcile_times(120);
-        if let Err(why) = run.is_as_asked(&status) {
+        if let Err(why) = run.check_converged(&status) {
             prop_assert!(false, "{why}\n{:?}\n{:#?}", run.object.spec, run.shared.get().model.reply().nodes);
         }
     }
 }
 
-/// The reason and message of `Progressing`.
+/// Returns the reason and the message of `Progressing`.
 fn progressing(status: &KvClusterStatus) -> (&str, &str) {
-    let found = find(&status.conditions, ConditionType::Progressing).expect("told");
+    let found = find(&status.conditions, ConditionType::Progressing).expect("present");
     (&found.reason, &found.message)
 }
 
-/// The reason and message of `Degraded`.
+/// Returns the reason and the message of `Degraded`.
 fn degraded(status: &KvClusterStatus) -> (&str, &str) {
-    let found = find(&status.conditions, ConditionType::Degraded).expect("told");
+    let found = find(&status.conditions, ConditionType::Degraded).expect("present");
     (&found.reason, &found.message)
 }
 
-/// Three nodes to be restarted, in a window of each day. Time begins at 2023-11-14T22:13:20Z.
+/// Returns a three-node spec that requests a restart in a daily maintenance window. The clock
+/// starts at 2023-11-14T22:13:20Z.
 fn to_restart_at(start: &str, duration: &str) -> KvClusterSpec {
     let window = MaintenanceWindow {
         days: None,

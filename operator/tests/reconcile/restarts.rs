@@ -1,9 +1,9 @@
-//! Rolls, and the windows that they wait for.
+//! Tests of rolling restarts and maintenance windows.
 
 use super::*;
 
 #[test]
-fn restarts_go_one_by_one_and_end() {
+fn restarts_one_node_at_a_time() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(KvClusterSpec {
@@ -35,10 +35,10 @@ fn restarts_go_one_by_one_and_end() {
 }
 
 #[test]
-fn the_next_restart_waits_until_peers_see_the_one_before_caught_up() {
+fn waits_for_the_previous_node_to_catch_up() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
-    // By its own word it is ready as soon as it runs.
+    // The node reports that it is ready as soon as it runs, but it has not caught up.
     run.shared.get().model.behind.insert(1);
     run.apply(KvClusterSpec {
         restarted_at: Some("now".into()),
@@ -48,16 +48,19 @@ fn the_next_restart_waits_until_peers_see_the_one_before_caught_up() {
     assert_eq!(run.incarnations(), [2, 1, 1]);
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "Waiting");
-    assert!(message.contains("another node has the permit"), "{message}");
+    assert!(
+        message.contains("another node holds the restart lock"),
+        "{message}"
+    );
     run.shared.get().model.behind.clear();
     let status = run.reconcile_times(20);
-    run.is_as_asked(&status).expect("rolled");
+    run.check_converged(&status).expect("rolled");
     assert_eq!(run.incarnations(), [2, 2, 2]);
 }
 
-/// It may find some once they ask for less.
+/// The restart may lower the other nodes' resource requests, and so make room for the new node.
 #[test]
-fn a_newcomer_that_finds_no_room_holds_up_no_restart() {
+fn an_unschedulable_new_node_does_not_block_restarts() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(KvClusterSpec {
@@ -76,7 +79,7 @@ fn a_newcomer_that_finds_no_room_holds_up_no_restart() {
 }
 
 #[test]
-fn a_newer_spec_overtakes_an_unfinished_roll() {
+fn a_newer_spec_supersedes_an_unfinished_restart() {
     let restarted = |at: &str| KvClusterSpec {
         restarted_at: Some(at.into()),
         ..spec(3)
@@ -89,9 +92,10 @@ fn a_newer_spec_overtakes_an_unfinished_roll() {
         let rolled: Vec<u64> = run.incarnations();
         run.apply(restarted("2"));
         let status = run.reconcile_times(40);
-        run.is_as_asked(&status).expect("rolled");
+        run.check_converged(&status).expect("rolled");
         let ends = run.incarnations();
-        // Who was not restarted for the first wish by then, nor is just being so, is restarted once, for the second.
+        // A node that had not begun to restart for the first spec restarts only once, for the
+        // second.
         let late = rolled.iter().filter(|&&incarnation| incarnation == 1);
         let once = ends.iter().filter(|&&incarnation| incarnation == 2);
         assert!(
@@ -105,12 +109,12 @@ fn a_newer_spec_overtakes_an_unfinished_roll() {
         let world = run.shared.get();
         let nodes = world.inventory.nodes.values();
         let revisions: BTreeSet<_> = nodes.map(|node| node.started_revision.clone()).collect();
-        assert_eq!(revisions.len(), 1, "all run as was asked last");
+        assert_eq!(revisions.len(), 1, "all nodes have the latest revision");
     }
 }
 
 #[test]
-fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
+fn waits_for_the_maintenance_window() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(to_restart_at("23:00", "1h"));
@@ -123,21 +127,21 @@ fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
          (spec.maintenance)"
     );
     assert!(holds(&status.conditions, ConditionType::Ready));
-    assert_eq!(run.reconcile_times(30), status, "a steady word");
+    assert_eq!(run.reconcile_times(30), status, "the status is stable");
     assert_eq!(run.incarnations(), [1, 1, 1]);
     run.set_clock("2023-11-14T23:00:00Z");
     let status = run.reconcile_times(30);
-    run.is_as_asked(&status).expect("rolled");
+    run.check_converged(&status).expect("rolled");
     assert_eq!(run.incarnations(), [2, 2, 2]);
 }
 
 #[test]
-fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
+fn finishes_only_the_current_node_after_the_window_closes() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(to_restart_at("22:13", "1m"));
-    // The permit is given, and the operator dies before it ends the process.
-    run.shared.get().fates = vec![Fate::Failed, Fate::Done];
+    // The restart lock is granted, and the operator crashes before it stops the process.
+    run.shared.get().deliveries = vec![Delivery::Failed, Delivery::Done];
     run.reconcile();
     assert_eq!(run.incarnations(), [1, 1, 1]);
     assert!(run.shared.get().model.permit.is_some());
@@ -155,26 +159,26 @@ fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
 }
 
 #[test]
-fn no_window_holds_up_orders_nor_what_does_not_run_nor_scaling() {
+fn windows_do_not_delay_requests_stopped_nodes_or_scaling() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(to_restart_at("23:00", "1h"));
     run.operations.restart.insert(2, 1);
     run.reconcile_times(10);
-    assert_eq!(run.incarnations(), [1, 2, 1], "a person's order");
+    assert_eq!(run.incarnations(), [1, 2, 1], "the requested restart");
     let mut world = run.shared.get();
     world
         .inventory
         .nodes
         .get_mut(&NodeId(3))
-        .expect("there")
+        .expect("present")
         .phase = Phase::Absent;
     drop(world);
     let status = run.reconcile_times(10);
     assert_eq!(
         run.incarnations(),
         [1, 2, 2],
-        "started as what it should be"
+        "a stopped node starts with the new revision"
     );
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");

@@ -1,28 +1,29 @@
-//! Nodes that come and go as the spec says, and what that waits for.
+//! Tests of scaling out and in, and of the conditions that delay it.
 
 use super::*;
 
 #[test]
-fn who_was_prepared_and_never_started_is_no_founder() {
-    // Some of six start, then three are wanted, and the reply to a later step, be it the mark, is lost.
+fn a_node_that_never_started_is_not_an_initial_member() {
+    // Some of six nodes start, the spec is reduced to three, and the response to a later step is
+    // lost. That step may be the one that marks the cluster as bootstrapped.
     for failed in 2..9 {
         for lost in failed + 1..14 {
             let mut run = Run::new(spec(6));
-            let mut fates = vec![Fate::Done; lost + 1];
-            (fates[failed], fates[lost]) = (Fate::Failed, Fate::ReplyLost);
-            fates.reverse();
-            run.shared.get().fates = fates;
+            let mut deliveries = vec![Delivery::Done; lost + 1];
+            (deliveries[failed], deliveries[lost]) = (Delivery::Failed, Delivery::ResponseLost);
+            deliveries.reverse();
+            run.shared.get().deliveries = deliveries;
             run.reconcile();
             run.apply(spec(3));
             let status = run.reconcile_times(40);
-            run.is_as_asked(&status)
+            run.check_converged(&status)
                 .unwrap_or_else(|why| panic!("step {failed} failed, {lost} lost: {why}"));
         }
     }
 }
 
 #[test]
-fn counts_of_groups_that_change_on_the_way_replace_nobody_without_end() {
+fn changing_group_counts_causes_no_endless_replacement() {
     let grouped = |nodes, big| KvClusterSpec {
         node_groups: Some(vec![
             group("big", Some(big), Some(1)),
@@ -44,18 +45,21 @@ fn counts_of_groups_that_change_on_the_way_replace_nobody_without_end() {
         allow_unavailable: Some(true),
     });
     let status = run.reconcile_times(60);
-    run.is_as_asked(&status).expect("three");
+    run.check_converged(&status).expect("three");
     let world = run.shared.get();
-    assert!(world.model.nodes.keys().all(|&id| id <= 5), "few came");
+    assert!(
+        world.model.nodes.keys().all(|&id| id <= 5),
+        "few nodes were added"
+    );
 }
 
 #[test]
-fn three_to_five_and_back_takes_the_youngest() {
+fn scaling_in_removes_the_newest_nodes() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(spec(5));
     let status = run.reconcile_times(30);
-    run.is_as_asked(&status).expect("five");
+    run.check_converged(&status).expect("five");
     assert_eq!((status.nodes_ready.as_str(), status.zones), ("5/5", 3));
     assert_eq!(
         run.data_nodes().values().copied().collect::<Vec<_>>(),
@@ -63,7 +67,7 @@ fn three_to_five_and_back_takes_the_youngest() {
     );
     run.apply(spec(3));
     let status = run.reconcile_times(30);
-    run.is_as_asked(&status).expect("three");
+    run.check_converged(&status).expect("three");
     let ids: Vec<u64> = run
         .shared
         .get()
@@ -75,7 +79,7 @@ fn three_to_five_and_back_takes_the_youngest() {
     assert_eq!(ids, [1, 2, 3]);
     run.apply(spec(4));
     let status = run.reconcile_times(30);
-    run.is_as_asked(&status).expect("four");
+    run.check_converged(&status).expect("four");
     let ids: Vec<u64> = run
         .shared
         .get()
@@ -87,9 +91,9 @@ fn three_to_five_and_back_takes_the_youngest() {
     assert_eq!(ids, [1, 2, 3, 6], "ids are never used again");
 }
 
-/// Its pod hangs: nobody says that its process has ended.
+/// The pod is stuck, so the exit of its process is never reported.
 #[test]
-fn what_is_left_of_a_removed_node_on_a_machine_that_is_gone_keeps_nothing_from_being_done() {
+fn a_removed_node_on_a_lost_machine_blocks_nothing() {
     let mut run = Run::new(spec(4));
     run.reconcile_times(10);
     run.apply(spec(3));
@@ -106,21 +110,21 @@ fn what_is_left_of_a_removed_node_on_a_machine_that_is_gone_keeps_nothing_from_b
     let status = run.reconcile_times(3);
     let reason = |status: &KvClusterStatus| {
         let progressing = find(&status.conditions, ConditionType::Progressing);
-        progressing.expect("told").reason.clone()
+        progressing.expect("present").reason.clone()
     };
     assert_eq!(reason(&status), Reason::Scaling.to_string());
     phase(&run, Phase::Unknown);
     let status = run.reconcile_times(3);
     assert_eq!(reason(&status), Reason::UpToDate.to_string());
     assert_eq!(status.plan, None);
-    // Once the machine is back, what was left is taken away.
+    // When the machine returns, the node's remaining objects are deleted.
     phase(&run, Phase::Running);
     let status = run.reconcile_times(5);
-    run.is_as_asked(&status).expect("three");
+    run.check_converged(&status).expect("three");
 }
 
 #[test]
-fn a_plan_is_cancelled_after_any_round() {
+fn scaling_can_be_cancelled_after_any_reconcile() {
     for reconcile in 0..20 {
         let mut run = Run::new(spec(3));
         run.reconcile_times(10);
@@ -128,8 +132,8 @@ fn a_plan_is_cancelled_after_any_round() {
         (0..reconcile).for_each(|_| drop(run.reconcile()));
         run.apply(spec(3));
         let status = run.reconcile_times(40);
-        run.is_as_asked(&status)
-            .unwrap_or_else(|why| panic!("cancelled after {reconcile} rounds: {why}"));
+        run.check_converged(&status)
+            .unwrap_or_else(|why| panic!("cancelled after {reconcile} reconciles: {why}"));
         let ids: Vec<u64> = run
             .shared
             .get()
@@ -143,14 +147,14 @@ fn a_plan_is_cancelled_after_any_round() {
 }
 
 #[test]
-fn nobody_is_drained_while_one_that_stays_is_down() {
+fn does_not_drain_while_a_remaining_node_is_down() {
     for comes_back in [true, false] {
         let mut run = Run::new(spec(4));
         run.reconcile_times(15);
-        // Down, and nothing can be said of its disk: it is not started.
+        // The node is down and the state of its disk is unknown, so it is not started.
         let set = |run: &Run, phase, disk| {
             let mut world = run.shared.get();
-            let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
+            let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("present");
             (node.phase, node.disk) = (phase, disk);
         };
         set(&run, Phase::Absent, Disk::Unknown);
@@ -170,7 +174,7 @@ fn nobody_is_drained_while_one_that_stays_is_down() {
             run.shared.get().now_ms += 600_000;
         }
         let status = run.reconcile_times(40);
-        run.is_as_asked(&status).expect("three");
+        run.check_converged(&status).expect("three");
         let left = run.shared.get().inventory.nodes.len();
         assert_eq!(left, 3);
         let gone = if comes_back { 4 } else { 2 };
@@ -179,7 +183,7 @@ fn nobody_is_drained_while_one_that_stays_is_down() {
 }
 
 #[test]
-fn nobody_is_drained_whose_data_have_no_room_elsewhere() {
+fn does_not_drain_without_enough_disk_space() {
     let mut run = Run::new(spec(4));
     run.reconcile_times(15);
     run.shared.get().disk = (1 << 30, 256 << 20);
@@ -196,22 +200,22 @@ fn nobody_is_drained_whose_data_have_no_room_elsewhere() {
     assert_eq!(
         run.reconcile_times(5).conditions,
         status.conditions,
-        "a steady word"
+        "the status is stable"
     );
     run.shared.get().model.balancing = 2;
     assert_eq!(
         run.reconcile_times(2).conditions,
         status.conditions,
-        "beside moves"
+        "also during rebalancing"
     );
     run.shared.get().model.balancing = 0;
     run.shared.get().disk = (2 << 30, 1 << 30);
     let status = run.reconcile_times(40);
-    run.is_as_asked(&status).expect("three");
+    run.check_converged(&status).expect("three");
 }
 
 #[test]
-fn nobody_is_drained_whose_successor_can_not_be_started() {
+fn does_not_drain_if_the_replacement_cannot_start() {
     let zones = |zones: [&str; 3]| KvClusterSpec {
         zones: Some(zones.map(str::to_owned).to_vec()),
         ..spec(6)
@@ -221,14 +225,14 @@ fn nobody_is_drained_whose_successor_can_not_be_started() {
     run.apply(zones(["a", "b", "typo"]));
     let set = |run: &Run, disk, trouble: Option<Trouble>| {
         let mut world = run.shared.get();
-        let newcomers = world.inventory.nodes.range_mut(NodeId(7)..);
-        for (_, node) in newcomers {
+        let new_nodes = world.inventory.nodes.range_mut(NodeId(7)..);
+        for (_, node) in new_nodes {
             (node.phase, node.disk, node.trouble) = (Phase::Absent, disk, trouble.clone());
         }
     };
     let unschedulable = Trouble {
         reason: Reason::CannotStart,
-        message: "no worker to run on".into(),
+        message: "cannot be scheduled".into(),
     };
     for _ in 0..20 {
         run.reconcile();
@@ -243,35 +247,35 @@ fn nobody_is_drained_whose_successor_can_not_be_started() {
     assert_eq!(states, ["Up"; 6]);
     set(&run, Disk::Empty, None);
     let status = run.reconcile_times(60);
-    run.is_as_asked(&status).expect("in the other zone");
+    run.check_converged(&status).expect("in the other zone");
 }
 
 #[test]
-fn who_can_not_be_made_keeps_no_other_from_bearing_data() {
+fn a_rejected_node_does_not_block_others_from_joining() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
-    run.shared.get().no_room.insert(NodeId(5));
+    run.shared.get().uncreatable.insert(NodeId(5));
     run.apply(spec(5));
     run.reconcile_times(20);
     assert_eq!(run.data_nodes().values().sum::<usize>(), 4);
-    run.shared.get().no_room.clear();
+    run.shared.get().uncreatable.clear();
     let status = run.reconcile_times(30);
-    run.is_as_asked(&status).expect("five");
+    run.check_converged(&status).expect("five");
 }
 
 #[test]
-fn nobody_is_drained_whose_successor_can_not_be_made() {
+fn does_not_drain_if_the_replacement_cannot_be_created() {
     let zones = |zones: [&str; 3]| KvClusterSpec {
         zones: Some(zones.map(str::to_owned).to_vec()),
         ..spec(6)
     };
     let mut run = Run::new(zones(["a", "b", "c"]));
     run.reconcile_times(20);
-    run.shared.get().no_room.extend([7, 8].map(NodeId));
+    run.shared.get().uncreatable.extend([7, 8].map(NodeId));
     run.apply(zones(["a", "b", "d"]));
     let status = run.reconcile_times(20);
     let waits = status.plan.and_then(|plan| plan.waiting_for);
-    let waits = waits.expect("told");
+    let waits = waits.expect("present");
     assert!(
         waits.contains("is drained once rides-7, rides-8"),
         "{waits}"
@@ -280,13 +284,13 @@ fn nobody_is_drained_whose_successor_can_not_be_made() {
         .map(|id| run.shared.get().model.nodes[&id].state.clone())
         .collect();
     assert_eq!(states, ["Up"; 6]);
-    run.shared.get().no_room.clear();
+    run.shared.get().uncreatable.clear();
     let status = run.reconcile_times(60);
-    run.is_as_asked(&status).expect("in the other zone");
+    run.check_converged(&status).expect("in the other zone");
 }
 
 #[test]
-fn one_fewer_takes_back_the_newcomer_that_found_no_worker() {
+fn scaling_in_removes_an_unschedulable_new_node_first() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.apply(spec(5));
@@ -297,19 +301,19 @@ fn one_fewer_takes_back_the_newcomer_that_found_no_worker() {
             (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
             node.trouble = Some(Trouble {
                 reason: Reason::CannotStart,
-                message: "no worker to run on".into(),
+                message: "cannot be scheduled".into(),
             });
         }
     }
     assert_eq!(run.data_nodes().values().sum::<usize>(), 4);
     run.apply(spec(4));
     let status = run.reconcile_times(20);
-    run.is_as_asked(&status).expect("four");
+    run.check_converged(&status).expect("four");
     assert!(!run.shared.get().inventory.nodes.contains_key(&NodeId(4)));
 }
 
 #[test]
-fn who_is_wanted_again_while_it_ends_bears_data_only_once_it_is_back() {
+fn a_terminating_node_gets_tokens_only_after_it_restarts() {
     let mut run = Run::new(spec(4));
     run.reconcile_times(15);
     run.apply(spec(3));
@@ -320,9 +324,9 @@ fn who_is_wanted_again_while_it_ends_bears_data_only_once_it_is_back() {
     let set = |run: &Run, phase| {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(4));
-        node.expect("there").phase = phase;
+        node.expect("present").phase = phase;
     };
-    // It was told to end, and serves on.
+    // The node is terminating, but still serves requests.
     set(&run, Phase::Terminating);
     run.apply(spec(4));
     let status = run.reconcile_times(5);
@@ -331,6 +335,10 @@ fn who_is_wanted_again_while_it_ends_bears_data_only_once_it_is_back() {
     assert_eq!((peer.state.as_str(), peer.tokens.len()), ("Up", 0));
     set(&run, Phase::Absent);
     let status = run.reconcile_times(20);
-    run.is_as_asked(&status).expect("four");
-    assert_eq!(run.shared.get().model.nodes.len(), 4, "nobody else came");
+    run.check_converged(&status).expect("four");
+    assert_eq!(
+        run.shared.get().model.nodes.len(),
+        4,
+        "no other node was added"
+    );
 }

@@ -1,4 +1,4 @@
-//! The status is steady and bounded.
+//! Tests that the status is stable and that its size is bounded.
 
 use super::*;
 
@@ -20,13 +20,13 @@ fn the_status_of_a_large_cluster_is_bounded() {
     assert_eq!((formed.replicas, formed.nodes.len()), (150, 100));
     let json = |status: &KvClusterStatus| serde_json::to_string(status).expect("JSON").len();
     assert!(json(&formed) <= 64 << 10, "{} bytes", json(&formed));
-    // Trouble with all of them, each with much to say.
+    // Every node reports a problem with a long message.
     for node in run.shared.get().inventory.nodes.values_mut() {
         node.addresses.dynamo = format!("127.0.0.1:{}", 8000 + node.id.0 * 10);
         node.addresses.kv = format!("127.0.0.1:{}", 8001 + node.id.0 * 10);
         node.trouble = Some(Trouble {
             reason: Reason::NodesDown,
-            message: "it ends by itself ".repeat(100),
+            message: "keeps exiting ".repeat(100),
         });
     }
     let troubled = run.reconcile();

@@ -1,9 +1,9 @@
-//! When the version of a cluster is raised.
+//! Tests of when the cluster version is raised.
 
 use super::*;
 
 #[test]
-fn a_newer_version_is_used_within_a_window_only() {
+fn raises_the_version_only_in_a_window() {
     let mut run = Run::new(to_restart_at("23:00", "1h"));
     run.reconcile_times(10);
     run.shared.get().newer = 1;
@@ -22,9 +22,9 @@ fn a_newer_version_is_used_within_a_window_only() {
     assert_eq!(run.shared.get().model.version, 2);
 }
 
-/// Who has ordered the way back while the window was closed finds the way open.
+/// A rollback that was requested outside the window must still be possible when the window opens.
 #[test]
-fn a_newer_version_is_not_used_while_nodes_are_to_be_restarted() {
+fn pending_restarts_delay_the_new_version() {
     let mut run = Run::new(to_restart_at("23:00", "1h"));
     run.reconcile_times(10);
     run.shared.get().newer = 1;
@@ -38,16 +38,16 @@ fn a_newer_version_is_not_used_while_nodes_are_to_be_restarted() {
     run.set_clock("2023-11-14T23:00:00Z");
     run.reconcile();
     assert_eq!(run.shared.get().model.version, 1);
-    // The first is back, as a build that can write no more than version 1.
+    // The first node has restarted with a binary that supports only version 1.
     run.shared.get().newer = 0;
     run.reconcile_times(30);
     assert_eq!(run.incarnations(), [2, 2, 2]);
     assert_eq!(run.shared.get().model.version, 1);
 }
 
-/// As after `helm rollback`: the operator is the one of before, and the nodes are not.
+/// This happens after `helm rollback`, which downgrades the operator but not the nodes.
 #[test]
-fn a_newer_version_is_not_used_while_nodes_run_another_image_than_they_would_start_with() {
+fn an_image_mismatch_delays_the_new_version() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.shared.get().newer = 1;
@@ -72,37 +72,42 @@ fn a_newer_version_is_not_used_while_nodes_run_another_image_than_they_would_sta
 }
 
 #[test]
-fn a_soak_goes_on_though_answers_are_late_and_ends_once_all_answer_that_have_run_for_so_long() {
+fn soak_tolerates_late_responses_and_requires_uptime() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.shared.get().newer = 1;
     let since = |status: KvClusterStatus| status.upgrade.map(|upgrade| upgrade.since);
-    let begun = since(run.reconcile_times(5));
-    assert!(begun.is_some());
+    let started = since(run.reconcile_times(5));
+    assert!(started.is_some());
     for late in [vec![2], vec![1, 2, 3]] {
         run.shared.get().late = late.into_iter().map(NodeId).collect();
-        assert_eq!(since(run.reconcile_times(3)), begun);
+        assert_eq!(since(run.reconcile_times(3)), started);
     }
     run.shared.get().late.clear();
     run.shared.get().silent = Some(NodeId(3));
     run.shared.get().now_ms += 600_000;
-    assert_eq!(since(run.reconcile_times(3)), begun);
-    assert_eq!(run.shared.get().model.version, 1, "one may have gone back");
+    assert_eq!(since(run.reconcile_times(3)), started);
+    assert_eq!(
+        run.shared.get().model.version,
+        1,
+        "an unresponsive node may have been downgraded"
+    );
     run.shared.get().silent = None;
-    // One that has begun just now may end again and again.
+    // A node that has only just started may be in a crash loop.
     for (seconds, version) in [(599, 1), (600, 2)] {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(2));
-        node.expect("there").runs_for = Some(Duration::from_secs(seconds));
+        node.expect("present").runs_for = Some(Duration::from_secs(seconds));
         drop(world);
         run.reconcile_times(2);
         assert_eq!(run.shared.get().model.version, version, "{seconds}");
     }
 }
 
-/// Where each maintenance window begins with restarts, a long soak does not fit in what is left of it.
+/// If each maintenance window starts with restarts, a long soak would never fit into the rest of
+/// it.
 #[test]
-fn a_version_that_has_soaked_waits_ten_minutes_for_who_was_restarted_and_says_for_whom() {
+fn waits_ten_minutes_for_restarted_nodes_after_the_soak() {
     let mut run = Run::new(KvClusterSpec {
         upgrade: Some(Upgrade {
             soak: Some("2h".into()),
@@ -116,7 +121,7 @@ fn a_version_that_has_soaked_waits_ten_minutes_for_who_was_restarted_and_says_fo
     let runs_for = |run: &Run, seconds| {
         let mut world = run.shared.get();
         let node = world.inventory.nodes.get_mut(&NodeId(2));
-        node.expect("there").runs_for = Some(Duration::from_secs(seconds));
+        node.expect("present").runs_for = Some(Duration::from_secs(seconds));
     };
     runs_for(&run, 599);
     run.shared.get().late = [NodeId(3)].into();
@@ -134,7 +139,7 @@ fn a_version_that_has_soaked_waits_ten_minutes_for_who_was_restarted_and_says_fo
 }
 
 #[test]
-fn a_soak_begins_anew_with_a_node_that_can_write_less_or_that_comes() {
+fn soak_restarts_after_a_downgrade_or_a_new_node() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.shared.get().newer = 1;

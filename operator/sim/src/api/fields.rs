@@ -1,14 +1,15 @@
-//! Who owns which field, for server-side apply. A field is a path to a value that is no map, or an empty one: lists are owned and set as a
-//! whole, unlike a server's, which knows the schema. The operator shares no list with anybody.
+//! Field ownership for server-side apply. A field is a path to a value that is not a non-empty map.
+//! Unlike a real server, the model has no schemas and treats every list as atomic. That suffices
+//! because the operator shares no list with another manager.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
-/// Names on the way from the root to a value.
+/// The keys from the root of an object to a value.
 pub type Path = Vec<String>;
 
-/// A manager, what it did (`Apply` or `Update`), and through which subresource.
+/// A field manager, with its operation (`Apply` or `Update`) and its subresource.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Manager {
     pub name: String,
@@ -16,11 +17,11 @@ pub struct Manager {
     pub subresource: String,
 }
 
-/// Fields by manager.
+/// The fields that each manager owns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Managers(BTreeMap<Manager, BTreeSet<Path>>);
 
-/// What nobody owns.
+/// The metadata fields that the server sets and that no manager owns.
 const SYSTEM: [&str; 11] = [
     "name",
     "namespace",
@@ -35,7 +36,7 @@ const SYSTEM: [&str; 11] = [
     "generateName",
 ];
 
-/// Fields of an object that can be owned.
+/// Returns the fields of an object that a manager can own.
 pub fn leaves(object: &Value) -> BTreeMap<Path, &Value> {
     let mut found = BTreeMap::new();
     let mut path = Vec::new();
@@ -81,7 +82,7 @@ fn set(object: &mut Value, path: &[String], value: Value) {
         }
         at = at
             .as_object_mut()
-            .expect("made so")
+            .expect("just set to an object")
             .entry(name.clone())
             .or_insert(Value::Null);
     }
@@ -89,17 +90,18 @@ fn set(object: &mut Value, path: &[String], value: Value) {
 }
 
 fn remove(object: &mut Value, path: &[String]) {
-    let Some((last, way)) = path.split_last() else {
+    let Some((last, parents)) = path.split_last() else {
         return;
     };
-    let parent = way.iter().try_fold(object, |at, name| at.get_mut(name));
+    let parent = parents.iter().try_fold(object, |at, name| at.get_mut(name));
     if let Some(map) = parent.and_then(Value::as_object_mut) {
         map.remove(last);
     }
 }
 
 impl Managers {
-    /// Applies what a manager wants to a live object. Answers the fields that others own and that it would change, with their owners.
+    /// Applies a manager's configuration to a live object. Without `force`, it fails with the
+    /// conflicting fields and their owners.
     pub fn apply(
         &mut self,
         live: &mut Value,
@@ -110,7 +112,7 @@ impl Managers {
         let wanted = leaves(wanted);
         let mut conflicts = Vec::new();
         for (path, value) in &wanted {
-            if get(live, path).is_none_or(|there| there == *value) {
+            if get(live, path).is_none_or(|existing| existing == *value) {
                 continue;
             }
             let owners = self
@@ -146,12 +148,12 @@ impl Managers {
         for (path, value) in wanted {
             set(live, &path, value.clone());
         }
-        self.tidy();
+        self.remove_empty();
         Ok(())
     }
 
-    /// Notes what a manager has changed otherwise.
-    pub fn note(&mut self, before: &Value, after: &Value, manager: &Manager) {
+    /// Records the fields that a manager changed with a request other than an apply.
+    pub fn record_update(&mut self, before: &Value, after: &Value, manager: &Manager) {
         let (before, after) = (leaves(before), leaves(after));
         let changed: Vec<&Path> = { after.iter() }
             .filter(|(path, value)| before.get(*path) != Some(value))
@@ -164,15 +166,15 @@ impl Managers {
             let own = self.0.entry(manager.clone()).or_default();
             own.extend(changed.into_iter().cloned());
         }
-        self.tidy();
+        self.remove_empty();
     }
 
-    fn tidy(&mut self) {
+    fn remove_empty(&mut self) {
         self.0.retain(|_, fields| !fields.is_empty());
     }
 
-    /// As objects show it.
-    pub fn shown(&self, api_version: &str) -> Value {
+    /// Returns the value of `metadata.managedFields`.
+    pub fn to_json(&self, api_version: &str) -> Value {
         let entries = self.0.iter().map(|(manager, fields)| {
             let mut tree = Value::Object(Map::new());
             for path in fields {

@@ -1,4 +1,4 @@
-//! Requests and answers.
+//! Parses HTTP requests, executes them on the store, and builds the responses.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,26 +18,26 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 use super::selector::Selector;
 use super::store::Writer;
-use super::{Call, Fate, Gate, Server, kinds, shown_as, watch};
+use super::{Call, Delivery, Interceptor, Server, kinds, render, watch};
 
-/// Longer than any client waits.
-const HANGS_FOR: Duration = Duration::from_secs(60);
+/// Longer than the timeout of any client.
+const HANG_DURATION: Duration = Duration::from_secs(60);
 
-type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
+type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
-pub fn client(server: Server, gate: Arc<dyn Gate>) -> Client {
+pub fn client(server: Server, interceptor: Arc<dyn Interceptor>) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (server, gate) = (server.clone(), Arc::clone(&gate));
-        async move { answer(server, gate, request).await }
+        let (server, interceptor) = (server.clone(), Arc::clone(&interceptor));
+        async move { handle(server, interceptor, request).await }
     });
     Client::new(service, "default")
 }
 
-/// A request that was read.
-struct Asked {
+/// A parsed request.
+struct ApiRequest {
     call: Call,
     all_namespaces: bool,
     query: BTreeMap<String, String>,
@@ -45,7 +45,7 @@ struct Asked {
     body: Value,
 }
 
-impl Asked {
+impl ApiRequest {
     fn of(request: &http::request::Parts, body: &[u8]) -> Option<Self> {
         let path = request.uri.path().trim_matches('/');
         let (api_version, rest) = match path.strip_prefix("api/v1/") {
@@ -147,18 +147,18 @@ fn decoded(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Serves clients of other processes at a port of this machine, for as long as it is waited for.
-pub async fn serve(server: Server, gate: Arc<dyn Gate>, listener: TcpListener) {
+/// Serves clients in other processes over TCP, until the future is dropped.
+pub async fn serve(server: Server, interceptor: Arc<dyn Interceptor>, listener: TcpListener) {
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             continue;
         };
-        let (server, gate) = (server.clone(), Arc::clone(&gate));
+        let (server, interceptor) = (server.clone(), Arc::clone(&interceptor));
         tokio::spawn(async move {
             let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-                answer(server.clone(), Arc::clone(&gate), request)
+                handle(server.clone(), Arc::clone(&interceptor), request)
             });
-            // A client that is gone needs no answer.
+            // A client that has disconnected needs no response.
             let _ = http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
@@ -166,59 +166,59 @@ pub async fn serve(server: Server, gate: Arc<dyn Gate>, listener: TcpListener) {
     }
 }
 
-async fn answer<B>(
+async fn handle<B>(
     server: Server,
-    gate: Arc<dyn Gate>,
+    interceptor: Arc<dyn Interceptor>,
     request: Request<B>,
-) -> Result<Answer, tower::BoxError>
+) -> Result<HttpResponse, tower::BoxError>
 where
     B: hyper::body::Body<Error: Into<tower::BoxError>>,
 {
     let (head, body) = request.into_parts();
     let body = body.collect().await;
     let body = body.map_err(Into::<tower::BoxError>::into)?.to_bytes();
-    let Some(asked) = Asked::of(&head, &body) else {
-        return Ok(said(&Err(Refusal::not_found("path", head.uri.path()))));
+    let Some(parsed) = ApiRequest::of(&head, &body) else {
+        return Ok(respond(&Err(Rejection::not_found("path", head.uri.path()))));
     };
-    tokio::time::sleep(gate.latency()).await;
-    let fate = gate.fate(&asked.call);
-    match fate {
-        Fate::Refused(refusal) => return Ok(said(&Err(refusal))),
-        Fate::Hangs => {
-            tokio::time::sleep(HANGS_FOR).await;
+    tokio::time::sleep(interceptor.latency()).await;
+    let delivery = interceptor.delivery(&parsed.call);
+    match delivery {
+        Delivery::Rejected(rejection) => return Ok(respond(&Err(rejection))),
+        Delivery::Hangs => {
+            tokio::time::sleep(HANG_DURATION).await;
             return Err("the connection was lost".into());
         }
-        Fate::Done | Fate::ReplyLost => {}
+        Delivery::Done | Delivery::ResponseLost => {}
     }
-    if asked.call.verb == "watch" {
-        return Ok(watched(server, gate, &asked));
+    if parsed.call.verb == "watch" {
+        return Ok(start_watch(server, interceptor, &parsed));
     }
     let (before, after) = server.change(|store| {
-        let before = store.get(&asked.call.key());
-        let after = carry_out(store, &asked);
+        let before = store.get(&parsed.call.key());
+        let after = execute(store, &parsed);
         (before, after)
     });
-    if asked.call.is_write() {
-        gate.done(&asked.call, before.as_deref(), &after);
+    if parsed.call.is_write() {
+        interceptor.done(&parsed.call, before.as_deref(), &after);
     }
-    tokio::time::sleep(gate.latency()).await;
-    if fate == Fate::ReplyLost {
+    tokio::time::sleep(interceptor.latency()).await;
+    if delivery == Delivery::ResponseLost {
         return Err("the connection was lost".into());
     }
-    let shown = after.map(|object| match asked.call.verb {
+    let result_body = after.map(|object| match parsed.call.verb {
         "list" => object,
         "evict" => Arc::new(json!({
             "apiVersion": "v1", "kind": "Status", "metadata": {}, "status": "Success", "code": 201,
         })),
-        _ => Arc::new(shown_as(&object, asked.is_partial)),
+        _ => Arc::new(render(&object, parsed.is_partial)),
     });
-    Ok(said(&shown))
+    Ok(respond(&result_body))
 }
 
-fn carry_out(store: &mut super::Store, asked: &Asked) -> Result<Arc<Value>, Refusal> {
-    let Asked { call, body, .. } = asked;
+fn execute(store: &mut super::Store, parsed: &ApiRequest) -> Result<Arc<Value>, Rejection> {
+    let ApiRequest { call, body, .. } = parsed;
     let key = call.key();
-    let manager = match asked.text("fieldManager") {
+    let manager = match parsed.text("fieldManager") {
         "" => "unknown",
         named => named,
     };
@@ -229,35 +229,37 @@ fn carry_out(store: &mut super::Store, asked: &Asked) -> Result<Arc<Value>, Refu
     match call.verb {
         "get" => store
             .get(&key)
-            .ok_or_else(|| Refusal::not_found(call.kind.plural, &call.name)),
-        "list" => Ok(Arc::new(list(store, asked))),
+            .ok_or_else(|| Rejection::not_found(call.kind.plural, &call.name)),
+        "list" => Ok(Arc::new(list(store, parsed))),
         "create" => store.create(&key, body.clone(), &writer),
         "replace" => store.replace(&key, body.clone(), &writer),
         "merge" => store.merge(&key, body, &writer),
-        "apply" => store.apply(&key, body.clone(), &writer, asked.text("force") == "true"),
+        "apply" => store.apply(&key, body.clone(), &writer, parsed.text("force") == "true"),
         "delete" => store.delete(&key, body, grace(store, &key, body)),
         "evict" => {
             may_evict(store, &key)?;
             let options = &body["deleteOptions"];
             store.delete(&key, options, grace(store, &key, options))
         }
-        verb => Err(Refusal::new(405, "MethodNotAllowed", verb)),
+        verb => Err(Rejection::new(405, "MethodNotAllowed", verb)),
     }
 }
 
-/// How long a pod has to end, by its own word where the request has none; nothing else takes any time.
+/// Returns the grace period of a deletion: that of the request, or else that of the pod. Other
+/// kinds have none.
 fn grace(store: &super::Store, key: &super::Key, options: &Value) -> Option<u64> {
     if key.kind != &kinds::POD {
         return None;
     }
-    let asked = options["gracePeriodSeconds"].as_u64();
+    let parsed = options["gracePeriodSeconds"].as_u64();
     let pod = store.get(key);
     let own = pod.and_then(|pod| pod["spec"]["terminationGracePeriodSeconds"].as_u64());
-    asked.or(own).or(Some(30))
+    parsed.or(own).or(Some(30))
 }
 
-/// By the budgets that select the pod. One that is not ready can always go.
-fn may_evict(store: &super::Store, key: &super::Key) -> Result<(), Refusal> {
+/// Checks the disruption budgets that select the pod. A pod that is not ready can always be
+/// evicted.
+fn may_evict(store: &super::Store, key: &super::Key) -> Result<(), Rejection> {
     let Some(pod) = store.get(key) else {
         return Ok(());
     };
@@ -281,13 +283,13 @@ fn may_evict(store: &super::Store, key: &super::Key) -> Result<(), Refusal> {
         let needed = budget["spec"]["minAvailable"].as_u64().unwrap_or(0);
         if healthy <= needed {
             let message = "Cannot evict pod as it would violate the pod's disruption budget.";
-            return Err(Refusal::new(429, "TooManyRequests", message));
+            return Err(Rejection::new(429, "TooManyRequests", message));
         }
     }
     Ok(())
 }
 
-/// Whether a pod counts as healthy.
+/// Whether a pod is ready and not terminating.
 pub fn is_ready(pod: &Value) -> bool {
     let conditions = pod["status"]["conditions"].as_array();
     pod["metadata"]["deletionTimestamp"].is_null()
@@ -297,13 +299,13 @@ pub fn is_ready(pod: &Value) -> bool {
             .any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-fn list(store: &super::Store, asked: &Asked) -> Value {
-    let kind = asked.call.kind;
-    let selector = Selector::read(asked.text("labelSelector"));
-    let all = store.list(kind, asked.namespace());
-    let chosen = all.iter().filter(|(_, object)| selector.takes(object));
+fn list(store: &super::Store, parsed: &ApiRequest) -> Value {
+    let kind = parsed.call.kind;
+    let selector = Selector::parse(parsed.text("labelSelector"));
+    let all = store.list(kind, parsed.namespace());
+    let chosen = all.iter().filter(|(_, object)| selector.matches(object));
     let items: Vec<Value> = chosen
-        .map(|(_, object)| shown_as(object, asked.is_partial))
+        .map(|(_, object)| render(object, parsed.is_partial))
         .collect();
     json!({
         "apiVersion": kind.api_version, "kind": format!("{}List", kind.kind),
@@ -311,28 +313,32 @@ fn list(store: &super::Store, asked: &Asked) -> Value {
     })
 }
 
-fn watched(server: Server, gate: Arc<dyn Gate>, asked: &Asked) -> Answer {
-    let version = asked.text("resourceVersion").parse();
+fn start_watch(
+    server: Server,
+    interceptor: Arc<dyn Interceptor>,
+    parsed: &ApiRequest,
+) -> HttpResponse {
+    let version = parsed.text("resourceVersion").parse();
     let version = version.unwrap_or_else(|_| server.store().version());
-    let ends = Instant::now() + gate.watch_lasts();
+    let ends = Instant::now() + interceptor.watch_lifetime();
     let lines = watch::lines(watch::Watch {
         server,
-        gate,
-        kind: asked.call.kind,
-        namespace: asked.namespace().map(str::to_owned),
-        selector: Selector::read(asked.text("labelSelector")),
-        is_partial: asked.is_partial,
-        has_bookmarks: asked.text("allowWatchBookmarks") == "true",
+        interceptor,
+        kind: parsed.call.kind,
+        namespace: parsed.namespace().map(str::to_owned),
+        selector: Selector::parse(parsed.text("labelSelector")),
+        is_partial: parsed.is_partial,
+        has_bookmarks: parsed.text("allowWatchBookmarks") == "true",
         version,
         ends,
     });
     Response::new(StreamBody::new(lines).boxed_unsync())
 }
 
-fn said(result: &Result<Arc<Value>, Refusal>) -> Answer {
+fn respond(result: &Result<Arc<Value>, Rejection>) -> HttpResponse {
     let (code, text) = match result {
         Ok(value) => (200, value.to_string()),
-        Err(refusal) => (refusal.code, refusal.status().to_string()),
+        Err(rejection) => (rejection.code, rejection.status().to_string()),
     };
     let mut response = Response::new(Full::new(Bytes::from(text)).boxed_unsync());
     if let Ok(code) = http::StatusCode::from_u16(code) {

@@ -1,15 +1,15 @@
 //! The kinds that the operator uses.
 
-/// A kind of objects.
+/// A kind of Kubernetes object.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Kind {
-    /// As in paths.
+    /// The resource name in URL paths.
     pub plural: &'static str,
-    /// As in objects.
+    /// The value of an object's `kind` field.
     pub kind: &'static str,
-    /// `group/version`, or the version alone.
+    /// `group/version`, or only the version for the core group.
     pub api_version: &'static str,
-    /// Whether changes of the spec are counted.
+    /// Whether spec changes increment `metadata.generation`.
     pub has_generation: bool,
     /// Whether the status is a subresource.
     pub has_status: bool,
@@ -69,7 +69,7 @@ static ALL: [&Kind; 11] = [
     &TABLE,
 ];
 
-/// The kind of a path.
+/// Returns the kind that a URL path names.
 pub fn find(api_version: &str, plural: &str) -> Option<&'static Kind> {
     ALL.into_iter()
         .find(|kind| kind.plural == plural && kind.api_version == api_version)

@@ -1,12 +1,19 @@
-//! A model of the API server, spoken to over HTTP as `kube`'s client does: the operator runs on it unchanged.
+//! A model of the Kubernetes API server. It speaks HTTP to `kube`'s client, so the operator runs
+//! against it unchanged.
 //!
-//! It has versions, generations, ownership of fields, preconditions, finalizers, deletion in two steps, subresources, lists and watches that are
-//! resumed. It has no defaults but those that matter to the operator, and of schemas only what a status may lack; lists are owned as a whole.
+//! It supports resource versions, generations, field ownership, preconditions, finalizers, graceful
+//! deletion, subresources, lists and resumable watches. It applies only the defaults that matter to
+//! the operator. Its only use of schemas is to model status fields that an older CRD lacks.
+//!
+//! - [`store`]: the objects and the history of their changes.
+//! - [`fields`]: field ownership for server-side apply.
+//! - [`http`]: request parsing and dispatch, with `watch`, `selector` and `rejection`.
+//! - [`kinds`]: the supported kinds.
 
 pub mod fields;
 pub mod http;
 pub mod kinds;
-mod refusal;
+mod rejection;
 mod selector;
 pub mod store;
 mod watch;
@@ -19,10 +26,10 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 pub use kinds::Kind;
-pub use refusal::Refusal;
+pub use rejection::Rejection;
 pub use store::{Key, Store, Writer};
 
-/// One request, as far as who judges it must know.
+/// The attributes of a request that an [`Interceptor`] sees.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// `get`, `list`, `watch`, `create`, `replace`, `merge`, `apply`, `delete` or `evict`.
@@ -34,7 +41,7 @@ pub struct Call {
 }
 
 impl Call {
-    /// Whether it is to change something.
+    /// Whether the request is a write.
     pub fn is_write(&self) -> bool {
         !["get", "list", "watch"].contains(&self.verb)
     }
@@ -48,93 +55,93 @@ impl Call {
     }
 }
 
-/// What a request meets with.
+/// The injected outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// It is done and answered.
+pub enum Delivery {
+    /// The request is executed and gets a response.
     Done,
-    /// It is not done, and refused so.
-    Refused(Refusal),
-    /// It is done, and the answer is lost.
-    ReplyLost,
-    /// It is not done, and there is no answer for long.
+    /// The request is not executed, and gets this error.
+    Rejected(Rejection),
+    /// The request is executed, but the response is lost.
+    ResponseLost,
+    /// The request is not executed, and the client times out.
     Hangs,
 }
 
-/// Between a client and the server.
-pub trait Gate: Send + Sync {
-    /// How long a request is on its way.
+/// Sits between a client and the server, to inject faults and to observe requests.
+pub trait Interceptor: Send + Sync {
+    /// Returns the one-way network latency.
     fn latency(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// What becomes of it.
-    fn fate(&self, _call: &Call) -> Fate {
-        Fate::Done
+    /// Decides the outcome of a request.
+    fn delivery(&self, _call: &Call) -> Delivery {
+        Delivery::Done
     }
 
-    /// It was done: the object before and after, or why not.
-    fn done(&self, _call: &Call, _before: Option<&Value>, _after: &Result<Arc<Value>, Refusal>) {}
+    /// Called after a write was attempted, with the previous object and the result.
+    fn done(&self, _call: &Call, _before: Option<&Value>, _after: &Result<Arc<Value>, Rejection>) {}
 
-    /// How late a change is told to who watches.
+    /// Returns the delay with which a watch delivers an event.
     fn lag(&self, _kind: &Kind) -> Duration {
         Duration::ZERO
     }
 
-    /// Whether it is told twice.
+    /// Whether a watch delivers an event twice.
     fn repeats(&self) -> bool {
         false
     }
 
-    /// For how long a watch lasts that was begun now.
-    fn watch_lasts(&self) -> Duration {
+    /// Returns the lifetime of a watch that starts now.
+    fn watch_lifetime(&self) -> Duration {
         Duration::from_secs(290)
     }
 }
 
-/// Nothing goes wrong.
-pub struct Open;
+/// An interceptor that injects no faults.
+pub struct NoFaults;
 
-impl Gate for Open {}
+impl Interceptor for NoFaults {}
 
-/// A server. Its clones are the same one.
+/// The model of an API server. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Server {
     store: Arc<Mutex<Store>>,
-    /// In the order in which they wait: a channel would wake them in a random one.
+    /// Wakes watches in FIFO order. A channel would wake them in a random order.
     changed: Arc<Notify>,
 }
 
 impl Server {
-    /// A client of `kube`, behind this gate.
-    pub fn client(&self, gate: Arc<dyn Gate>) -> Client {
-        http::client(self.clone(), gate)
+    /// Returns a `kube` client whose requests pass through the interceptor.
+    pub fn client(&self, interceptor: Arc<dyn Interceptor>) -> Client {
+        http::client(self.clone(), interceptor)
     }
 
-    /// The objects. To be let go before anything is waited for.
+    /// Locks the store. The guard must be dropped before any `await`.
     pub fn store(&self) -> MutexGuard<'_, Store> {
         self.store
             .lock()
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Changes something and tells who watches.
+    /// Modifies the store, and wakes the watches if anything changed.
     pub fn change<T>(&self, change: impl FnOnce(&mut Store) -> T) -> T {
-        let (result, is_news) = {
+        let (result, has_changed) = {
             let mut store = self.store();
             let before = store.version();
             let result = change(&mut store);
             (result, store.version() != before)
         };
-        if is_news {
+        if has_changed {
             self.changed.notify_waiters();
         }
         result
     }
 }
 
-/// An object as it was asked for: whole, or its metadata alone.
-fn shown_as(object: &Value, is_partial: bool) -> Value {
+/// Returns an object in the requested form: complete, or only its metadata.
+fn render(object: &Value, is_partial: bool) -> Value {
     if is_partial {
         json!({"apiVersion": "meta.k8s.io/v1", "kind": "PartialObjectMetadata", "metadata": object["metadata"]})
     } else {

@@ -1,8 +1,8 @@
-//! Label selectors, as far as the operator uses them: `a=b,c=d`, `a`, `!a`.
+//! The subset of label selectors that the operator uses: `a=b,c=d`, `a` and `!a`.
 
 use serde_json::Value;
 
-/// All of these must hold.
+/// A list of terms that must all match.
 #[derive(Clone, Debug, Default)]
 pub struct Selector(Vec<Term>);
 
@@ -14,7 +14,7 @@ enum Term {
 }
 
 impl Selector {
-    pub fn read(text: &str) -> Self {
+    pub fn parse(text: &str) -> Self {
         let terms = text
             .split(',')
             .map(str::trim)
@@ -31,12 +31,12 @@ impl Selector {
         Self(terms.collect())
     }
 
-    pub fn takes(&self, object: &Value) -> bool {
+    pub fn matches(&self, object: &Value) -> bool {
         let labels = &object["metadata"]["labels"];
         self.0.iter().all(|term| match term {
             Term::Is(name, value) => labels
                 .get(name)
-                .is_some_and(|there| there == value.as_str()),
+                .is_some_and(|existing| existing == value.as_str()),
             Term::Has(name) => labels.get(name).is_some(),
             Term::Lacks(name) => labels.get(name).is_none(),
         })

@@ -1,4 +1,5 @@
-//! Objects, and all that has changed of them. Every write is one version further; a write that changes nothing is none.
+//! The objects and the history of their changes. Each write increments the resource version, unless
+//! it changes nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,16 +9,17 @@ use tokio::time::Instant;
 
 use super::fields::{Manager, Managers};
 use super::kinds::{self, Kind};
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 use crate::clock;
 
-/// How many changes are remembered: who resumes from before them starts anew.
+/// The number of changes in the history. A watch that resumes from an older version must list
+/// again.
 const HISTORY_MAX: usize = 4096;
 
-/// Keeps a claim for as long as a pod uses it.
+/// The finalizer that keeps a claim while a pod uses it.
 const CLAIM_FINALIZER: &str = "kubernetes.io/pvc-protection";
 
-/// Which object.
+/// Identifies an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
     pub kind: &'static Kind,
@@ -25,7 +27,7 @@ pub struct Key {
     pub name: String,
 }
 
-/// A write by somebody.
+/// The field manager and the subresource of a write.
 #[derive(Clone, Debug)]
 pub struct Writer {
     pub manager: String,
@@ -49,22 +51,22 @@ struct Stored {
     managers: Managers,
 }
 
-/// What happened to an object.
+/// One change to an object.
 #[derive(Clone, Debug)]
 pub struct Change {
     pub version: u64,
     pub key: Key,
-    /// As it was; none: it is new.
+    /// The previous state, or `None` if the object was created.
     pub before: Option<Arc<Value>>,
-    /// As it is, or as it was when it went.
+    /// The new state, or the last state if the object was deleted.
     pub after: Arc<Value>,
     pub is_gone: bool,
     pub at: Instant,
 }
 
-/// What has changed since is not known any more.
+/// The requested version is older than the history.
 #[derive(Clone, Copy, Debug)]
-pub struct Forgotten;
+pub struct Compacted;
 
 /// The objects of one server.
 #[derive(Debug, Default)]
@@ -73,13 +75,13 @@ pub struct Store {
     uids: u64,
     objects: BTreeMap<Key, Stored>,
     history: VecDeque<Change>,
-    /// Changes up to this one are forgotten.
+    /// Changes up to this version are no longer in the history.
     compacted: u64,
-    /// Fields of statuses that the definitions, which are older, do not have.
+    /// Status fields that the installed CRDs lack, because they are older than the operator.
     pub undeclared: Vec<&'static str>,
 }
 
-type Answer = Result<Arc<Value>, Refusal>;
+type WriteResult = Result<Arc<Value>, Rejection>;
 
 impl Store {
     pub const fn version(&self) -> u64 {
@@ -92,29 +94,29 @@ impl Store {
             .map(|stored| Arc::clone(&stored.value))
     }
 
-    fn there(&self, key: &Key) -> Result<&Stored, Refusal> {
+    fn existing(&self, key: &Key) -> Result<&Stored, Rejection> {
         self.objects
             .get(key)
-            .ok_or_else(|| Refusal::not_found(key.kind.plural, &key.name))
+            .ok_or_else(|| Rejection::not_found(key.kind.plural, &key.name))
     }
 
-    /// Objects of a kind, by namespace or of all.
+    /// Returns the objects of a kind, in one namespace or in all.
     pub fn list(&self, kind: &Kind, namespace: Option<&str>) -> Vec<(Key, Arc<Value>)> {
-        let of_it = self.objects.iter().filter(|(key, _)| {
+        let matching = self.objects.iter().filter(|(key, _)| {
             key.kind == kind && namespace.is_none_or(|namespace| key.namespace == namespace)
         });
-        of_it
+        matching
             .map(|(key, stored)| (key.clone(), Arc::clone(&stored.value)))
             .collect()
     }
 
-    /// The first change after a version.
+    /// Returns the first change of a kind after a version.
     ///
     /// # Errors
-    /// It may be forgotten.
-    pub fn after(&self, version: u64, kind: &Kind) -> Result<Option<&Change>, Forgotten> {
+    /// The version has been compacted.
+    pub fn after(&self, version: u64, kind: &Kind) -> Result<Option<&Change>, Compacted> {
         if version < self.compacted {
-            return Err(Forgotten);
+            return Err(Compacted);
         }
         let at = self
             .history
@@ -125,19 +127,19 @@ impl Store {
             .find(|change| change.key.kind == kind))
     }
 
-    /// Forgets what has changed until now.
+    /// Discards the history.
     pub fn compact(&mut self) {
         self.compacted = self.version;
         self.history.clear();
     }
 
-    pub fn create(&mut self, key: &Key, mut value: Value, writer: &Writer) -> Answer {
+    pub fn create(&mut self, key: &Key, mut value: Value, writer: &Writer) -> WriteResult {
         if self.objects.contains_key(key) {
             let message = format!("{} \"{}\" already exists", key.kind.plural, key.name);
-            return Err(Refusal::new(409, "AlreadyExists", message));
+            return Err(Rejection::new(409, "AlreadyExists", message));
         }
         if !value["metadata"]["resourceVersion"].is_null() {
-            return Err(Refusal::invalid(
+            return Err(Rejection::invalid(
                 "resourceVersion should not be set on objects to be created",
             ));
         }
@@ -145,26 +147,27 @@ impl Store {
             take(&mut value, "status");
         }
         let mut managers = Managers::default();
-        managers.note(&Value::Null, &value, &writer.manager("Update"));
+        managers.record_update(&Value::Null, &value, &writer.manager("Update"));
         self.commit(key, value, managers)
     }
 
-    /// Puts an object in the place of another: of the very one that it was read as, if it says so.
-    pub fn replace(&mut self, key: &Key, mut value: Value, writer: &Writer) -> Answer {
-        let stored = self.there(key)?.clone();
+    /// Replaces an object. If `value` has a resource version, it must match.
+    pub fn replace(&mut self, key: &Key, mut value: Value, writer: &Writer) -> WriteResult {
+        let stored = self.existing(key)?.clone();
         check_written(key, &stored.value, &value["metadata"])?;
-        keep_rest(key, &stored.value, &mut value, &writer.subresource);
+        restore_protected_fields(key, &stored.value, &mut value, &writer.subresource);
         let mut managers = stored.managers;
-        managers.note(&stored.value, &value, &writer.manager("Update"));
+        managers.record_update(&stored.value, &value, &writer.manager("Update"));
         self.commit(key, value, managers)
     }
 
-    /// Merges a patch (RFC 7386).
-    pub fn merge(&mut self, key: &Key, patch: &Value, writer: &Writer) -> Answer {
-        let stored = self.there(key)?;
+    /// Applies a JSON merge patch (RFC 7386).
+    pub fn merge(&mut self, key: &Key, patch: &Value, writer: &Writer) -> WriteResult {
+        let stored = self.existing(key)?;
         check_written(key, &stored.value, &patch["metadata"])?;
-        // Most say what is known: controllers tell the state of pods and sets each second.
-        if holds(&stored.value, patch) {
+        // Fast path: most patches change nothing, because the simulated controllers keep rewriting
+        // the status of pods and `StatefulSet`s.
+        if is_no_op(&stored.value, patch) {
             return Ok(Arc::clone(&stored.value));
         }
         let stored = stored.clone();
@@ -175,24 +178,30 @@ impl Store {
                 take(&mut value["status"], name);
             }
         }
-        keep_rest(key, &stored.value, &mut value, &writer.subresource);
+        restore_protected_fields(key, &stored.value, &mut value, &writer.subresource);
         let mut managers = stored.managers;
-        managers.note(&stored.value, &value, &writer.manager("Update"));
+        managers.record_update(&stored.value, &value, &writer.manager("Update"));
         self.commit(key, value, managers)
     }
 
     /// Server-side apply.
-    pub fn apply(&mut self, key: &Key, mut wanted: Value, writer: &Writer, force: bool) -> Answer {
+    pub fn apply(
+        &mut self,
+        key: &Key,
+        mut wanted: Value,
+        writer: &Writer,
+        force: bool,
+    ) -> WriteResult {
         let manager = writer.manager("Apply");
         let stored = self.objects.get(key).cloned();
         let is_status = writer.subresource == "status";
         if let Some(stored) = &stored {
             check_written(key, &stored.value, &wanted["metadata"])?;
         } else if is_status {
-            return Err(Refusal::not_found(key.kind.plural, &key.name));
+            return Err(Rejection::not_found(key.kind.plural, &key.name));
         } else if !wanted["metadata"]["uid"].is_null() {
             let why = "uid mismatch: the provided object specified a uid, and no existing object was found";
-            return Err(Refusal::conflict(key.kind.plural, &key.name, why));
+            return Err(Rejection::conflict(key.kind.plural, &key.name, why));
         }
         if is_status {
             let mut undeclared = self.undeclared.iter();
@@ -201,7 +210,7 @@ impl Store {
                     "failed to create typed patch object ({}/{}; {}, Kind={}): .status.{name}: field not declared in schema",
                     key.namespace, key.name, key.kind.api_version, key.kind.kind
                 );
-                return Err(Refusal::new(500, "InternalError", why));
+                return Err(Rejection::new(500, "InternalError", why));
             }
             wanted = json!({"status": wanted["status"]});
         } else if key.kind.has_status {
@@ -214,52 +223,60 @@ impl Store {
         managers
             .apply(&mut live, &wanted, manager, force)
             .map_err(|conflicts| {
-                let told: Vec<String> = conflicts
+                let details: Vec<String> = conflicts
                     .iter()
                     .map(|(path, owner)| format!("conflict with \"{owner}\": .{}", path.join(".")))
                     .collect();
-                let count = told.len();
-                let message = format!("Apply failed with {count} conflict(s): {}", told.join(", "));
-                Refusal::new(409, "Conflict", message)
+                let count = details.len();
+                let message = format!(
+                    "Apply failed with {count} conflict(s): {}",
+                    details.join(", ")
+                );
+                Rejection::new(409, "Conflict", message)
             })?;
         self.commit(key, live, managers)
     }
 
-    /// Takes an object away, or marks it where something must be done first.
-    pub fn delete(&mut self, key: &Key, options: &Value, grace_seconds: Option<u64>) -> Answer {
-        let stored = self.there(key)?.clone();
+    /// Deletes an object, or only marks it if it has finalizers or a grace period.
+    pub fn delete(
+        &mut self,
+        key: &Key,
+        options: &Value,
+        grace_seconds: Option<u64>,
+    ) -> WriteResult {
+        let stored = self.existing(key)?.clone();
         let preconditions = &options["preconditions"];
         check(key, &stored.value, preconditions)?;
         let meta = &stored.value["metadata"];
-        let waits = has_finalizers(meta) || grace_seconds.is_some_and(|seconds| seconds > 0);
-        if !waits {
-            return Ok(self.gone(key, &stored));
+        let is_deferred = has_finalizers(meta) || grace_seconds.is_some_and(|seconds| seconds > 0);
+        if !is_deferred {
+            return Ok(self.remove_object(key, &stored));
         }
         if !meta["deletionTimestamp"].is_null() {
             return Ok(stored.value);
         }
         let mut value = (*stored.value).clone();
-        // By when it is to be gone, not since when.
+        // The timestamp is the end of the grace period, not the time of the request.
         let grace = grace_seconds.unwrap_or(0);
         value["metadata"]["deletionTimestamp"] = Value::from(clock::text_after(grace));
         value["metadata"]["deletionGracePeriodSeconds"] = Value::from(grace);
         self.commit(key, value, stored.managers)
     }
 
-    /// Takes a pod away whose processes have ended.
+    /// Removes a pod whose processes have exited.
     pub fn finish(&mut self, key: &Key) {
         if let Some(stored) = self.objects.get(key).cloned() {
-            self.gone(key, &stored);
+            self.remove_object(key, &stored);
         }
     }
 
-    fn gone(&mut self, key: &Key, stored: &Stored) -> Arc<Value> {
+    fn remove_object(&mut self, key: &Key, stored: &Stored) -> Arc<Value> {
         self.objects.remove(key);
         self.version += 1;
         let mut last = (*stored.value).clone();
         last["metadata"]["resourceVersion"] = Value::from(self.version.to_string());
         let last = Arc::new(last);
-        self.remember(
+        self.record(
             key,
             Some(Arc::clone(&stored.value)),
             Arc::clone(&last),
@@ -268,16 +285,16 @@ impl Store {
         last
     }
 
-    fn commit(&mut self, key: &Key, mut value: Value, managers: Managers) -> Answer {
+    fn commit(&mut self, key: &Key, mut value: Value, managers: Managers) -> WriteResult {
         let before = self.get(key);
         admit(key, before.as_deref(), &value)?;
         value["apiVersion"] = Value::from(key.kind.api_version);
         value["kind"] = Value::from(key.kind.kind);
-        let shown = managers.shown(key.kind.api_version);
+        let managed_fields = managers.to_json(key.kind.api_version);
         let meta = &mut value["metadata"];
         meta["name"] = Value::from(key.name.clone());
         meta["namespace"] = Value::from(key.namespace.clone());
-        meta["managedFields"] = shown;
+        meta["managedFields"] = managed_fields;
         match &before {
             None => {
                 self.uids += 1;
@@ -286,7 +303,8 @@ impl Store {
                 if key.kind.has_generation {
                     meta["generation"] = Value::from(1);
                 }
-                // Admission sees to it that none goes from under a pod.
+                // Admission adds this finalizer, so that a claim is not removed while a pod uses
+                // it.
                 if key.kind == &kinds::CLAIM {
                     meta["finalizers"] = json!([CLAIM_FINALIZER]);
                 }
@@ -312,7 +330,7 @@ impl Store {
         {
             let value = Arc::new(value);
             let last = Stored { value, managers };
-            return Ok(self.gone(key, &last));
+            return Ok(self.remove_object(key, &last));
         }
         self.version += 1;
         value["metadata"]["resourceVersion"] = Value::from(self.version.to_string());
@@ -322,17 +340,11 @@ impl Store {
             managers,
         };
         self.objects.insert(key.clone(), stored);
-        self.remember(key, before, Arc::clone(&value), false);
+        self.record(key, before, Arc::clone(&value), false);
         Ok(value)
     }
 
-    fn remember(
-        &mut self,
-        key: &Key,
-        before: Option<Arc<Value>>,
-        after: Arc<Value>,
-        is_gone: bool,
-    ) {
+    fn record(&mut self, key: &Key, before: Option<Arc<Value>>, after: Arc<Value>, is_gone: bool) {
         self.history.push_back(Change {
             version: self.version,
             key: key.clone(),
@@ -350,46 +362,48 @@ impl Store {
     }
 }
 
-/// Whether an object is the very one that was meant.
-fn check(key: &Key, there: &Value, meant: &Value) -> Result<(), Refusal> {
+/// Checks the UID and resource version preconditions.
+fn check(key: &Key, existing: &Value, expected: &Value) -> Result<(), Rejection> {
     for name in ["uid", "resourceVersion"] {
-        let (meant, found) = (&meant[name], &there["metadata"][name]);
-        if !meant.is_null() && meant != found {
+        let (expected, found) = (&expected[name], &existing["metadata"][name]);
+        if !expected.is_null() && expected != found {
             let why = format!(
-                "Precondition failed: {name} in precondition: {meant}, {name} in object meta: {found}"
+                "Precondition failed: {name} in precondition: {expected}, {name} in object meta: {found}"
             );
-            return Err(Refusal::conflict(key.kind.plural, &key.name, &why));
+            return Err(Rejection::conflict(key.kind.plural, &key.name, &why));
         }
     }
     Ok(())
 }
 
-/// As [`check`], of what an object is to be written with: another version is a conflict, another uid a change that no object allows.
-fn check_written(key: &Key, there: &Value, meant: &Value) -> Result<(), Refusal> {
-    let version = serde_json::json!({"resourceVersion": meant["resourceVersion"]});
-    check(key, there, &version)?;
-    let (meant, found) = (&meant["uid"], &there["metadata"]["uid"]);
-    if !meant.is_null() && meant != found {
-        let why = format!("metadata.uid: Invalid value: {meant}: field is immutable");
-        return Err(Refusal::invalid(why));
+/// Like [`check`], but for the metadata of a written object. A different resource version is a
+/// conflict, and a different UID is an invalid change of an immutable field.
+fn check_written(key: &Key, existing: &Value, expected: &Value) -> Result<(), Rejection> {
+    let version = serde_json::json!({"resourceVersion": expected["resourceVersion"]});
+    check(key, existing, &version)?;
+    let (expected, found) = (&expected["uid"], &existing["metadata"]["uid"]);
+    if !expected.is_null() && expected != found {
+        let why = format!("metadata.uid: Invalid value: {expected}: field is immutable");
+        return Err(Rejection::invalid(why));
     }
     Ok(())
 }
 
-/// A write of the status changes nothing else, one of the rest leaves the status alone.
-fn keep_rest(key: &Key, there: &Value, value: &mut Value, subresource: &str) {
+/// Restores the fields that a write cannot change: everything but the status in a status write, and
+/// the status in any other write.
+fn restore_protected_fields(key: &Key, existing: &Value, value: &mut Value, subresource: &str) {
     if subresource == "status" {
         let status = value["status"].take();
-        *value = there.clone();
+        *value = existing.clone();
         value["status"] = status;
     } else if key.kind.has_status {
-        match there.get("status") {
+        match existing.get("status") {
             Some(status) => value["status"] = status.clone(),
             None => take(value, "status"),
         }
     }
     for name in ["deletionTimestamp", "deletionGracePeriodSeconds"] {
-        match there["metadata"].get(name) {
+        match existing["metadata"].get(name) {
             Some(kept) => value["metadata"][name] = kept.clone(),
             None => take(&mut value["metadata"], name),
         }
@@ -414,14 +428,14 @@ fn has_finalizers(meta: &Value) -> bool {
         .is_some_and(|list| !list.is_empty())
 }
 
-/// Whether a value is already as [`merge`] would make it.
-fn holds(value: &Value, patch: &Value) -> bool {
+/// Whether [`merge`] would leave the value unchanged.
+fn is_no_op(value: &Value, patch: &Value) -> bool {
     let Value::Object(patch) = patch else {
         return value == patch;
     };
     value.as_object().is_some_and(|map| {
         { patch.iter() }.all(|(name, wanted)| match map.get(name) {
-            Some(there) => !wanted.is_null() && holds(there, wanted),
+            Some(existing) => !wanted.is_null() && is_no_op(existing, wanted),
             None => wanted.is_null(),
         })
     })
@@ -435,7 +449,7 @@ fn merge(value: &mut Value, patch: &Value) {
     if !value.is_object() {
         *value = json!({});
     }
-    let map = value.as_object_mut().expect("made so");
+    let map = value.as_object_mut().expect("just set to an object");
     for (name, patch) in patch {
         if patch.is_null() {
             map.remove(name);
@@ -445,12 +459,12 @@ fn merge(value: &mut Value, patch: &Value) {
     }
 }
 
-/// What no later write may change, as far as the operator could try.
-fn admit(key: &Key, before: Option<&Value>, value: &Value) -> Result<(), Refusal> {
+/// Rejects changes to the immutable fields that the operator might try to change.
+fn admit(key: &Key, before: Option<&Value>, value: &Value) -> Result<(), Rejection> {
     let Some(before) = before else {
         return Ok(());
     };
-    let fixed: &[&str] = match key.kind.plural {
+    let immutable: &[&str] = match key.kind.plural {
         "statefulsets" => &[
             "/spec/serviceName",
             "/spec/selector",
@@ -460,13 +474,13 @@ fn admit(key: &Key, before: Option<&Value>, value: &Value) -> Result<(), Refusal
         "secrets" => &["/type"],
         _ => &[],
     };
-    for pointer in fixed {
+    for pointer in immutable {
         if before.pointer(pointer) != value.pointer(pointer) {
             let message = format!(
                 "{} \"{}\" is invalid: {pointer}: field is immutable",
                 key.kind.plural, key.name
             );
-            return Err(Refusal::invalid(message));
+            return Err(Rejection::invalid(message));
         }
     }
     Ok(())

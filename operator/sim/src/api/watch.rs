@@ -1,4 +1,4 @@
-//! A watch: changes of a kind from a version on, as lines.
+//! Streams the changes of one kind after a resource version, as lines of JSON.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,33 +11,33 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::kinds::Kind;
-use super::refusal::Refusal;
+use super::rejection::Rejection;
 use super::selector::Selector;
-use super::{Gate, Server, shown_as};
+use super::{Interceptor, Server, render};
 
-/// How often who hears nothing is told how far the server is.
+/// How long a watch is idle before it sends a bookmark.
 const BOOKMARK_EVERY: Duration = Duration::from_secs(60);
 
-/// What is watched.
+/// The parameters and the position of a watch.
 pub struct Watch {
     pub server: Server,
-    pub gate: Arc<dyn Gate>,
+    pub interceptor: Arc<dyn Interceptor>,
     pub kind: &'static Kind,
     pub namespace: Option<String>,
     pub selector: Selector,
     pub is_partial: bool,
     pub has_bookmarks: bool,
-    /// All up to this version is known.
+    /// All changes up to this version have been processed.
     pub version: u64,
     pub ends: Instant,
 }
 
-/// What comes next of a watch.
+/// The next step of a watch.
 enum Next {
     Line(Value, Instant),
     Gone,
-    Nothing,
-    Silence,
+    Filtered,
+    Idle,
 }
 
 impl Watch {
@@ -47,25 +47,25 @@ impl Watch {
             return Next::Gone;
         };
         let Some(change) = change else {
-            return Next::Silence;
+            return Next::Idle;
         };
         self.version = change.version;
-        let is_here = self
+        let in_namespace = self
             .namespace
             .as_ref()
             .is_none_or(|namespace| *namespace == change.key.namespace);
-        let was = change
+        let matched_before = change
             .before
             .as_ref()
-            .is_some_and(|before| self.selector.takes(before));
-        let is = !change.is_gone && self.selector.takes(&change.after);
-        let type_ = match (is_here && was, is_here && is) {
-            (false, false) => return Next::Nothing,
+            .is_some_and(|before| self.selector.matches(before));
+        let matches_now = !change.is_gone && self.selector.matches(&change.after);
+        let type_ = match (in_namespace && matched_before, in_namespace && matches_now) {
+            (false, false) => return Next::Filtered,
             (false, true) => "ADDED",
             (true, true) => "MODIFIED",
             (true, false) => "DELETED",
         };
-        let object = shown_as(&change.after, self.is_partial);
+        let object = render(&change.after, self.is_partial);
         Next::Line(json!({"type": type_, "object": object}), change.at)
     }
 
@@ -78,18 +78,18 @@ impl Watch {
     }
 }
 
-/// The lines of a watch, until it ends.
+/// Returns the event lines of a watch until it ends.
 pub fn lines(watch: Watch) -> impl Stream<Item = Result<Frame<Bytes>, Infallible>> + Send {
     futures::stream::unfold(Some(watch), |watch| async move {
         let mut watch = watch?;
         loop {
             let changed = Arc::clone(&watch.server.changed);
             let mut changed = std::pin::pin!(changed.notified());
-            // What changes from here on is heard.
+            // Register before reading the store, so that no change is missed.
             changed.as_mut().enable();
             match watch.next() {
                 Next::Gone => {
-                    let gone = Refusal::new(
+                    let gone = Rejection::new(
                         410,
                         "Expired",
                         format!("too old resource version: {}", watch.version),
@@ -97,28 +97,28 @@ pub fn lines(watch: Watch) -> impl Stream<Item = Result<Frame<Bytes>, Infallible
                     let line = line(&json!({"type": "ERROR", "object": gone.status()}));
                     return Some((Ok(Frame::data(line)), None));
                 }
-                Next::Nothing => {}
+                Next::Filtered => {}
                 Next::Line(event, at) => {
-                    let due = at + watch.gate.lag(watch.kind);
+                    let due = at + watch.interceptor.lag(watch.kind);
                     if due >= watch.ends {
                         tokio::time::sleep_until(watch.ends).await;
                         return None;
                     }
                     tokio::time::sleep_until(due).await;
                     let mut text = line(&event);
-                    if watch.gate.repeats() {
+                    if watch.interceptor.repeats() {
                         text = [text.clone(), text].concat().into();
                     }
                     return Some((Ok(Frame::data(text)), Some(watch)));
                 }
-                Next::Silence => {
+                Next::Idle => {
                     let bookmark = Instant::now() + BOOKMARK_EVERY;
                     let until = bookmark.min(watch.ends);
-                    let is_over = tokio::time::timeout_at(until, changed).await.is_err();
-                    if is_over && Instant::now() >= watch.ends {
+                    let timed_out = tokio::time::timeout_at(until, changed).await.is_err();
+                    if timed_out && Instant::now() >= watch.ends {
                         return None;
                     }
-                    if is_over && watch.has_bookmarks {
+                    if timed_out && watch.has_bookmarks {
                         let text = line(&watch.bookmark());
                         return Some((Ok(Frame::data(text)), Some(watch)));
                     }

@@ -1,4 +1,5 @@
-//! `operator-sim --seed N [--trace]` runs one seed; `operator-sim --soak` goes on until it is stopped or something is broken.
+//! The command line of the operator simulator. `--seed N [--trace]` runs one seed, and `--soak`
+//! runs seeds until one fails or the process is stopped.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -6,19 +7,19 @@ use std::process::ExitCode;
 use clap::Parser;
 use kv_operator_sim::sim::{Counts, Options, run};
 
-/// Simulates the operator from seeds.
+/// Runs the operator simulator.
 #[derive(Debug, Parser)]
 struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Seeds to run, from the first on.
+    /// The number of consecutive seeds to run.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Print everything that happens.
+    /// Print a trace of all events.
     #[arg(long)]
     trace: bool,
-    /// Run seed after seed.
+    /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
 }
@@ -42,7 +43,7 @@ fn main() -> ExitCode {
             with_text: trace,
         });
         total.add(&outcome.counts);
-        // A reader that has seen enough closes the pipe.
+        // The write fails if the reader, such as `head`, has closed the pipe.
         if let Some(text) = outcome.text
             && std::io::stdout().write_all(text.as_bytes()).is_err()
         {
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
         if !soak && count == 1 {
             println!(
                 "seed {seed}: {} s, trace {:016x}",
-                outcome.passed_ms / 1_000,
+                outcome.elapsed_ms / 1_000,
                 outcome.digest
             );
         } else if done % 100 == 0 {

@@ -1,8 +1,8 @@
-//! What happened in runs: proof that they exercised what they claim to.
+//! Coverage counters, which show that the runs exercised every fault and scenario.
 
 macro_rules! counts {
     ($($name:ident),* $(,)?) => {
-        /// Numbers of events.
+        /// The number of events of each type.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Counts { $(pub $name: u64,)* }
 
@@ -11,7 +11,7 @@ macro_rules! counts {
                 $(self.$name += other.$name;)*
             }
 
-            /// Names and numbers.
+            /// Returns the name and the value of each counter.
             pub fn list(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)*]
             }
@@ -20,9 +20,9 @@ macro_rules! counts {
 }
 
 counts! {
-    requests, writes, writes_that_change_nothing, status_writes, conflicts, real_conflicts, refused, replies_lost, hung, watches,
-    changes_late, changes_repeated, compactions, crashes, crashes_after_a_step, lease_changes, two_at_work, evictions,
-    evictions_held, pods_killed, processes_crashed, workers_away, workers_unknown, permits_given, permits_refused, nodes_calls_lost,
-    scaled_out, scaled_in, turned_back, restarts_wanted, operators_upgraded, deleted_and_made_again, adopted, nodes_made,
+    requests, writes, no_op_writes, status_writes, conflicts, real_conflicts, rejected, responses_lost, hung, watches,
+    changes_late, changes_repeated, compactions, crashes, crashes_after_a_step, lease_changes, concurrent_operators, evictions,
+    evictions_blocked, pods_killed, processes_crashed, kube_nodes_disconnected, kube_nodes_reported_unknown, restart_locks_granted, restart_locks_denied, admin_calls_lost,
+    scaled_out, scaled_in, scaling_reverted, restarts_requested, operators_upgraded, clusters_recreated, adopted, nodes_created,
     nodes_removed, nodes_marked_failed, volumes_retired, volumes_deleted, foreign_changes,
 }

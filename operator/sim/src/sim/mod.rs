@@ -1,7 +1,14 @@
-//! The operator simulated.
+//! The simulator of the operator.
+//!
+//! - `run`: the phases of a run, the operator processes and the final check.
+//! - `scenario`: spec changes and failures that happen during a run.
+//! - `interceptor`: faults in API requests, and the invariants that every write must keep.
+//! - `nodes`: the simulated admin API of the nodes.
+//! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
+//! - `state`, `counts` and `trace`: the shared state, coverage counters and the event trace.
 
 mod counts;
-mod gate;
+mod interceptor;
 mod nodes;
 mod run;
 mod scenario;
@@ -11,31 +18,31 @@ mod world;
 
 pub use counts::Counts;
 
-/// What to run.
+/// The parameters of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     pub seed: u64,
-    /// Keep a line of all that happens.
+    /// Whether to keep the text of the trace.
     pub with_text: bool,
 }
 
-/// What came of it.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
     pub counts: Counts,
-    /// The same for the same seed.
+    /// A hash of the trace. The same seed gives the same hash.
     pub digest: u64,
     pub text: Option<String>,
-    /// The first thing that was not as it must be.
+    /// The first violated invariant, if any.
     pub failure: Option<String>,
-    /// Simulated time, ms.
-    pub passed_ms: u64,
+    /// The simulated duration, in milliseconds.
+    pub elapsed_ms: u64,
 }
 
-/// Runs a seed.
+/// Runs one seed.
 ///
 /// # Panics
-/// No runtime can be made.
+/// The `tokio` runtime cannot be created.
 #[must_use]
 pub fn run(options: Options) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -43,19 +50,19 @@ pub fn run(options: Options) -> Outcome {
         .start_paused(true)
         .build()
         .expect("a runtime");
-    // Jitter of watches that are taken up again.
+    // `kube` uses `fastrand` for the jitter with which it restarts watches.
     fastrand::seed(options.seed);
     runtime.block_on(async {
-        crate::clock::begin();
+        crate::clock::start();
         let shared = state::Shared::new(options.seed, options.with_text);
-        run::Run::whole(shared.clone()).await;
+        run::Run::execute(shared.clone()).await;
         let mut state = shared.get();
         Outcome {
             counts: state.counts,
             digest: state.trace.digest(),
             text: state.trace.text(),
             failure: state.failure.clone(),
-            passed_ms: crate::clock::passed_ms(),
+            elapsed_ms: crate::clock::elapsed_ms(),
         }
     })
 }

@@ -1,4 +1,4 @@
-//! The nodes as an operator asks them: the model of the operator's own tests, behind calls that get lost.
+//! The nodes' admin API as an operator sees it: the model from `tests/model`, with lost calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -15,67 +15,69 @@ use super::state::{Shared, State};
 use crate::clock;
 use crate::dataplane::Model;
 
-/// One operator's way to the nodes.
+/// One operator's client of the nodes.
 pub struct Nodes {
     pub shared: Shared,
-    pub who: u32,
+    pub operator_id: u32,
 }
 
-/// What becomes of a call.
+/// The injected outcome of a call.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Delivery {
     Done,
     Failed,
-    ReplyLost,
+    ResponseLost,
 }
 
 impl Nodes {
-    async fn on_its_way(&self) {
+    async fn delay(&self) {
         let latency = self.shared.get().between(1, 15);
         tokio::time::sleep(latency).await;
     }
 
-    fn fate(&self, state: &mut State, what: &str) -> Fate {
+    fn delivery(&self, state: &mut State, what: &str) -> Delivery {
         let faults = state.faults;
-        let line = format!("{} nodes {what}", self.who);
-        state.say(&line);
+        let line = format!("{} nodes {what}", self.operator_id);
+        state.log(&line);
         if state.chance(faults.crash) {
-            state.to_crash = Some(self.who);
+            state.to_crash = Some(self.operator_id);
             state.counts.crashes_after_a_step += 1;
             self.shared.crash.notify_one();
         }
-        let is_failed = state.chance(faults.refused);
+        let is_failed = state.chance(faults.rejected);
         let is_lost = state.chance(faults.lost);
-        state.counts.nodes_calls_lost += u64::from(is_failed || is_lost);
+        state.counts.admin_calls_lost += u64::from(is_failed || is_lost);
         match (is_failed, is_lost) {
-            (true, _) => Fate::Failed,
-            (false, true) => Fate::ReplyLost,
-            (false, false) => Fate::Done,
+            (true, _) => Delivery::Failed,
+            (false, true) => Delivery::ResponseLost,
+            (false, false) => Delivery::Done,
         }
     }
 
-    /// Has the nodes do something; the model says by a panic what must never be asked of it.
-    async fn ask<T: Send>(
+    /// Runs a call on the model. A panic of the model means that the call violated an invariant.
+    async fn invoke<T: Send>(
         &self,
         what: &str,
-        ask: impl FnOnce(&mut Model, &Around) -> Result<T, tonic::Status> + Send,
+        invoke: impl FnOnce(&mut Model, &CallContext) -> Result<T, tonic::Status> + Send,
     ) -> Result<T, Error> {
-        self.on_its_way().await;
-        let (fate, result) = {
+        self.delay().await;
+        let (delivery, result) = {
             let mut state = self.shared.get();
             let up = state.up();
             if up.is_empty() {
                 return Err(lost());
             }
-            let fate = self.fate(&mut state, what);
-            if fate == Fate::Failed {
+            let delivery = self.delivery(&mut state, what);
+            if delivery == Delivery::Failed {
                 return Err(lost());
             }
             let now_ms = clock::now_ms();
             let model = &mut state.model;
-            let asked = catch_unwind(AssertUnwindSafe(|| ask(model, &Around { up, now_ms })));
-            match asked {
-                Ok(result) => (fate, result),
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
+                invoke(model, &CallContext { up, now_ms })
+            }));
+            match outcome {
+                Ok(result) => (delivery, result),
                 Err(panic) => {
                     let why = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
                     let why = why.or_else(|| panic.downcast_ref::<String>().cloned());
@@ -84,8 +86,8 @@ impl Nodes {
                 }
             }
         };
-        self.on_its_way().await;
-        if fate == Fate::ReplyLost {
+        self.delay().await;
+        if delivery == Delivery::ResponseLost {
             return Err(lost());
         }
         result.map_err(|status| Error::Call {
@@ -95,8 +97,8 @@ impl Nodes {
     }
 }
 
-/// What the model is asked with.
-struct Around {
+/// The state of the simulation that a call to the model needs.
+struct CallContext {
     up: std::collections::BTreeSet<u64>,
     now_ms: u64,
 }
@@ -110,7 +112,7 @@ fn lost() -> Error {
 
 impl ObserveNodes for Nodes {
     async fn observe(&mut self, targets: &Targets) -> ClusterView {
-        self.on_its_way().await;
+        self.delay().await;
         let mut state = self.shared.get();
         let silent = state.faults.silent;
         let now = Instant::now();
@@ -158,24 +160,24 @@ impl ObserveNodes for Nodes {
 
 impl DataPlane for Nodes {
     async fn bootstrap(&mut self, _address: &str, request: BootstrapRequest) -> Result<(), Error> {
-        let bootstrap = |model: &mut Model, _: &Around| {
+        let bootstrap = |model: &mut Model, _: &CallContext| {
             model.bootstrap(&request);
             Ok(())
         };
-        tokio::time::timeout(Duration::from_secs(10), self.ask("bootstrap", bootstrap))
+        tokio::time::timeout(Duration::from_secs(10), self.invoke("bootstrap", bootstrap))
             .await
             .unwrap_or_else(|_| Err(lost()))
     }
 
     async fn call(&mut self, _addresses: &[String], call: Call) -> Result<(), Error> {
-        let (what, counted) = told(&call);
-        let result = self.ask(&what, |model, _| model.call(call)).await;
+        let (what, counted) = describe(&call);
+        let result = self.invoke(&what, |model, _| model.call(call)).await;
         if result.is_ok() {
             let mut state = self.shared.get();
             match counted {
                 "remove" => state.counts.nodes_removed += 1,
                 "lost" => state.counts.nodes_marked_failed += 1,
-                "reserve" => state.counts.nodes_made += 1,
+                "reserve" => state.counts.nodes_created += 1,
                 _ => {}
             }
         }
@@ -188,21 +190,21 @@ impl DataPlane for Nodes {
         request: AskPermitRequest,
     ) -> Result<AskPermitReply, Error> {
         let what = format!("permit {}/{}", request.node_id, request.incarnation);
-        let ask = |model: &mut Model, with: &Around| {
-            Ok(model.ask_permit(&request, &with.up, with.now_ms))
+        let invoke = |model: &mut Model, context: &CallContext| {
+            Ok(model.ask_permit(&request, &context.up, context.now_ms))
         };
-        let reply = self.ask(&what, ask).await?;
+        let reply = self.invoke(&what, invoke).await?;
         let mut state = self.shared.get();
         if reply.given {
-            state.counts.permits_given += 1;
+            state.counts.restart_locks_granted += 1;
         } else {
-            state.counts.permits_refused += 1;
+            state.counts.restart_locks_denied += 1;
         }
         Ok(reply)
     }
 }
 
-fn told(call: &Call) -> (String, &'static str) {
+fn describe(call: &Call) -> (String, &'static str) {
     match call {
         Call::Reserve(request) => (format!("reserve {}", request.object_name), "reserve"),
         Call::Describe(request) => (

@@ -1,4 +1,4 @@
-//! A run: operators on a server, the world around them, and time.
+//! One run of the simulator: it starts operators, plays a scenario, and checks convergence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::gate::OperatorGate;
+use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
@@ -19,32 +19,33 @@ use super::world;
 use crate::api::kinds;
 use crate::clock;
 
-/// How often the world moves.
+/// The interval at which the simulated Kubernetes components act.
 const STEP: Duration = Duration::from_millis(250);
-/// Within which a cluster is as asked once nothing goes wrong any more.
+/// The time within which the cluster must converge after the faults stop.
 const SETTLES_WITHIN: Duration = Duration::from_secs(900);
-/// After that nothing may be written but the lease.
-const CALM: Duration = Duration::from_secs(30);
-/// By then who waited for an answer that never came has asked again, and what an operator that is gone has written last was put right.
-const CALM_BEFORE: Duration = Duration::from_secs(90);
+/// The length of the final period, in which only the lease may be written.
+const IDLE_PERIOD: Duration = Duration::from_secs(30);
+/// The wait before the final period. It lets timed-out requests be retried, and late writes of a
+/// crashed operator be corrected.
+const IDLE_DELAY: Duration = Duration::from_secs(90);
 const EVENTS_MAX: u64 = 6;
 
-/// A run and who is in it.
+/// A run and its operator processes.
 pub struct Run {
     pub shared: Shared,
-    /// With the lease between them.
+    /// The operators that take part in leader election.
     operators: Vec<(u32, JoinHandle<()>)>,
-    /// Of all operators.
+    /// The metrics that all operators share.
     metrics: Metrics,
-    /// One that does not ask for the lease.
-    second: Option<(u32, JoinHandle<()>)>,
-    second_ends: Instant,
-    next_who: u32,
+    /// An operator that ignores the lease, to simulate two leaders.
+    rogue: Option<(u32, JoinHandle<()>)>,
+    rogue_ends: Instant,
+    next_operator_id: u32,
     pub image: u32,
     pub restarts: u32,
     pub keeps_volumes: bool,
-    pub unknown_is_said: bool,
-    pub worker_back: Instant,
+    pub reports_unknown_phase: bool,
+    pub reconnect_at: Instant,
     next_second: Instant,
 }
 
@@ -58,33 +59,33 @@ impl Run {
     fn new(shared: Shared) -> Self {
         let now = Instant::now();
         let mut state = shared.get();
-        let (keeps_volumes, unknown_is_said) = (state.chance(0.7), state.chance(0.5));
+        let (keeps_volumes, reports_unknown_phase) = (state.chance(0.7), state.chance(0.5));
         drop(state);
         Self {
             shared,
             operators: Vec::new(),
             metrics: Metrics::default(),
-            second: None,
-            second_ends: now,
-            next_who: 1,
+            rogue: None,
+            rogue_ends: now,
+            next_operator_id: 1,
             image: 1,
             restarts: 0,
             keeps_volumes,
-            unknown_is_said,
-            worker_back: now,
+            reports_unknown_phase,
+            reconnect_at: now,
             next_second: now,
         }
     }
 
-    fn begin(&mut self, has_lease: bool) -> (u32, JoinHandle<()>) {
-        let who = self.next_who;
-        self.next_who += 1;
+    fn start_operator(&mut self, has_lease: bool) -> (u32, JoinHandle<()>) {
+        let operator_id = self.next_operator_id;
+        self.next_operator_id += 1;
         let shared = self.shared.clone();
-        let gate = OperatorGate {
+        let interceptor = OperatorInterceptor {
             shared: shared.clone(),
-            who,
+            operator_id,
         };
-        let client = shared.server.client(Arc::new(gate));
+        let client = shared.server.client(Arc::new(interceptor));
         let options = ControllerOptions {
             namespaces: vec![NAMESPACE.to_owned()],
             node_image: format!("nodes:{}", self.image),
@@ -92,12 +93,12 @@ impl Run {
             listen: ([127, 0, 0, 1], 0).into(),
             lease_namespace: NAMESPACE.to_owned(),
             lease_name: "ringkv-operator".to_owned(),
-            identity: format!("operator-{who}"),
+            identity: format!("operator-{operator_id}"),
         };
         let environment = Environment {
             dataplane: Arc::new(move || Nodes {
                 shared: shared.clone(),
-                who,
+                operator_id,
             }),
             now: clock::now,
         };
@@ -105,7 +106,7 @@ impl Run {
         let task = tokio::spawn(async move {
             let readiness = Readiness::default();
             if has_lease {
-                // Who has lost it begins anew, as its pod does.
+                // An operator that loses the lease exits and is restarted, as in its pod.
                 let _ =
                     controller::lead(&options, &client, &metrics, &readiness, &environment).await;
             } else {
@@ -113,62 +114,64 @@ impl Run {
                     .await;
             }
         });
-        (who, task)
+        (operator_id, task)
     }
 
-    /// One that works beside whoever has the lease.
-    pub fn begin_second(&mut self) {
-        if self.second.is_none() {
-            self.second = Some(self.begin(false));
-            self.second_ends = Instant::now() + self.shared.get().between(5_000, 60_000);
+    /// Starts an operator that reconciles concurrently with the leader.
+    pub fn start_rogue_operator(&mut self) {
+        if self.rogue.is_none() {
+            self.rogue = Some(self.start_operator(false));
+            self.rogue_ends = Instant::now() + self.shared.get().between(5_000, 60_000);
         }
     }
 
-    /// All operators die; those with the lease come back.
+    /// Crashes all operators. Those that take part in leader election are restarted.
     pub fn crash_all(&mut self) {
-        for (_, task) in self.operators.drain(..).chain(self.second.take()) {
+        for (_, task) in self.operators.drain(..).chain(self.rogue.take()) {
             task.abort();
         }
     }
 
-    fn crash(&mut self, who: u32) {
-        let is_it = |(other, task): &(u32, JoinHandle<()>)| {
-            let is_it = *other == who;
-            if is_it {
+    fn crash(&mut self, operator_id: u32) {
+        let is_target = |(other, task): &(u32, JoinHandle<()>)| {
+            let is_target = *other == operator_id;
+            if is_target {
                 task.abort();
             }
-            is_it
+            is_target
         };
-        self.operators.retain(|operator| !is_it(operator));
-        if self.second.as_ref().is_some_and(is_it) {
-            self.second = None;
+        self.operators.retain(|operator| !is_target(operator));
+        if self.rogue.as_ref().is_some_and(is_target) {
+            self.rogue = None;
         }
         let mut state = self.shared.get();
         state.counts.crashes += 1;
-        state.say(&format!("operator {who} dies"));
+        state.log(&format!("operator {operator_id} crashes"));
     }
 
-    /// Two operators stand by or work, whatever becomes of them.
+    /// Restarts operators so that two are always running.
     async fn keep_operators(&mut self) {
         if self.metrics.panics() > 0 {
-            self.shared.get().fail("a round panicked".to_owned());
+            self.shared.get().fail("a reconcile panicked".to_owned());
         }
         for at in (0..self.operators.len()).rev() {
             if self.operators[at].1.is_finished() {
-                let (who, task) = self.operators.swap_remove(at);
+                let (operator_id, task) = self.operators.swap_remove(at);
                 if task.await.is_err_and(|error| error.is_panic()) {
-                    self.shared.get().fail(format!("operator {who} panicked"));
+                    self.shared
+                        .get()
+                        .fail(format!("operator {operator_id} panicked"));
                 }
             }
         }
         while self.operators.len() < 2 {
-            let one = self.begin(true);
+            let one = self.start_operator(true);
             self.operators.push(one);
         }
     }
 
-    /// Lets time pass.
-    pub async fn pass(&mut self, time: Duration) {
+    /// Advances the simulation by `time`, or until it fails.
+    pub async fn advance(&mut self, time: Duration) {
         let until = Instant::now() + time;
         let crash = Arc::clone(&self.shared.crash);
         while Instant::now() < until && self.shared.get().failure.is_none() {
@@ -179,9 +182,9 @@ impl Run {
                     () = crash.notified() => true,
                     () = tokio::time::sleep_until(next) => false,
                 };
-                let who = self.shared.get().to_crash.take();
-                if let Some(who) = who.filter(|_| is_crash) {
-                    self.crash(who);
+                let operator_id = self.shared.get().to_crash.take();
+                if let Some(operator_id) = operator_id.filter(|_| is_crash) {
+                    self.crash(operator_id);
                 }
             }
             self.step().await;
@@ -190,25 +193,26 @@ impl Run {
 
     async fn step(&mut self) {
         let now = Instant::now();
-        if now >= self.worker_back {
-            self.shared.get().away.clear();
+        if now >= self.reconnect_at {
+            self.shared.get().unreachable.clear();
         }
-        if now >= self.second_ends
-            && let Some((_, task)) = self.second.take()
+        if now >= self.rogue_ends
+            && let Some((_, task)) = self.rogue.take()
         {
             task.abort();
         }
         self.keep_operators().await;
-        world::step(&self.shared, self.unknown_is_said);
+        world::step(&self.shared, self.reports_unknown_phase);
         if now >= self.next_second {
             self.next_second = now + Duration::from_secs(1);
-            world::second(&self.shared);
+            world::tick_nodes(&self.shared);
         }
     }
 
     fn spec(&self) -> serde_json::Value {
         let mut state = self.shared.get();
-        // Of fewer a restart would cost a majority, and waits for a person.
+        // With fewer than three nodes, a restart would lose the quorum and wait for an
+        // administrator.
         let nodes =
             [3, 3, 3, 3, 4, 5][usize::try_from(state.between(0, 5).as_millis()).unwrap_or(0)];
         let repair = [20, 60, 600][usize::try_from(state.between(0, 2).as_millis()).unwrap_or(0)];
@@ -225,18 +229,18 @@ impl Run {
 
     fn faults(&self) -> Faults {
         let mut state = self.shared.get();
-        // Some runs are quiet, in some a lot goes wrong.
+        // The fault rate varies between runs, and some runs have almost no faults.
         let strength =
             [0.0, 0.5, 1.0, 2.0][usize::try_from(state.between(0, 3).as_millis()).unwrap_or(0)];
         let late_max = state.between(500, 20_000);
         let watch_max = state.chance(0.5).then(|| Duration::from_secs(20));
         Faults {
-            refused: 0.02 * strength,
+            rejected: 0.02 * strength,
             lost: 0.02 * strength,
             hangs: 0.002 * strength,
             crash: 0.01 * strength,
             repeats: 0.1,
-            // Where nothing else goes wrong, what is old news is acted on most.
+            // Runs without other faults get the most watch lag, to provoke stale decisions.
             late: if strength > 0.0 { 0.15 * strength } else { 0.4 },
             late_max,
             watch_max,
@@ -244,26 +248,26 @@ impl Run {
         }
     }
 
-    /// All of it, until something is wrong or all is calm.
-    pub async fn whole(shared: Shared) {
+    /// Executes a run until an invariant is violated or the cluster is idle.
+    pub async fn execute(shared: Shared) {
         let mut run = Self::new(shared);
         let faults = run.faults();
-        scenario::foreign(&run.shared);
+        scenario::create_foreign_objects(&run.shared);
         run.shared.get().faults = faults;
         let spec = run.spec();
-        scenario::make(&run.shared, &spec);
+        scenario::create_cluster(&run.shared, &spec);
         let first = run.shared.get().between(5_000, 60_000);
-        run.pass(first).await;
+        run.advance(first).await;
         let events = run.shared.get().between(2, EVENTS_MAX).as_millis();
         for _ in 0..events {
             let event: Event = scenario::draw(&run);
-            scenario::happen(&mut run, event).await;
+            scenario::execute(&mut run, event).await;
             let is_soon = run.shared.get().chance(0.4);
             let pause = run
                 .shared
                 .get()
                 .between(500, if is_soon { 10_000 } else { 90_000 });
-            run.pass(pause).await;
+            run.advance(pause).await;
         }
         run.settle().await;
     }
@@ -272,38 +276,40 @@ impl Run {
         {
             let mut state = self.shared.get();
             state.faults = Faults::default();
-            state.say("nothing goes wrong any more");
+            state.log("faults stop");
         }
-        self.worker_back = Instant::now();
-        self.second_ends = Instant::now();
+        self.reconnect_at = Instant::now();
+        self.rogue_ends = Instant::now();
         let until = Instant::now() + SETTLES_WITHIN;
         loop {
-            self.pass(Duration::from_secs(2)).await;
+            self.advance(Duration::from_secs(2)).await;
             if self.shared.get().failure.is_some() {
                 return;
             }
-            let wrong = self.not_as_asked();
-            let Some(why) = wrong else {
+            let difference = self.divergence();
+            let Some(why) = difference else {
                 break;
             };
             if Instant::now() >= until {
                 self.shared.get().fail(format!(
-                    "not as asked after {} s: {why}",
+                    "not converged after {} s: {why}",
                     SETTLES_WITHIN.as_secs()
                 ));
                 return;
             }
         }
-        self.pass(CALM_BEFORE).await;
-        self.shared.get().is_calm = true;
-        self.pass(CALM).await;
-        if let Some(why) = self.not_as_asked() {
-            self.shared.get().fail(format!("as asked no longer: {why}"));
+        self.advance(IDLE_DELAY).await;
+        self.shared.get().is_converged = true;
+        self.advance(IDLE_PERIOD).await;
+        if let Some(why) = self.divergence() {
+            self.shared
+                .get()
+                .fail(format!("diverged after converging: {why}"));
         }
     }
 
-    /// What differs from the spec.
-    fn not_as_asked(&self) -> Option<String> {
+    /// Describes how the cluster differs from its spec, or returns `None` if it has converged.
+    fn divergence(&self) -> Option<String> {
         let Some(cluster) = self.shared.cluster() else {
             return Some("there is no KvCluster".to_owned());
         };
@@ -320,28 +326,33 @@ impl Run {
             return Some(format!("progressing: {conditions:?}"));
         }
         let wanted = usize::try_from(cluster.spec.nodes).unwrap_or(0);
-        let copies = usize::try_from(cluster.spec.replication_factor()).unwrap_or(0);
+        let replicas = usize::try_from(cluster.spec.replication_factor()).unwrap_or(0);
         let state = self.shared.get();
         let model = &state.model;
-        let living = model
+        let nodes_up = model
             .nodes
             .values()
             .filter(|peer| peer.state == "Up")
             .count();
-        if living != wanted || model.parts.iter().any(|part| part.members.len() != copies) {
-            return Some(format!("{living} nodes of {wanted}"));
+        if nodes_up != wanted
+            || model
+                .parts
+                .iter()
+                .any(|part| part.members.len() != replicas)
+        {
+            return Some(format!("{nodes_up} nodes of {wanted}"));
         }
         let store = self.shared.server.store();
         let sets = store.list(&kinds::SET, Some(NAMESPACE));
         let pods = store.list(&kinds::POD, Some(NAMESPACE));
-        let asked = revisions(&cluster);
-        let is_right = |pod: &serde_json::Value| {
-            crate::api::http::is_ready(pod) && asked.contains(revision_of(pod))
+        let desired_revisions = revisions(&cluster);
+        let is_up_to_date = |pod: &serde_json::Value| {
+            crate::api::http::is_ready(pod) && desired_revisions.contains(revision_of(pod))
         };
-        let right = pods.iter().filter(|(_, pod)| is_right(pod)).count();
-        if sets.len() != wanted || pods.len() != wanted || right != wanted {
+        let up_to_date = pods.iter().filter(|(_, pod)| is_up_to_date(pod)).count();
+        if sets.len() != wanted || pods.len() != wanted || up_to_date != wanted {
             return Some(format!(
-                "{} StatefulSets, {} pods, {right} of them right, for {wanted} nodes",
+                "{} StatefulSets, {} pods, {up_to_date} of them ready and up to date, for {wanted} nodes",
                 sets.len(),
                 pods.len()
             ));
@@ -355,13 +366,13 @@ impl Run {
         if in_use != wanted {
             return Some(format!("{in_use} volumes for {wanted} nodes"));
         }
-        let is_noted = store
+        let is_annotation_kept = store
             .get(&key(&kinds::SERVICE, NAME))
             .is_some_and(|service| {
-                let shown = service["metadata"]["managedFields"].to_string();
-                !shown.contains("example.com/note")
+                let managed_fields = service["metadata"]["managedFields"].to_string();
+                !managed_fields.contains("example.com/note")
                     || service["metadata"]["annotations"]["example.com/note"] == "mine"
             });
-        (!is_noted).then(|| "what somebody else has noted is gone".to_owned())
+        (!is_annotation_kept).then(|| "another manager's annotation was removed".to_owned())
     }
 }

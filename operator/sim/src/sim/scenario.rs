@@ -1,4 +1,4 @@
-//! What people, and the world, do to a cluster in a run.
+//! The administrator actions and the infrastructure failures that happen during a run.
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use super::run::Run;
 use super::state::{NAME, NAMESPACE, Shared, key};
 use crate::api::{Writer, kinds};
 
-/// One thing that happens.
+/// One event of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     Scale(i64),
-    /// Another number of nodes, and back before it is reached.
+    /// Scales the cluster, and reverts the change while it is still in progress.
     ScaleAndBack(i64),
     Restart,
     UpgradeOperator,
-    DeleteAndMakeAgain,
+    DeleteAndRecreate,
     CrashOperator,
     SecondOperator,
     KillPod,
     CrashProcess,
-    TakeWorker,
+    DisconnectKubeNode,
     Compact,
     Annotate,
 }
@@ -39,46 +39,46 @@ pub fn draw(run: &Run) -> Event {
         6 => Event::ScaleAndBack(-1),
         7..=9 => Event::Restart,
         10 | 11 => Event::UpgradeOperator,
-        12 => Event::DeleteAndMakeAgain,
+        12 => Event::DeleteAndRecreate,
         13 | 14 => Event::CrashOperator,
         15 | 16 => Event::SecondOperator,
         17 => Event::KillPod,
         18 => Event::CrashProcess,
-        19 | 20 => Event::TakeWorker,
+        19 | 20 => Event::DisconnectKubeNode,
         21 => Event::Compact,
         _ => Event::Annotate,
     }
 }
 
-fn person() -> Writer {
+fn kubectl() -> Writer {
     Writer {
         manager: "kubectl".to_owned(),
         subresource: String::new(),
     }
 }
 
-/// Makes the `KvCluster`.
-pub fn make(shared: &Shared, spec: &Value) {
+/// Creates the `KvCluster`.
+pub fn create_cluster(shared: &Shared, spec: &Value) {
     let object = json!({"metadata": {"name": NAME}, "spec": spec});
-    let made = shared
+    let created = shared
         .server
-        .change(|store| store.create(&key(&kinds::CLUSTER, NAME), object, &person()));
-    note(shared);
-    if let Err(refusal) = made {
-        shared.get().fail(refusal.message);
+        .change(|store| store.create(&key(&kinds::CLUSTER, NAME), object, &kubectl()));
+    record_change(shared);
+    if let Err(rejection) = created {
+        shared.get().fail(rejection.message);
     }
 }
 
-fn note(shared: &Shared) {
+fn record_change(shared: &Shared) {
     let cluster = shared.cluster();
     let mut state = shared.get();
     match cluster {
-        Some(cluster) => state.ask(&cluster),
+        Some(cluster) => state.record_spec(&cluster),
         None => state.changed = Instant::now(),
     }
 }
 
-/// Changes the spec, if admission lets the change through.
+/// Patches the spec if validation accepts the change. Returns whether it did.
 pub fn change(shared: &Shared, patch: &Value) -> bool {
     let Some(cluster) = shared.cluster() else {
         return false;
@@ -96,14 +96,14 @@ pub fn change(shared: &Shared, patch: &Value) -> bool {
     let patch = json!({"spec": patch});
     let changed = shared
         .server
-        .change(|store| store.merge(&key(&kinds::CLUSTER, NAME), &patch, &person()));
-    note(shared);
-    // The id of a cluster is the operator's own draw, the one thing that no seed decides.
-    let mut told = patch.clone();
-    if let Some(adopt) = told.pointer_mut("/spec/storage/adopt") {
-        *adopt = "the volumes that stayed".into();
+        .change(|store| store.merge(&key(&kinds::CLUSTER, NAME), &patch, &kubectl()));
+    record_change(shared);
+    // The cluster ID is the only value that the seed does not determine, so the trace omits it.
+    let mut traced = patch.clone();
+    if let Some(adopt) = traced.pointer_mut("/spec/storage/adopt") {
+        *adopt = "<cluster ID>".into();
     }
-    shared.get().say(&format!("spec {told}"));
+    shared.get().log(&format!("spec {traced}"));
     changed.is_ok()
 }
 
@@ -113,10 +113,10 @@ fn nodes(shared: &Shared) -> i64 {
         .map_or(0, |cluster| i64::from(cluster.spec.nodes))
 }
 
-/// Has it happen; waits where that takes more than one step.
-pub async fn happen(run: &mut Run, event: Event) {
+/// Executes an event. Events with several steps advance the simulation.
+pub async fn execute(run: &mut Run, event: Event) {
     let shared = run.shared.clone();
-    shared.get().say(&format!("{event:?}"));
+    shared.get().log(&format!("{event:?}"));
     match event {
         Event::Scale(by) => {
             let is_done = scale(&shared, by);
@@ -127,50 +127,50 @@ pub async fn happen(run: &mut Run, event: Event) {
         Event::ScaleAndBack(by) => {
             if scale(&shared, by) {
                 let half = shared.get().between(1_000, 15_000);
-                run.pass(half).await;
+                run.advance(half).await;
                 let is_back = scale(&shared, -by);
-                shared.get().counts.turned_back += u64::from(is_back);
+                shared.get().counts.scaling_reverted += u64::from(is_back);
             }
         }
         Event::Restart => {
             run.restarts += 1;
             let is_done = change(&shared, &json!({"restartedAt": run.restarts.to_string()}));
-            shared.get().counts.restarts_wanted += u64::from(is_done);
+            shared.get().counts.restarts_requested += u64::from(is_done);
         }
         Event::UpgradeOperator => {
             run.image += 1;
             shared.get().counts.operators_upgraded += 1;
             run.crash_all();
         }
-        Event::DeleteAndMakeAgain if run.keeps_volumes => make_again(run).await,
-        Event::DeleteAndMakeAgain => {}
+        Event::DeleteAndRecreate if run.keeps_volumes => recreate(run).await,
+        Event::DeleteAndRecreate => {}
         Event::CrashOperator => {
             shared.get().counts.crashes += 1;
             run.crash_all();
         }
         Event::SecondOperator => {
-            shared.get().counts.two_at_work += 1;
-            run.begin_second();
+            shared.get().counts.concurrent_operators += 1;
+            run.start_rogue_operator();
         }
         Event::KillPod => kill_pod(&shared),
         Event::CrashProcess => {
             let mut state = shared.get();
-            if let Some(id) = any(&mut state) {
+            if let Some(id) = random_node(&mut state) {
                 state.processes.remove(&id);
                 state.counts.processes_crashed += 1;
             }
         }
-        Event::TakeWorker => {
+        Event::DisconnectKubeNode => {
             let mut state = shared.get();
-            if !state.away.is_empty() {
+            if !state.unreachable.is_empty() {
                 return;
             }
-            if let Some(id) = any(&mut state) {
+            if let Some(id) = random_node(&mut state) {
                 let until = Instant::now() + state.between(5_000, 120_000);
-                state.away.insert(id, Instant::now());
-                state.counts.workers_away += 1;
-                state.counts.workers_unknown += u64::from(run.unknown_is_said);
-                run.worker_back = until;
+                state.unreachable.insert(id, Instant::now());
+                state.counts.kube_nodes_disconnected += 1;
+                state.counts.kube_nodes_reported_unknown += u64::from(run.reports_unknown_phase);
+                run.reconnect_at = until;
             }
         }
         Event::Compact => {
@@ -181,7 +181,7 @@ pub async fn happen(run: &mut Run, event: Event) {
     }
 }
 
-fn any(state: &mut super::state::State) -> Option<u64> {
+fn random_node(state: &mut super::state::State) -> Option<u64> {
     let ids: Vec<u64> = state.up().into_iter().collect();
     let most = u64::try_from(ids.len()).ok()?.checked_sub(1)?;
     let at = usize::try_from(state.between(0, most).as_millis()).ok()?;
@@ -195,7 +195,7 @@ fn scale(shared: &Shared, by: i64) -> bool {
 
 fn kill_pod(shared: &Shared) {
     let mut state = shared.get();
-    let Some(id) = any(&mut state) else {
+    let Some(id) = random_node(&mut state) else {
         return;
     };
     state.counts.pods_killed += 1;
@@ -205,7 +205,7 @@ fn kill_pod(shared: &Shared) {
         .change(|store| store.delete(&pod, &Value::Null, Some(30)).is_ok());
 }
 
-/// Something that belongs to others: a field on our objects.
+/// Adds another manager's annotation to the cluster's objects.
 fn annotate(shared: &Shared) {
     let mut state = shared.get();
     let note = json!({"metadata": {"annotations": {"example.com/note": "mine"}}});
@@ -213,7 +213,7 @@ fn annotate(shared: &Shared) {
         for kind in [&kinds::SERVICE, &kinds::CLAIM, &kinds::SET] {
             for (key, object) in store.list(kind, Some(NAMESPACE)) {
                 if object["metadata"]["labels"]["ringkv.dev/cluster"] == NAME {
-                    let _ = store.merge(&key, &note, &person());
+                    let _ = store.merge(&key, &note, &kubectl());
                 }
             }
         }
@@ -221,8 +221,8 @@ fn annotate(shared: &Shared) {
     state.counts.foreign_changes += 1;
 }
 
-/// Deletes the `KvCluster`, whose volumes stay; makes it again, and adopts them after a while.
-async fn make_again(run: &mut Run) {
+/// Deletes the `KvCluster` but retains its volumes, recreates it, and later adopts the volumes.
+async fn recreate(run: &mut Run) {
     let shared = run.shared.clone();
     let Some(cluster) = shared.cluster() else {
         return;
@@ -243,25 +243,25 @@ async fn make_again(run: &mut Run) {
             .delete(&key(&kinds::CLUSTER, NAME), &Value::Null, None)
             .is_ok()
     });
-    note(&shared);
-    shared.get().counts.deleted_and_made_again += 1;
+    record_change(&shared);
+    shared.get().counts.clusters_recreated += 1;
     let pause = shared.get().between(15_000, 40_000);
-    run.pass(pause).await;
+    run.advance(pause).await;
     let mut spec = serde_json::to_value(&cluster.spec).unwrap_or_default();
-    make(&shared, &spec);
+    create_cluster(&shared, &spec);
     let pause = shared.get().between(5_000, 70_000);
-    run.pass(pause).await;
+    run.advance(pause).await;
     spec["storage"]["adopt"] = cluster_id;
     if change(&shared, &json!({"storage": spec["storage"]})) {
         shared.get().counts.adopted += 1;
     } else {
-        shared.get().fail("an adoption is refused".to_owned());
+        shared.get().fail("the adoption was rejected".to_owned());
     }
-    run.pass(Duration::from_secs(1)).await;
+    run.advance(Duration::from_secs(1)).await;
 }
 
-/// Objects that are nobody's business of the operator.
-pub fn foreign(shared: &Shared) {
+/// Creates objects with similar names and labels that the operator must not touch.
+pub fn create_foreign_objects(shared: &Shared) {
     let labels = |manager: &str, cluster: &str| json!({"app.kubernetes.io/managed-by": manager, "ringkv.dev/cluster": cluster, "ringkv.dev/node-id": "999"});
     shared.server.change(|store| {
         for (kind, name, labels) in [
@@ -275,7 +275,7 @@ pub fn foreign(shared: &Shared) {
         ] {
             let object =
                 json!({"metadata": {"name": name, "labels": labels}, "spec": {"volumeName": "v"}});
-            let _ = store.create(&key(kind, name), object, &person());
+            let _ = store.create(&key(kind, name), object, &kubectl());
         }
     });
 }

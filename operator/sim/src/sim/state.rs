@@ -1,4 +1,5 @@
-//! What all parts of a run share: the nodes' processes and metadata, chance, and what was found.
+//! The state that all parts of a run share: the nodes' processes and metadata, the random number
+//! generator, and the results.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,25 +19,25 @@ use super::trace::Trace;
 use crate::api::{Key, Server, kinds};
 use crate::dataplane::Model;
 
-/// Where everything is.
+/// The namespace of all objects.
 pub const NAMESPACE: &str = "there";
-/// The cluster.
+/// The name of the cluster.
 pub const NAME: &str = "rides";
 
-/// How much goes wrong, each as a chance.
+/// The probability of each fault.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
-    pub refused: f64,
+    pub rejected: f64,
     pub lost: f64,
     pub hangs: f64,
     pub crash: f64,
     pub repeats: f64,
-    /// Of a change to be told late, and how late at most.
+    /// The probability that a watch event is delayed, by at most `late_max`.
     pub late: f64,
     pub late_max: Duration,
-    /// For how long watches last at most; none: as a server has it.
+    /// The maximum lifetime of a watch. `None` means that of a real server.
     pub watch_max: Option<Duration>,
-    /// Of a node to give no answer.
+    /// The probability that a node does not respond.
     pub silent: f64,
 }
 
@@ -44,15 +45,15 @@ pub struct Faults {
 #[derive(Clone, Debug)]
 pub struct Process {
     pub pod_uid: String,
-    /// From when it says that it is ready.
+    /// The time from which the process reports that it is ready.
     pub ready_at: Instant,
 }
 
-/// What a pod was made to run as that the spec asked for, until it asked for another.
+/// The pod revisions that one version of the spec requires.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct SpecVersion {
     pub revisions: BTreeSet<String>,
-    /// Until when; none: now.
+    /// When the spec was replaced, or `None` if it is current.
     pub until: Option<Instant>,
 }
 
@@ -62,23 +63,23 @@ pub struct State {
     pub counts: Counts,
     pub trace: Trace,
     pub model: Model,
-    /// By node id.
+    /// The running processes, by node ID.
     pub processes: BTreeMap<u64, Process>,
-    /// Workers out of reach, by the node that runs there.
-    pub away: BTreeMap<u64, Instant>,
-    /// Nodes that the operator has stopped and that are not back.
+    /// The nodes whose Kubernetes node is unreachable, and since when.
+    pub unreachable: BTreeMap<u64, Instant>,
+    /// The nodes that the operator has stopped and that have not recovered yet.
     pub stopped: BTreeSet<u64>,
-    pub asked: VecDeque<Asked>,
-    /// When a person changed the `KvCluster` last, or an operator was changed.
+    pub specs: VecDeque<SpecVersion>,
+    /// The time of the last change to the `KvCluster`.
     pub changed: Instant,
-    /// The first thing that is not as it must be.
+    /// The first violated invariant.
     pub failure: Option<String>,
-    /// The operator must do nothing any more.
-    pub is_calm: bool,
+    /// Whether the cluster has converged, so that any write is a failure.
+    pub is_converged: bool,
     pub to_crash: Option<u32>,
 }
 
-/// A run's state.
+/// A shared handle to the state of a run.
 #[derive(Clone)]
 pub struct Shared {
     state: Arc<Mutex<State>>,
@@ -95,12 +96,12 @@ impl Shared {
             trace: Trace::new(with_text),
             model: Model::default(),
             processes: BTreeMap::new(),
-            away: BTreeMap::new(),
+            unreachable: BTreeMap::new(),
             stopped: BTreeSet::new(),
-            asked: VecDeque::new(),
+            specs: VecDeque::new(),
             changed: Instant::now(),
             failure: None,
-            is_calm: false,
+            is_converged: false,
             to_crash: None,
         };
         Self {
@@ -110,12 +111,12 @@ impl Shared {
         }
     }
 
-    /// To be let go before anything is waited for; taken before the server's, never after.
+    /// Locks the state. Drop the guard before any `await`, and take this lock before the server's.
     pub fn get(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The `KvCluster`, if there is one that stays.
+    /// Returns the `KvCluster`, unless it is missing or being deleted.
     pub fn cluster(&self) -> Option<KvCluster> {
         let found = self.server.store().get(&key(&kinds::CLUSTER, NAME))?;
         let cluster: KvCluster = serde_json::from_value((*found).clone()).ok()?;
@@ -127,7 +128,7 @@ impl Shared {
     }
 }
 
-/// An object of the cluster's namespace.
+/// Returns the key of an object in the cluster's namespace.
 pub fn key(kind: &'static crate::api::Kind, name: &str) -> Key {
     Key {
         kind,
@@ -136,7 +137,7 @@ pub fn key(kind: &'static crate::api::Kind, name: &str) -> Key {
     }
 }
 
-/// The node that an object belongs to.
+/// Returns the ID of the node that an object belongs to.
 pub fn node_of(object: &Value) -> Option<u64> {
     object["metadata"]["labels"]["ringkv.dev/node-id"]
         .as_str()?
@@ -144,15 +145,15 @@ pub fn node_of(object: &Value) -> Option<u64> {
         .ok()
 }
 
-/// As which revision of its spec a pod was started; with which keys is noted behind it.
+/// Returns the revision with which a pod was started, without the digest of its access keys.
 pub fn revision_of(pod: &Value) -> &str {
-    let noted = pod["metadata"]["annotations"]["ringkv.dev/revision"].as_str();
-    noted
-        .and_then(|noted| noted.split('.').next())
+    let annotation = pod["metadata"]["annotations"]["ringkv.dev/revision"].as_str();
+    annotation
+        .and_then(|annotation| annotation.split('.').next())
         .unwrap_or_default()
 }
 
-/// The revisions that a spec asks for.
+/// Returns the revisions of a spec's node groups.
 pub fn revisions(cluster: &KvCluster) -> BTreeSet<String> {
     let valid = validate(cluster, kubernetes::DEFAULTS);
     valid.map_or_else(
@@ -172,45 +173,45 @@ impl State {
         of > 0.0 && self.rng.random_bool(of)
     }
 
-    /// A time between two, ms.
-    pub fn between(&mut self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(self.rng.random_range(least..=most))
+    /// Returns a random duration in an inclusive range of milliseconds.
+    pub fn between(&mut self, min_ms: u64, max_ms: u64) -> Duration {
+        Duration::from_millis(self.rng.random_range(min_ms..=max_ms))
     }
 
-    pub fn say(&mut self, line: &str) {
-        let at = crate::clock::passed_ms();
+    pub fn log(&mut self, line: &str) {
+        let at = crate::clock::elapsed_ms();
         self.trace.line(at, line);
     }
 
     pub fn fail(&mut self, why: String) {
-        self.say(&format!("FAILED: {why}"));
+        self.log(&format!("FAILED: {why}"));
         self.failure.get_or_insert(why);
     }
 
-    /// Nodes that run and can be reached.
+    /// Returns the nodes that are running and reachable.
     pub fn up(&self) -> BTreeSet<u64> {
         let up = self.processes.keys().copied();
-        up.filter(|id| !self.away.contains_key(id)).collect()
+        up.filter(|id| !self.unreachable.contains_key(id)).collect()
     }
 
-    /// Takes note of a new spec.
-    pub fn ask(&mut self, cluster: &KvCluster) {
+    /// Records a new spec.
+    pub fn record_spec(&mut self, cluster: &KvCluster) {
         let now = Instant::now();
-        if let Some(last) = self.asked.back_mut() {
+        if let Some(last) = self.specs.back_mut() {
             last.until = Some(now);
         }
-        self.asked.push_back(Asked {
+        self.specs.push_back(SpecVersion {
             revisions: revisions(cluster),
             until: None,
         });
         self.changed = now;
     }
 
-    /// Whether a pod of this revision was outdated of late, for who sees things so much later.
+    /// Whether a pod of this revision was outdated at some time during the last `within`.
     pub fn is_outdated(&self, revision: &str, within: Duration) -> bool {
         let now = Instant::now();
-        let of_late = |asked: &&Asked| asked.until.is_none_or(|until| now - until <= within);
-        let mut of_late = self.asked.iter().filter(of_late);
-        of_late.any(|asked| !asked.revisions.contains(revision))
+        let recent = |spec: &&SpecVersion| spec.until.is_none_or(|until| now - until <= within);
+        let mut recent = self.specs.iter().filter(recent);
+        recent.any(|spec| !spec.revisions.contains(revision))
     }
 }

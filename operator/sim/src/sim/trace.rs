@@ -1,4 +1,4 @@
-//! What happens, one line each: all of it as a digest, and as text for who asks.
+//! The trace of a run, with one line per event. It is always hashed, and kept as text on request.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

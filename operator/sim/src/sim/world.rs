@@ -1,4 +1,5 @@
-//! What else is at work in a Kubernetes: StatefulSets make pods, the scheduler and kubelets run them, volumes are bound, garbage is collected.
+//! The rest of Kubernetes: the `StatefulSet` controller, the scheduler, kubelets, volume binding
+//! and garbage collection.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use super::state::{NAMESPACE, Process, Shared, State, key, node_of};
 use crate::api::http::is_ready;
 use crate::api::{Key, Kind, Store, Writer, kinds};
 
-/// From when on a pod counts as lost that its worker is silent about.
+/// How long a Kubernetes node is unreachable before its pod is marked as not ready.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
 fn writer(manager: &str, subresource: &str) -> Writer {
@@ -21,7 +22,7 @@ fn writer(manager: &str, subresource: &str) -> Writer {
 }
 
 fn patch(store: &mut Store, key: &Key, by: &str, change: &Value) {
-    // What went meanwhile needs no change.
+    // The object may have been deleted in the meantime.
     let _ = store.merge(key, change, &writer(by, ""));
 }
 
@@ -37,19 +38,19 @@ fn all(store: &Store, kind: &Kind) -> Vec<(Key, std::sync::Arc<Value>)> {
     store.list(kind, Some(NAMESPACE))
 }
 
-/// A step of all of them.
-pub fn step(shared: &Shared, unknown_is_said: bool) {
+/// Runs one step of every component.
+pub fn step(shared: &Shared, reports_unknown_phase: bool) {
     let mut state = shared.get();
     shared.server.change(|store| {
-        collect(store);
+        collect_garbage(store);
         sets(store, &mut state);
         volumes(store);
-        pods(store, &mut state, unknown_is_said);
+        pods(store, &mut state, reports_unknown_phase);
     });
 }
 
-/// Whose owners are all gone goes too.
-fn collect(store: &mut Store) {
+/// Deletes the objects whose owners are all gone.
+fn collect_garbage(store: &mut Store) {
     let kinds = [
         &kinds::SET,
         &kinds::POD,
@@ -85,12 +86,13 @@ fn collect(store: &mut Store) {
     }
 }
 
-/// A pod for each StatefulSet of one replica, made anew once the one before has gone; none for one of none.
+/// Creates the missing pod of each `StatefulSet` with one replica, and deletes the pod of each with
+/// none.
 fn sets(store: &mut Store, state: &mut State) {
     for (at, set) in all(store, &kinds::SET) {
         let pod_key = key(&kinds::POD, &format!("{}-0", at.name));
         let template = &set["spec"]["template"];
-        // A template is looked at once it has changed.
+        // Hash the template only when the generation has changed.
         let known = (set["status"]["observedGeneration"] == set["metadata"]["generation"])
             .then(|| set["status"]["updateRevision"].as_str())
             .flatten();
@@ -169,22 +171,22 @@ fn claims(pod: &Value) -> Vec<&str> {
         .collect()
 }
 
-/// The scheduler, and the kubelets of workers that can be reached.
-fn pods(store: &mut Store, state: &mut State, unknown_is_said: bool) {
-    let there = all(store, &kinds::POD);
-    let uids: BTreeSet<&str> = there
+/// Runs the scheduler, and the kubelets of the reachable Kubernetes nodes.
+fn pods(store: &mut Store, state: &mut State, reports_unknown_phase: bool) {
+    let existing = all(store, &kinds::POD);
+    let uids: BTreeSet<&str> = existing
         .iter()
         .filter_map(|(_, pod)| pod["metadata"]["uid"].as_str())
         .collect();
-    // One that was deleted by force: its process ends when its worker hears of it.
+    // The process of a force-deleted pod exits once its kubelet is reachable.
     let orphans = state.processes.iter().filter(|(id, process)| {
-        !uids.contains(process.pod_uid.as_str()) && !state.away.contains_key(id)
+        !uids.contains(process.pod_uid.as_str()) && !state.unreachable.contains_key(id)
     });
     let orphans: Vec<u64> = orphans.map(|(id, _)| *id).collect();
     for id in orphans {
         state.processes.remove(&id);
     }
-    for (at, pod) in &there {
+    for (at, pod) in &existing {
         let Some(id) = node_of(pod) else {
             continue;
         };
@@ -193,9 +195,9 @@ fn pods(store: &mut Store, state: &mut State, unknown_is_said: bool) {
             .processes
             .get(&id)
             .is_some_and(|process| process.pod_uid == uid);
-        if let Some(since) = state.away.get(&id) {
+        if let Some(since) = state.unreachable.get(&id) {
             if since.elapsed() > UNREACHABLE_AFTER && is_ready(pod) {
-                let phase = if unknown_is_said {
+                let phase = if reports_unknown_phase {
                     "Unknown"
                 } else {
                     "Running"
@@ -229,7 +231,7 @@ fn pods(store: &mut Store, state: &mut State, unknown_is_said: bool) {
             }
         } else if !is_running {
             if state.processes.contains_key(&id)
-                || !has_what_it_takes(store, pod)
+                || !has_volumes_and_secrets(store, pod)
                 || !state.chance(0.3)
             {
                 continue;
@@ -251,7 +253,7 @@ fn pods(store: &mut Store, state: &mut State, unknown_is_said: bool) {
     }
 }
 
-fn has_what_it_takes(store: &Store, pod: &Value) -> bool {
+fn has_volumes_and_secrets(store: &Store, pod: &Value) -> bool {
     let bound = |name: &&str| {
         let claim = store.get(&key(&kinds::CLAIM, name));
         claim.is_some_and(|claim| {
@@ -272,14 +274,15 @@ fn run(state: &mut State, id: u64, pod_uid: &str) {
     };
     state.processes.insert(id, process);
     let line = format!("node {id} runs");
-    state.say(&line);
+    state.log(&line);
     if state.model.is_made() {
         state.model.register(id);
     }
 }
 
-/// A second passes for the nodes: who is silent is missed, replicas move, and no partition has fewer copies than before or than it should.
-pub fn second(shared: &Shared) {
+/// Advances the nodes by one second: detects failures, moves replicas, and checks that no partition
+/// drops below both its previous replica count and the replication factor.
+pub fn tick_nodes(shared: &Shared) {
     let mut state = shared.get();
     let state = &mut *state;
     let up = state.up();
@@ -302,7 +305,7 @@ pub fn second(shared: &Shared) {
     };
     let back: Vec<u64> = state.stopped.iter().copied().filter(is_back).collect();
     for id in back {
-        // It still is the one that was told to end until that has ended.
+        // The node has not recovered while the process that holds the restart lock still runs.
         let has_permit = state.model.permit.is_some_and(|(node, incarnation, _)| {
             node == id
                 && state
@@ -315,21 +318,22 @@ pub fn second(shared: &Shared) {
             state.stopped.remove(&id);
         }
     }
-    let copies = usize::try_from(state.model.replication_factor).unwrap_or(0);
+    let replicas = usize::try_from(state.model.replication_factor).unwrap_or(0);
     let before: Vec<usize> = state
         .model
         .parts
         .iter()
         .map(|part| part.members.len())
         .collect();
-    // Who is not ready is not caught up either.
+    // A node that is not ready has not caught up either.
     let late = { state.processes.iter() }.filter(|(_, process)| process.ready_at > now);
     state.model.behind = late.map(|(&id, _)| id).collect();
     state.model.tick(&up);
-    let is_short =
-        |(part, before): (&crate::dataplane::Part, usize)| part.members.len() < before.min(copies);
+    let is_short = |(part, before): (&crate::dataplane::Part, usize)| {
+        part.members.len() < before.min(replicas)
+    };
     if state.model.parts.iter().zip(before).any(is_short) {
-        state.fail("a partition lost a copy".to_owned());
+        state.fail("a partition lost a replica".to_owned());
     }
     let is_removed = |id: &u64| {
         state

@@ -1,16 +1,16 @@
-//! What a server refuses, in its own words.
+//! The error responses of the API server, with the real server's messages.
 
 use serde_json::{Value, json};
 
-/// A `Status` that is a failure.
+/// A `Status` object that reports a failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     pub code: u16,
     pub reason: &'static str,
     pub message: String,
 }
 
-impl Refusal {
+impl Rejection {
     pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self {
             code,

@@ -1,10 +1,10 @@
-//! What people take away from a cluster that runs: volumes, and zones of its spec.
+//! Tests of manual changes to a running cluster: deleted volumes, and zones removed from the spec.
 
 use super::*;
 
-/// A volume that was deleted stays for as long as a pod uses it.
+/// A deleted volume remains while a pod uses it.
 #[test]
-fn a_node_whose_volume_was_deleted_is_replaced_while_it_serves_and_never_restarted() {
+fn replaces_a_node_with_a_deleted_volume_without_restarting_it() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     run.shared.get().inventory.doomed.insert(NodeId(2));
@@ -20,7 +20,7 @@ fn a_node_whose_volume_was_deleted_is_replaced_while_it_serves_and_never_restart
         "{message}"
     );
     let status = run.reconcile_times(80);
-    run.is_as_asked(&status).expect("replaced");
+    run.check_converged(&status).expect("replaced");
     assert_eq!(degraded(&status).0, "AsExpected");
     let world = run.shared.get();
     assert_eq!(world.model.nodes[&4].zone, "b");
@@ -28,14 +28,14 @@ fn a_node_whose_volume_was_deleted_is_replaced_while_it_serves_and_never_restart
     assert_eq!((gone.state.as_str(), gone.incarnation), ("Removed", 1));
 }
 
-/// `kubectl delete pvc`, and its pod right after.
+/// Simulates `kubectl delete pvc`, followed at once by the deletion of the pod.
 #[test]
-fn a_node_whose_volume_is_gone_with_its_pod_is_replaced_without_waiting_for_it() {
+fn replaces_a_node_without_volume_and_pod_at_once() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     let mut world = run.shared.get();
     world.inventory.doomed.insert(NodeId(2));
-    let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
+    let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("present");
     (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     drop(world);
     for _ in 0..3 {
@@ -43,12 +43,12 @@ fn a_node_whose_volume_is_gone_with_its_pod_is_replaced_without_waiting_for_it()
         assert_eq!(degraded(&status).0, "NodesLost");
     }
     let status = run.reconcile_times(80);
-    run.is_as_asked(&status).expect("replaced");
+    run.check_converged(&status).expect("replaced");
     assert!(run.shared.get().model.nodes[&2].lost);
 }
 
 #[test]
-fn once_a_spec_names_no_zones_nobody_is_replaced_for_its_zone_or_held_in_it() {
+fn ignores_zones_after_they_are_removed_from_the_spec() {
     let zones = ["d", "b", "c"].map(str::to_owned).to_vec();
     let mut run = Run::new(KvClusterSpec {
         zones: Some(zones),
@@ -57,9 +57,9 @@ fn once_a_spec_names_no_zones_nobody_is_replaced_for_its_zone_or_held_in_it() {
     run.reconcile_times(15);
     run.apply(spec(5));
     let status = run.reconcile_times(15);
-    run.is_as_asked(&status).expect("as before");
-    assert_eq!(run.shared.get().model.nodes.len(), 5, "nobody came");
-    // The only one in its zone.
+    run.check_converged(&status).expect("as before");
+    assert_eq!(run.shared.get().model.nodes.len(), 5, "no node was added");
+    // Node 3 is the only node in its zone.
     run.operations.drain.insert(3);
     run.reconcile_times(10);
     assert_eq!(run.shared.get().model.nodes[&3].state, "Draining");

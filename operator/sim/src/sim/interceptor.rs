@@ -1,4 +1,4 @@
-//! Between an operator and the server: what goes wrong with its requests, and what none of its writes may do.
+//! Injects faults into an operator's API requests, and checks the invariants on each write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,30 +6,30 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::state::{NAME, Shared, State, key, node_of, revision_of};
-use crate::api::{Call, Fate, Gate, Kind, Refusal, kinds};
+use crate::api::{Call, Delivery, Interceptor, Kind, Rejection, kinds};
 use crate::clock;
 
-/// For how long an operator may go by what was so: its watches' lag, and a request that hangs.
-const OLD_NEWS: Duration = Duration::from_secs(45);
+/// How stale an operator's view may be: the lag of its watches plus one request that hangs.
+const STALENESS_MAX: Duration = Duration::from_secs(45);
 
-/// How late a watch tells a change at most, and some.
-const LATE_MAX: Duration = Duration::from_secs(25);
+/// The maximum lag of a watch, plus a margin.
+const WATCH_LAG_MAX: Duration = Duration::from_secs(25);
 
-/// For how long an answer of a node is good to act on.
-const JUST_BEFORE: Duration = Duration::from_secs(5);
+/// How long an operator may act on a node's response.
+const RESPONSE_VALIDITY: Duration = Duration::from_secs(5);
 
-/// One operator's.
-pub struct OperatorGate {
+/// The interceptor of one operator.
+pub struct OperatorInterceptor {
     pub shared: Shared,
-    pub who: u32,
+    pub operator_id: u32,
 }
 
-impl Gate for OperatorGate {
+impl Interceptor for OperatorInterceptor {
     fn latency(&self) -> Duration {
         self.shared.get().between(1, 20)
     }
 
-    fn fate(&self, call: &Call) -> Fate {
+    fn delivery(&self, call: &Call) -> Delivery {
         let mut state = self.shared.get();
         state.counts.requests += 1;
         if call.verb == "watch" {
@@ -37,47 +37,57 @@ impl Gate for OperatorGate {
         }
         let faults = state.faults;
         let is_write = call.is_write();
-        let fate = if state.chance(faults.refused) {
-            state.counts.refused += 1;
-            Fate::Refused(refusal(&mut state, call))
+        let delivery = if state.chance(faults.rejected) {
+            state.counts.rejected += 1;
+            Delivery::Rejected(rejection(&mut state, call))
         } else if is_write && state.chance(faults.lost) {
-            state.counts.replies_lost += 1;
-            Fate::ReplyLost
+            state.counts.responses_lost += 1;
+            Delivery::ResponseLost
         } else if call.verb != "watch" && state.chance(faults.hangs) {
             state.counts.hung += 1;
-            Fate::Hangs
+            Delivery::Hangs
         } else {
-            Fate::Done
+            Delivery::Done
         };
         if is_write && state.chance(faults.crash) {
-            state.to_crash = Some(self.who);
+            state.to_crash = Some(self.operator_id);
             state.counts.crashes_after_a_step += 1;
             self.shared.crash.notify_one();
         }
-        if fate != Fate::Done {
-            // Not the message: events have names of their own each time.
-            let fate = match &fate {
-                Fate::Refused(refusal) => format!("{} {}", refusal.code, refusal.reason),
+        if delivery != Delivery::Done {
+            // The message is omitted, because it contains event names that differ between runs.
+            let delivery = match &delivery {
+                Delivery::Rejected(rejection) => format!("{} {}", rejection.code, rejection.reason),
                 other => format!("{other:?}"),
             };
-            let line = format!("{} {} {}: {fate}", self.who, call.verb, told(call));
-            state.say(&line);
+            let line = format!(
+                "{} {} {}: {delivery}",
+                self.operator_id,
+                call.verb,
+                describe(call)
+            );
+            state.log(&line);
         }
-        fate
+        delivery
     }
 
-    fn done(&self, call: &Call, before: Option<&Value>, after: &Result<Arc<Value>, Refusal>) {
+    fn done(&self, call: &Call, before: Option<&Value>, after: &Result<Arc<Value>, Rejection>) {
         let mut state = self.shared.get();
         let outcome = match after {
             Ok(_) => "done".to_owned(),
-            Err(refusal) => format!("{} {}", refusal.code, refusal.reason),
+            Err(rejection) => format!("{} {}", rejection.code, rejection.reason),
         };
-        let line = format!("{} {} {}: {outcome}", self.who, call.verb, told(call));
-        state.say(&line);
+        let line = format!(
+            "{} {} {}: {outcome}",
+            self.operator_id,
+            call.verb,
+            describe(call)
+        );
+        state.log(&line);
         let Ok(after) = after else {
-            match after.as_ref().map_err(|refusal| refusal.code) {
+            match after.as_ref().map_err(|rejection| rejection.code) {
                 Err(409) => state.counts.real_conflicts += 1,
-                Err(429) => state.counts.evictions_held += 1,
+                Err(429) => state.counts.evictions_blocked += 1,
                 _ => {}
             }
             return;
@@ -93,17 +103,17 @@ impl Gate for OperatorGate {
         let is_same = before.is_some_and(|before| {
             before["metadata"]["resourceVersion"] == after["metadata"]["resourceVersion"]
         });
-        state.counts.writes_that_change_nothing += u64::from(is_same);
+        state.counts.no_op_writes += u64::from(is_same);
         state.counts.status_writes += u64::from(call.subresource == "status");
-        if state.is_calm {
+        if state.is_converged {
             state.fail(format!(
-                "{} {} though nothing is left to do",
+                "unexpected {} of {} in the steady state",
                 call.verb,
-                told(call)
+                describe(call)
             ));
         }
-        if let Some(why) = self.wrong(&mut state, call, before, after) {
-            let line = format!("{} of {}: {why}", call.verb, told(call));
+        if let Some(why) = self.violation(&mut state, call, before, after) {
+            let line = format!("{} of {}: {why}", call.verb, describe(call));
             state.fail(line);
         }
     }
@@ -115,8 +125,8 @@ impl Gate for OperatorGate {
             return state.between(1, 30);
         }
         state.counts.changes_late += 1;
-        let most = u64::try_from(faults.late_max.as_millis()).unwrap_or(0);
-        state.between(100, most.max(100))
+        let max_ms = u64::try_from(faults.late_max.as_millis()).unwrap_or(0);
+        state.between(100, max_ms.max(100))
     }
 
     fn repeats(&self) -> bool {
@@ -127,19 +137,19 @@ impl Gate for OperatorGate {
         repeats
     }
 
-    fn watch_lasts(&self) -> Duration {
+    fn watch_lifetime(&self) -> Duration {
         let mut state = self.shared.get();
         match state.faults.watch_max {
-            Some(most) => {
-                let most = u64::try_from(most.as_millis()).unwrap_or(0);
-                state.between(500, most.max(500))
+            Some(max_ms) => {
+                let max_ms = u64::try_from(max_ms.as_millis()).unwrap_or(0);
+                state.between(500, max_ms.max(500))
             }
             None => state.between(280_000, 300_000),
         }
     }
 }
 
-fn told(call: &Call) -> String {
+fn describe(call: &Call) -> String {
     let name = if call.kind == &kinds::EVENT {
         ""
     } else {
@@ -153,27 +163,27 @@ fn told(call: &Call) -> String {
     format!("{}/{name}{sub}", call.kind.plural)
 }
 
-/// A refusal that a server in trouble gives for such a request.
-fn refusal(state: &mut State, call: &Call) -> Refusal {
+/// Returns an error that an overloaded or failing server could return for this request.
+fn rejection(state: &mut State, call: &Call) -> Rejection {
     let which = state.between(0, 3).as_millis();
     let can_conflict = ["replace", "merge", "apply"].contains(&call.verb);
     match which {
         0 if can_conflict => {
             state.counts.conflicts += 1;
             let why = "the object has been modified; please apply your changes to the latest version and try again";
-            Refusal::conflict(call.kind.plural, &call.name, why)
+            Rejection::conflict(call.kind.plural, &call.name, why)
         }
-        0 | 1 => Refusal::new(
+        0 | 1 => Rejection::new(
             500,
             "InternalError",
             "Internal error occurred: failed calling webhook \"w\": context deadline exceeded",
         ),
-        2 if call.verb != "evict" => Refusal::new(
+        2 if call.verb != "evict" => Rejection::new(
             429,
             "TooManyRequests",
             "too many requests, please try again later",
         ),
-        _ => Refusal::new(
+        _ => Rejection::new(
             504,
             "Timeout",
             "Timeout: request did not complete within the allotted timeout",
@@ -181,9 +191,9 @@ fn refusal(state: &mut State, call: &Call) -> Refusal {
     }
 }
 
-impl OperatorGate {
-    /// What is wrong with a write that was carried out.
-    fn wrong(
+impl OperatorInterceptor {
+    /// Returns the invariant that an executed write violates, if any.
+    fn violation(
         &self,
         state: &mut State,
         call: &Call,
@@ -198,19 +208,25 @@ impl OperatorGate {
         if labels["app.kubernetes.io/managed-by"] != "ringkv-operator"
             || labels["ringkv.dev/cluster"] != NAME
         {
-            return Some("it belongs to somebody else".to_owned());
+            return Some("the object does not belong to this cluster".to_owned());
         }
-        if let Some(why) = self.takes_what_was_kept(state, call) {
+        if let Some(why) = self.changes_retained_object(state, call) {
             return Some(why);
         }
-        // With its KvCluster everything may go.
+        // Once the `KvCluster` is deleted, any object may be deleted.
         let cluster = self.shared.cluster()?;
         let id = node_of(before)?;
         let is_retired =
             |object: &Value| !object["metadata"]["labels"]["ringkv.dev/retired"].is_null();
-        let ends_for_good = match call.kind.plural {
+        let is_destructive = match call.kind.plural {
             "pods" if ["delete", "evict"].contains(&call.verb) => {
-                return stops(state, id, before, call, cluster.metadata.uid.as_deref());
+                return pod_stop_violation(
+                    state,
+                    id,
+                    before,
+                    call,
+                    cluster.metadata.uid.as_deref(),
+                );
             }
             "statefulsets" if call.verb == "delete" => true,
             "statefulsets" => before["spec"]["replicas"] == 1 && after["spec"]["replicas"] == 0,
@@ -220,22 +236,23 @@ impl OperatorGate {
             "secrets" => call.verb == "delete",
             _ => false,
         };
-        if !ends_for_good || !state.model.is_made() {
+        if !is_destructive || !state.model.is_made() {
             return None;
         }
         let peer = state.model.nodes.get(&id);
         let is_removed = peer.is_none_or(|peer| peer.state == "Removed");
         let is_scale = call.kind == &kinds::SET && call.verb != "delete";
-        // Whose process ends may still be a member, if it is an empty one.
+        // A node that is stopped may still be a member, provided that it holds no data.
         if !(is_removed || is_scale && state.model.is_done(id)) {
-            return Some(format!("node {id} was not drained and removed before"));
+            return Some(format!("node {id} was not drained and removed first"));
         }
-        // A pod that no watch has shown yet holds its volume itself; one that is out of reach was seen.
-        let is_away = state
-            .away
+        // The operator may not have seen a new pod yet, and that pod protects its volume by the
+        // finalizer. A pod that has been unreachable for this long was seen.
+        let is_unreachable = state
+            .unreachable
             .get(&id)
-            .is_some_and(|since| since.elapsed() > LATE_MAX);
-        if !is_scale && is_away && state.processes.contains_key(&id) {
+            .is_some_and(|since| since.elapsed() > WATCH_LAG_MAX);
+        if !is_scale && is_unreachable && state.processes.contains_key(&id) {
             return Some(format!("the process of node {id} may be alive"));
         }
         let is_claim = call.kind == &kinds::CLAIM;
@@ -244,11 +261,12 @@ impl OperatorGate {
         None
     }
 
-    /// Volumes and identity of an earlier `KvCluster` stay as they are until they are adopted.
-    fn takes_what_was_kept(&self, state: &State, call: &Call) -> Option<String> {
-        let is_kept = call.kind == &kinds::CLAIM || call.name == format!("{NAME}-identity");
-        // Who acts by what was so just before can't know.
-        if !is_kept || state.changed.elapsed() < OLD_NEWS {
+    /// Checks that the volumes and the identity of an earlier `KvCluster` are not changed before
+    /// they are adopted.
+    fn changes_retained_object(&self, state: &State, call: &Call) -> Option<String> {
+        let is_retained = call.kind == &kinds::CLAIM || call.name == format!("{NAME}-identity");
+        // An operator with a stale view cannot know that the `KvCluster` has changed.
+        if !is_retained || state.changed.elapsed() < STALENESS_MAX {
             return None;
         }
         let cluster = self.shared.cluster()?;
@@ -257,19 +275,21 @@ impl OperatorGate {
             .server
             .store()
             .get(&key(&kinds::SECRET, &format!("{NAME}-identity")))?;
-        let notes = &identity["metadata"]["annotations"];
+        let annotations = &identity["metadata"]["annotations"];
         let adopt = cluster.spec.storage.and_then(|storage| storage.adopt);
-        let is_ours = notes["ringkv.dev/cluster-uid"].as_str() == cluster.metadata.uid.as_deref();
+        let is_ours =
+            annotations["ringkv.dev/cluster-uid"].as_str() == cluster.metadata.uid.as_deref();
         let is_adopted = adopt
             .as_deref()
-            .is_some_and(|adopt| notes["ringkv.dev/cluster-id"] == adopt);
-        (!is_ours && !is_adopted)
-            .then(|| "it was kept of an earlier cluster, and nobody has adopted it".to_owned())
+            .is_some_and(|adopt| annotations["ringkv.dev/cluster-id"] == adopt);
+        (!is_ours && !is_adopted).then(|| {
+            "the object was retained from an earlier cluster and has not been adopted".to_owned()
+        })
     }
 }
 
-/// What is wrong with the end of a pod.
-fn stops(
+/// Returns the invariant that the deletion or eviction of a pod violates, if any.
+fn pod_stop_violation(
     state: &mut State,
     id: u64,
     pod: &Value,
@@ -285,14 +305,14 @@ fn stops(
         return None;
     }
     state.counts.evictions += u64::from(call.verb == "evict");
-    // Who was heard just before goes by that.
+    // The operator may act on a response that it received just before the node became unreachable.
     if state
-        .away
+        .unreachable
         .get(&id)
-        .is_some_and(|since| since.elapsed() > JUST_BEFORE)
+        .is_some_and(|since| since.elapsed() > RESPONSE_VALIDITY)
     {
         return Some(format!(
-            "node {id} can't be reached, which does not mean that it is dead"
+            "node {id} is unreachable, but may still be running"
         ));
     }
     let has_permit = state
@@ -302,11 +322,11 @@ fn stops(
             node == id && incarnation == peer.incarnation && expires > clock::now_ms()
         });
     if !has_permit {
-        return Some(format!("node {id} has no permit to end"));
+        return Some(format!("node {id} does not hold the restart lock"));
     }
-    if !state.is_outdated(revision_of(pod), OLD_NEWS) {
+    if !state.is_outdated(revision_of(pod), STALENESS_MAX) {
         return Some(format!(
-            "node {id} runs as the spec asks, and nobody has asked for its restart"
+            "node {id} is up to date, and no restart was requested"
         ));
     }
     let up = state.up();
@@ -315,7 +335,9 @@ fn stops(
         .filter(|other| *other != id && !up.contains(other))
         .collect();
     if !others.is_empty() {
-        return Some(format!("node {id} goes while {others:?} is not back"));
+        return Some(format!(
+            "node {id} is stopped before {others:?} has recovered"
+        ));
     }
     state.stopped.insert(id);
     None
