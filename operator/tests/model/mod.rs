@@ -31,7 +31,7 @@ pub struct Peer {
 
 /// A partition.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Part {
+pub struct Partition {
     pub position: String,
     pub members: Vec<u64>,
 }
@@ -45,7 +45,7 @@ pub struct Model {
     /// All settings except the replication factor, as they were last configured.
     pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
     pub nodes: BTreeMap<u64, Peer>,
-    pub parts: Vec<Part>,
+    pub parts: Vec<Partition>,
     /// The restart lock: the node's ID, its incarnation, and the expiry in Unix milliseconds.
     pub permit: Option<(u64, u64, u64)>,
     /// Nodes that are running but have not caught up with their peers.
@@ -61,13 +61,13 @@ fn rejected(why: impl Into<String>) -> tonic::Status {
 }
 
 impl Model {
-    pub fn is_made(&self) -> bool {
+    pub fn is_bootstrapped(&self) -> bool {
         !self.nodes.is_empty()
     }
 
     pub fn bootstrap(&mut self, request: &BootstrapRequest) {
         self.bootstraps += 1;
-        if self.is_made() {
+        if self.is_bootstrapped() {
             return;
         }
         self.cluster_id.clone_from(&request.cluster_id);
@@ -92,10 +92,12 @@ impl Model {
             self.nodes.insert(node.id, peer);
         }
         let ring = self.ring();
-        let parts = Token::evenly_spaced(24).into_iter().map(|position| Part {
-            position: position.to_string(),
-            members: self.placement(&ring, position),
-        });
+        let parts = Token::evenly_spaced(24)
+            .into_iter()
+            .map(|position| Partition {
+                position: position.to_string(),
+                members: self.placement(&ring, position),
+            });
         self.parts = parts.collect();
     }
 
@@ -185,7 +187,7 @@ impl Model {
     }
 
     fn moves_left(&self) -> u64 {
-        if !self.is_made() || self.parts.is_empty() {
+        if !self.is_bootstrapped() || self.parts.is_empty() {
             return 0;
         }
         let members = self.nodes.iter().filter(|(_, peer)| !peer.zone.is_empty());
@@ -194,7 +196,7 @@ impl Model {
             members.map(|(&id, peer)| member(id, peer)).collect(),
         )
         .expect("a ring");
-        let is_misplaced = |part: &&Part| {
+        let is_misplaced = |part: &&Partition| {
             let wanted: BTreeSet<u64> = self
                 .placement(&ring, part.position.parse().expect("a token"))
                 .into_iter()
@@ -472,7 +474,7 @@ impl Model {
 
     /// Moves one replica of each partition that has a quorum, if the target node is up.
     pub fn tick(&mut self, up: &BTreeSet<u64>) {
-        if !self.is_made() {
+        if !self.is_bootstrapped() {
             return;
         }
         self.end_restart(up);

@@ -292,12 +292,12 @@ fn lost(address: &str) -> admin_client::Error {
 impl ObserveNodes for Shared {
     async fn observe(&mut self, targets: &Targets) -> ClusterView {
         let mut world = self.get();
-        if world.model.is_made() {
+        if world.model.is_bootstrapped() {
             let now = world.model.reply();
             world.past.push_front(now);
             world.past.truncate(LAG_MAX);
         }
-        let joined = world.model.is_made();
+        let joined = world.model.is_bootstrapped();
         let up = world.up();
         let answering = targets
             .addresses

@@ -236,7 +236,7 @@ impl OperatorInterceptor {
             "secrets" => call.verb == "delete",
             _ => false,
         };
-        if !is_destructive || !state.model.is_made() {
+        if !is_destructive || !state.model.is_bootstrapped() {
             return None;
         }
         let peer = state.model.nodes.get(&id);
@@ -297,7 +297,8 @@ fn pod_stop_violation(
     uid: Option<&str>,
 ) -> Option<String> {
     let process = state.processes.get(&id)?;
-    if process.pod_uid != pod["metadata"]["uid"] || !state.model.is_made() || uid.is_none() {
+    if process.pod_uid != pod["metadata"]["uid"] || !state.model.is_bootstrapped() || uid.is_none()
+    {
         return None;
     }
     let peer = state.model.nodes.get(&id)?;

@@ -116,20 +116,20 @@ impl ObserveNodes for Nodes {
         let mut state = self.shared.get();
         let silent = state.faults.silent;
         let now = Instant::now();
-        let is_made = state.model.is_made();
+        let is_bootstrapped = state.model.is_bootstrapped();
         let mut view = ClusterView::default();
         let up = state.up();
         for id in targets.addresses.keys().filter(|id| up.contains(&id.0)) {
             let is_silent = state.chance(silent);
-            let is_foreign = is_made && state.model.cluster_id != targets.cluster_id;
+            let is_foreign = is_bootstrapped && state.model.cluster_id != targets.cluster_id;
             if is_silent || is_foreign {
                 continue;
             }
             let member = state.model.nodes.get(&id.0);
             let is_member = member.is_some();
             let identity = GetIdentityReply {
-                joined: is_made && is_member,
-                bootstrapped: is_made && is_member,
+                joined: is_bootstrapped && is_member,
+                bootstrapped: is_bootstrapped && is_member,
                 cluster_version_max: 1,
                 incarnation: member.map_or(0, |peer| peer.incarnation),
                 cluster_id: targets.cluster_id.clone(),

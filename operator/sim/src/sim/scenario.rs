@@ -235,7 +235,7 @@ async fn recreate(run: &mut Run) {
         return;
     };
     let cluster_id = identity["metadata"]["annotations"]["ringkv.dev/cluster-id"].clone();
-    if !shared.get().model.is_made() {
+    if !shared.get().model.is_bootstrapped() {
         return;
     }
     shared.server.change(|store| {

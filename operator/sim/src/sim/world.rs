@@ -275,7 +275,7 @@ fn run(state: &mut State, id: u64, pod_uid: &str) {
     state.processes.insert(id, process);
     let line = format!("node {id} runs");
     state.log(&line);
-    if state.model.is_made() {
+    if state.model.is_bootstrapped() {
         state.model.register(id);
     }
 }
@@ -329,7 +329,7 @@ pub fn tick_nodes(shared: &Shared) {
     let late = { state.processes.iter() }.filter(|(_, process)| process.ready_at > now);
     state.model.behind = late.map(|(&id, _)| id).collect();
     state.model.tick(&up);
-    let is_short = |(part, before): (&crate::dataplane::Part, usize)| {
+    let is_short = |(part, before): (&crate::dataplane::Partition, usize)| {
         part.members.len() < before.min(replicas)
     };
     if state.model.parts.iter().zip(before).any(is_short) {

@@ -27,7 +27,7 @@ pub(super) fn text(secret: Option<&Secret>, key: &str) -> Option<String> {
 /// # Errors
 /// The CA is damaged.
 pub(super) fn files(
-    stored_identity: &IdentitySecret,
+    stored: &IdentitySecret,
     existing: Option<&Secret>,
     member: &NodeRef,
     desired: &Desired,
@@ -36,18 +36,14 @@ pub(super) fn files(
     let pair = text(existing, "tls.crt").zip(text(existing, "tls.key"));
     let pair = pair.map(|(cert, key)| pki::Pair { cert, key });
     let now = Timestamp::now().as_second();
-    let good = pair.filter(|pair| {
-        stored_identity
-            .authorities()
-            .is_good(pair, &desired.tls, now)
-    });
+    let good = pair.filter(|pair| stored.authorities().is_good(pair, &desired.tls, now));
     let pair = match good {
         Some(pair) => pair,
-        None => stored_identity.issue(member.id, &member.name, &desired.tls)?,
+        None => stored.issue(member.id, &member.name, &desired.tls)?,
     };
     let files = [
         ("node.json", config),
-        ("ca.crt", stored_identity.authorities().bundle()),
+        ("ca.crt", stored.authorities().bundle()),
         ("tls.crt", pair.cert),
         ("tls.key", pair.key),
     ];

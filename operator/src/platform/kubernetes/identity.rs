@@ -387,29 +387,24 @@ mod tests {
     #[test]
     fn round_trips_through_a_secret() {
         let desired = desired("uid-1");
-        let stored_identity =
+        let stored =
             IdentitySecret::read(make(&desired, "c-1", None).expect("created")).expect("read");
         assert_eq!(
-            (
-                stored_identity.file.cluster_id.as_str(),
-                stored_identity.owner_uid.as_str()
-            ),
+            (stored.file.cluster_id.as_str(), stored.owner_uid.as_str()),
             ("c-1", "uid-1")
         );
-        assert!(!stored_identity.file.is_formed);
-        assert!(stored_identity.issue(1, "rides-1", &desired.tls).is_ok());
+        assert!(!stored.file.is_formed);
+        assert!(stored.issue(1, "rides-1", &desired.tls).is_ok());
         assert!(
-            stored_identity.adopted(&desired).is_none(),
+            stored.adopted(&desired).is_none(),
             "the owner is already correct"
         );
         let owners = |secret: &Secret| secret.metadata.owner_references.clone();
         assert!(
-            owners(&stored_identity.secret).is_some(),
+            owners(&stored.secret).is_some(),
             "before bootstrap, it is deleted with its KvCluster"
         );
-        let formed = stored_identity
-            .formed(&desired, [1, 2].into())
-            .expect("created");
+        let formed = stored.formed(&desired, [1, 2].into()).expect("created");
         assert_eq!(owners(&formed), None, "the Retain policy keeps it");
         let formed = IdentitySecret::read(formed).expect("read");
         assert!(formed.file.is_formed && formed.file.founders == [1, 2].into());
@@ -419,28 +414,20 @@ mod tests {
         );
         assert_eq!(
             formed.authorities(),
-            stored_identity.authorities(),
+            stored.authorities(),
             "bootstrap keeps the CA"
         );
     }
 
     #[test]
     fn adoption_keeps_the_identity_and_the_ca() {
-        let stored_identity =
-            IdentitySecret::read(make(&desired("uid-1"), "c-1", None).expect("created"))
-                .expect("read");
-        let adopted = stored_identity
-            .adopted(&desired("uid-2"))
-            .expect("it differs");
+        let stored = IdentitySecret::read(make(&desired("uid-1"), "c-1", None).expect("created"))
+            .expect("read");
+        let adopted = stored.adopted(&desired("uid-2")).expect("it differs");
         let adopted = IdentitySecret::read(adopted).expect("read");
         assert_eq!(adopted.owner_uid, "uid-2");
-        let both = |stored_identity: &IdentitySecret| {
-            (
-                stored_identity.authorities().clone(),
-                stored_identity.file.clone(),
-            )
-        };
-        assert_eq!(both(&adopted), both(&stored_identity));
+        let both = |stored: &IdentitySecret| (stored.authorities().clone(), stored.file.clone());
+        assert_eq!(both(&adopted), both(&stored));
     }
 
     #[test]
@@ -449,24 +436,24 @@ mod tests {
         let mut secret = make(&desired, "c-1", None).expect("created");
         // Simulate a Secret from a release without rotation.
         secret.data.get_or_insert_default().remove(ROTATION);
-        let mut stored_identity = IdentitySecret::read(secret).expect("read");
-        let first = stored_identity.trust.clone();
+        let mut stored = IdentitySecret::read(secret).expect("read");
+        let first = stored.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
         let deliver = Certify::Give(BTreeSet::new());
         for idle in [Certify::RenewOperator, Certify::DropOld, deliver] {
-            let after = stored_identity
+            let after = stored
                 .after_rotation_step(&idle, &desired, None)
                 .expect("created");
             assert!(after.is_none(), "{idle:?} has nothing to do");
         }
-        let mut marks = BTreeSet::from([stored_identity.issuer_marker()]);
+        let mut marks = BTreeSet::from([stored.issuer_marker()]);
         for step in [Certify::TrustNext, Certify::IssueByNext, Certify::DropOld] {
-            let after = stored_identity
+            let after = stored
                 .after_rotation_step(&step, &desired, None)
                 .expect("created");
-            stored_identity = IdentitySecret::read(after.expect("one more step")).expect("read");
-            marks.insert(stored_identity.issuer_marker());
-            let again = stored_identity
+            stored = IdentitySecret::read(after.expect("one more step")).expect("read");
+            marks.insert(stored.issuer_marker());
+            let again = stored
                 .after_rotation_step(&step, &desired, None)
                 .expect("created");
             assert!(again.is_none(), "{step:?} was done");
@@ -477,7 +464,7 @@ mod tests {
             next,
             operator_issuer,
             ..
-        } = &stored_identity.trust;
+        } = &stored.trust;
         assert_ne!(*current, first.current);
         assert_eq!((next, operator_issuer), (&None, &current.fingerprint));
     }

@@ -20,8 +20,8 @@ impl Observer {
     /// Builds the inventory from the caches, without a request to the API server.
     pub fn inventory(&mut self) -> Inventory {
         let mut inventory = Inventory::default();
-        if let Some(stored_identity) = self.stored_identity() {
-            let file = &stored_identity.file;
+        if let Some(stored) = self.stored_identity() {
+            let file = &stored.file;
             if self.own().is_err() {
                 inventory.orphaned = Some(file.cluster_id.clone());
                 inventory.resources = Some(self.resources(&inventory));
@@ -34,7 +34,7 @@ impl Observer {
             });
             inventory.trust = Some(Trust {
                 offered: self.offered(),
-                ..stored_identity.trust.clone()
+                ..stored.trust.clone()
             });
         }
         self.seen.clone_from(&inventory.identity);
@@ -112,7 +112,7 @@ impl Observer {
     pub(super) fn members(&self) -> BTreeMap<NodeId, NodeRef> {
         let ours = self
             .stored_identity()
-            .map(|stored_identity| stored_identity.file.cluster_id.as_str());
+            .map(|stored| stored.file.cluster_id.as_str());
         // Deleting a volume can take long. Without a `StatefulSet` or a pod, it is no longer a
         // node.
         let has_more = |meta: &ObjectMeta| {

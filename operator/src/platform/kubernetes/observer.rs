@@ -89,11 +89,11 @@ impl Observer {
         caches: Caches,
         reader: Reader,
         desired: Desired,
-        stored_identity: IdentitySecret,
+        stored: IdentitySecret,
     ) -> Self {
         Self {
             now: Timestamp::now(),
-            identity: Some((Instant::now(), Some(stored_identity))),
+            identity: Some((Instant::now(), Some(stored))),
             ..Self::new(caches, reader, desired)
         }
     }
@@ -163,14 +163,13 @@ impl Observer {
 
     /// Whether the identity Secret was deleted, must be adopted, or has the wrong owner.
     pub(super) fn identity_needs_repair(&self) -> bool {
-        self.own().is_ok_and(|stored_identity| {
-            self.is_identity_deleted || stored_identity.adopted(&self.desired).is_some()
-        })
+        self.own()
+            .is_ok_and(|stored| self.is_identity_deleted || stored.adopted(&self.desired).is_some())
     }
 
     /// Caches the identity as it was just read or written.
-    pub(super) fn cache_identity(&mut self, stored_identity: Option<IdentitySecret>) {
-        self.identity = Some((Instant::now(), stored_identity));
+    pub(super) fn cache_identity(&mut self, stored: Option<IdentitySecret>) {
+        self.identity = Some((Instant::now(), stored));
         self.is_identity_deleted = false;
         if let Ok(own) = self.own() {
             self.remembered = Some(own.clone());
@@ -183,15 +182,14 @@ impl Observer {
 
     /// Whether the cluster was bootstrapped, so that volumes may hold data.
     pub(super) fn is_formed(&self) -> bool {
-        self.own()
-            .is_ok_and(|stored_identity| stored_identity.file.is_formed)
+        self.own().is_ok_and(|stored| stored.file.is_formed)
     }
 
     /// Returns the identity if it belongs to this `KvCluster` or the spec adopts it.
     pub(super) fn own(&self) -> Result<&IdentitySecret, Error> {
-        let is_ours = |stored_identity: &&IdentitySecret| {
-            stored_identity.owner_uid == self.desired.uid
-                || self.desired.adopt.as_ref() == Some(&stored_identity.file.cluster_id)
+        let is_ours = |stored: &&IdentitySecret| {
+            stored.owner_uid == self.desired.uid
+                || self.desired.adopt.as_ref() == Some(&stored.file.cluster_id)
         };
         let missing = || Error::IdentityMissing {
             name: names::identity(&self.desired.name),

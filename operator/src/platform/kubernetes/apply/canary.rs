@@ -57,8 +57,8 @@ impl KubernetesPlatform {
             return false;
         }
         // The watches may not show a recent write yet.
-        let delivered = self.set_up.get(&id);
-        if delivered.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
+        let recent = self.set_up.get(&id);
+        if recent.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
             return true;
         }
         if object.phase == Phase::Running {

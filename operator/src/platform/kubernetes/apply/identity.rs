@@ -30,9 +30,7 @@ impl KubernetesPlatform {
                 .cache_identity(Some(IdentitySecret::read(created)?));
         }
         let own = self.observer.own().ok();
-        if let Some(secret) =
-            own.and_then(|stored_identity| stored_identity.adopted(&self.observer.desired))
-        {
+        if let Some(secret) = own.and_then(|stored| stored.adopted(&self.observer.desired)) {
             let replaced = self.writer.replace(&secret).await?;
             self.observer
                 .cache_identity(Some(IdentitySecret::read(replaced)?));
@@ -47,8 +45,8 @@ impl KubernetesPlatform {
     }
 
     pub(super) async fn keep_identity(&mut self, cluster_id: &str) -> Result<(), Error> {
-        if let Some(stored_identity) = self.observer.stored_identity() {
-            return if stored_identity.file.cluster_id == cluster_id {
+        if let Some(stored) = self.observer.stored_identity() {
+            return if stored.file.cluster_id == cluster_id {
                 Ok(())
             } else {
                 Err(Error::IdentityTaken {
@@ -69,7 +67,7 @@ impl KubernetesPlatform {
             || self
                 .observer
                 .stored_identity()
-                .is_some_and(|stored_identity| stored_identity.file.cluster_id == cluster_id)
+                .is_some_and(|stored| stored.file.cluster_id == cluster_id)
         {
             Ok(())
         } else {
@@ -109,13 +107,13 @@ impl KubernetesPlatform {
         old_id: &str,
         cluster_id: &str,
     ) -> Result<(), Error> {
-        let stored_identity = self.observer.own()?;
-        if stored_identity.file.cluster_id != old_id {
+        let stored = self.observer.own()?;
+        if stored.file.cluster_id != old_id {
             return Err(Error::IdentityTaken {
                 name: names::identity(&self.observer.desired.name),
             });
         }
-        let secret = stored_identity.reinitialized(
+        let secret = stored.reinitialized(
             &self.observer.desired,
             cluster_id,
             self.observer.supplied_pair(),

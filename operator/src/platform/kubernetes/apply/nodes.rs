@@ -22,7 +22,7 @@ const BLOCKED_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An eviction that the disruption budget blocks, with the times of the first and the last attempt.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EvictionBlocked {
+pub(super) struct BlockedEviction {
     id: NodeId,
     first: Instant,
     last: Instant,
@@ -268,7 +268,7 @@ impl KubernetesPlatform {
             .filter(|blocked| blocked.id == id && blocked.last.elapsed() < BLOCKED_TIMEOUT);
         let now = Instant::now();
         let first = before.map_or(now, |blocked| blocked.first);
-        self.blocked = Some(EvictionBlocked {
+        self.blocked = Some(BlockedEviction {
             id,
             first,
             last: now,

@@ -9,7 +9,7 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::certificates::Deliveries;
-use super::nodes::EvictionBlocked;
+use super::nodes::BlockedEviction;
 use crate::model::{Action, Inventory, ResourceStep};
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::desired::Desired;
@@ -23,7 +23,7 @@ pub struct KubernetesPlatform {
     pub(super) writer: Writer,
     /// The number of steps that were dropped because their observation was stale.
     pub(super) stale_steps: u64,
-    pub(super) blocked: Option<EvictionBlocked>,
+    pub(super) blocked: Option<BlockedEviction>,
     /// The first write of this reconcile that was rejected without failing its step.
     rejection: Option<String>,
     pub(super) delivered: Deliveries,

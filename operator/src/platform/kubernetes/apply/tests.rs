@@ -180,10 +180,8 @@ async fn restart_with(
 #[tokio::test]
 async fn old_keys_are_accepted_until_the_next_spec_change() {
     let identity = identity::make(&desired("1Gi"), "c-1", None).expect("created");
-    let stored_identity = IdentitySecret::read(identity).expect("read");
-    let formed = stored_identity
-        .formed(&desired("1Gi"), [1].into())
-        .expect("created");
+    let stored = IdentitySecret::read(identity).expect("read");
+    let formed = stored.formed(&desired("1Gi"), [1].into()).expect("created");
     let identity = serde_json::to_value(formed).expect("JSON");
     let runs_as = |revision: &str| Some(revision.to_owned());
     let (_, first) = restart_with(&identity, "A", None, "r1").await;
@@ -210,12 +208,9 @@ async fn old_keys_are_accepted_until_the_next_spec_change() {
 /// Returns a bootstrapped cluster with one node. The identity and credentials Secrets are missing.
 async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Recorded) {
     let desired = desired("1Gi");
-    let stored_identity =
-        IdentitySecret::read(identity::make(&desired, "c-1", None).expect("created"))
-            .expect("read");
-    let formed = stored_identity
-        .formed(&desired, [1].into())
-        .expect("created");
+    let stored = IdentitySecret::read(identity::make(&desired, "c-1", None).expect("created"))
+        .expect("read");
+    let formed = stored.formed(&desired, [1].into()).expect("created");
     let caches = Caches {
         stateful_sets: Cache::of([objects::stateful_set(
             &desired,
@@ -237,9 +232,9 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Recorded) {
         }],
     };
     let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, desired);
-    let stored_identity = IdentitySecret::read(formed).expect("read");
-    platform.observer.identity = Some((Instant::now(), Some(stored_identity.clone())));
-    platform.observer.remembered = Some(stored_identity);
+    let stored = IdentitySecret::read(formed).expect("read");
+    platform.observer.identity = Some((Instant::now(), Some(stored.clone())));
+    platform.observer.remembered = Some(stored);
     let mut config = platform.node_config("c-1", &member(), Vec::new(), 10);
     config.auth = auth;
     let config = ByteString(serde_json::to_vec(&config).expect("JSON"));
@@ -267,11 +262,8 @@ async fn restores_a_deleted_identity() {
     platform.mark_formed(&founders).await.expect("marked");
     requests.take();
     platform.reload_identity().await.expect("created");
-    let stored_identity = platform.observer.own().expect("kept");
-    assert!(
-        stored_identity.file.is_formed,
-        "the last known state is restored"
-    );
+    let stored = platform.observer.own().expect("kept");
+    assert!(stored.file.is_formed, "the last known state is restored");
     let sent = requests.take();
     let made = sent
         .iter()

@@ -100,9 +100,7 @@ impl KubernetesPlatform {
         let requested = spec
             .and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"))
             .map(|size| size.0.clone());
-        let same = |size: &String| {
-            target_bytes.is_none_or(|target_bytes| volume::bytes(size) == target_bytes)
-        };
+        let same = |size: &String| target_bytes.is_none_or(|target| volume::bytes(size) == target);
         let size = requested
             .clone()
             .filter(same)
