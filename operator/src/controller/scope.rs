@@ -23,7 +23,7 @@ use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
 use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::error::{Class, class};
-use crate::platform::kubernetes::watches::Listed;
+use crate::platform::kubernetes::watches::Synced;
 use crate::platform::kubernetes::{Cache, Caches, caches, names, watches};
 
 /// The controllers of a scope, and the caches that they read.
@@ -32,7 +32,7 @@ pub struct Scope {
     caches: Caches,
     tables: Controller<KvTable>,
     /// Signals that the `KvCluster`s and the `KvTable`s have been listed.
-    listed: [Listed; 2],
+    listed: [Synced; 2],
 }
 
 impl Scope {
@@ -153,12 +153,12 @@ fn watch_custom_resource<K>(
     blank: fn(ObjectMeta) -> K,
     on_change: impl FnMut(&K) + Send + 'static,
     on_error: impl FnMut(&watcher::Error) + Send + 'static,
-) -> (Controller<K>, Listed)
+) -> (Controller<K>, Synced)
 where
     K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
 {
     let (store, writer) = reflector::store::<K>();
-    let listed = Listed::default();
+    let listed = Synced::default();
     let synced = listed.clone();
     let events = watches::readable(api, blank)
         .modify(|object: &mut K| object.managed_fields_mut().clear())
@@ -171,7 +171,7 @@ where
     let changes = watches::changes(events, store.clone())
         .inspect_ok(on_change)
         .inspect_err(on_error);
-    let queue = Controller::for_stream(changes, store).trigger_backoff(watches::NoPause);
+    let queue = Controller::for_stream(changes, store).trigger_backoff(watches::NoBackoff);
     (queue, listed)
 }
 
@@ -210,8 +210,8 @@ fn count_rejections(
             watcher::Error::WatchStartFailed(source) => ("watch", source),
             _ => return,
         };
-        if matches!(class(source), Class::Refused | Class::NotFound) {
-            metrics.api_call(verb, kind, Class::Refused.label());
+        if matches!(class(source), Class::Rejected | Class::NotFound) {
+            metrics.api_call(verb, kind, Class::Rejected.label());
         }
     }
 }

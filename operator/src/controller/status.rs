@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
-use crate::platform::kubernetes::api::{SENT_KEPT, call};
+use crate::platform::kubernetes::api::{CACHE_LAG_MAX, call};
 use crate::platform::kubernetes::{Error, names};
 
 /// The maximum interval between corrections of a status that another writer keeps changing.
@@ -83,7 +83,7 @@ impl Correction {
         Self {
             version,
             at: Instant::now(),
-            interval: again.map_or(SENT_KEPT, |before| {
+            interval: again.map_or(CACHE_LAG_MAX, |before| {
                 (2 * before.interval).min(CORRECTION_INTERVAL_MAX)
             }),
         }
@@ -114,7 +114,7 @@ impl<S: Status> StatusWriter<S> {
         let is_due = |last: &Correction| {
             last.version != object.resource_version() && last.at.elapsed() >= last.interval
         };
-        at.elapsed() >= SENT_KEPT
+        at.elapsed() >= CACHE_LAG_MAX
             && self.correction.as_ref().is_none_or(is_due)
             && !object.status().is_some_and(is_same)
     }

@@ -88,12 +88,12 @@ impl Authorities {
     /// Whether a certificate can be kept: it is not due for renewal, the issuing CA signed it, and
     /// it matches its key.
     #[must_use]
-    pub fn is_good(&self, pair: &Pair, policy: &Policy, now: i64) -> bool {
+    pub fn is_up_to_date(&self, pair: &Pair, policy: &Policy, now: i64) -> bool {
         let is_fresh =
-            |facts: &pki::Facts| !is_due(facts.expires, policy.certificate_duration, now);
-        pki::facts(&pair.cert).as_ref().is_ok_and(is_fresh)
+            |info: &pki::CertInfo| !is_due(info.expires, policy.certificate_duration, now);
+        pki::cert_info(&pair.cert).as_ref().is_ok_and(is_fresh)
             && pki::is_issued_by(&pair.cert, &self.issuing().cert)
-            && pki::fits(pair)
+            && pki::key_matches(pair)
     }
 
     /// Returns the state with a next CA that is trusted but does not issue yet. The state is
@@ -150,9 +150,9 @@ impl Authorities {
     /// A CA certificate cannot be parsed.
     pub fn trust(&self, operator: &Pair) -> Result<Trust, Error> {
         let ca = |pair: &Pair| {
-            pki::facts(&pair.cert).map(|facts| Ca {
-                fingerprint: facts.fingerprint,
-                expires: facts.expires,
+            pki::cert_info(&pair.cert).map(|info| Ca {
+                fingerprint: info.fingerprint,
+                expires: info.expires,
             })
         };
         let current = ca(&self.current)?;
@@ -164,7 +164,7 @@ impl Authorities {
             _ => String::new(),
         };
         // An unreadable certificate counts as expired, so that it is reissued.
-        let operator_expires = pki::facts(&operator.cert).map_or(0, |facts| facts.expires);
+        let operator_expires = pki::cert_info(&operator.cert).map_or(0, |info| info.expires);
         Ok(Trust {
             current,
             next,
@@ -213,22 +213,22 @@ mod tests {
                 .expect("issued")
         };
         let old = issue(&first);
-        assert!(first.is_good(&old, &policy, now()));
+        assert!(first.is_up_to_date(&old, &policy, now()));
 
         let both = first.with_next("c-1", &policy, None).expect("created");
         let again = both.with_next("c-1", &policy, None);
         assert_eq!(again.expect("kept"), both);
         assert!(
-            both.is_good(&old, &policy, now()),
+            both.is_up_to_date(&old, &policy, now()),
             "the old CA still issues"
         );
         assert_eq!(both.bundle().matches("BEGIN").count(), 2);
         assert_eq!(both.without_old(), both, "the old CA is kept");
 
         let switched = both.issuing_by_next();
-        assert!(!switched.is_good(&old, &policy, now()));
+        assert!(!switched.is_up_to_date(&old, &policy, now()));
         let new = issue(&switched);
-        assert!(switched.is_good(&new, &policy, now()));
+        assert!(switched.is_up_to_date(&new, &policy, now()));
         let trust = switched.trust(&new).expect("read");
         assert_eq!(
             trust.next.map(|ca| ca.fingerprint),
@@ -238,12 +238,17 @@ mod tests {
         let last = switched.without_old();
         assert_eq!((&last.next, last.is_issuing), (&None, false));
         assert_eq!(last.rotated_for.as_deref(), Some("now"));
-        assert!(last.is_good(&new, &policy, now()) && !last.is_good(&old, &policy, now()));
+        assert!(
+            last.is_up_to_date(&new, &policy, now()) && !last.is_up_to_date(&old, &policy, now())
+        );
         let mixed = Pair {
             cert: new.cert,
             key: old.key,
         };
-        assert!(!last.is_good(&mixed, &policy, now()), "mismatched key");
+        assert!(
+            !last.is_up_to_date(&mixed, &policy, now()),
+            "mismatched key"
+        );
     }
 
     #[test]

@@ -156,7 +156,7 @@ fn params(common_name: &str, validity: Duration) -> CertificateParams {
 
 /// The fingerprint and the expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
+pub struct CertInfo {
     /// The SHA-256 hash of the DER encoding, in hex.
     pub fingerprint: String,
     /// The expiry time, in Unix seconds.
@@ -167,12 +167,12 @@ pub struct Facts {
 ///
 /// # Errors
 /// The text does not contain a valid certificate.
-pub fn facts(cert: &str) -> Result<Facts, Error> {
+pub fn cert_info(cert: &str) -> Result<CertInfo, Error> {
     let pem = pem(cert)?;
     let parsed = pem
         .parse_x509()
         .map_err(|_| Error::CouldNotParseCertificate)?;
-    Ok(Facts {
+    Ok(CertInfo {
         fingerprint: hex::encode(Sha256::digest(&pem.contents)),
         expires: parsed.validity().not_after.timestamp(),
     })
@@ -235,7 +235,7 @@ pub fn offered(cert: &str, key: &str, now: i64) -> Result<Pair, InvalidCa> {
     let pem = pem(&pair.cert).map_err(|_| InvalidCa::Malformed)?;
     let parsed = pem.parse_x509().map_err(|_| InvalidCa::Malformed)?;
     KeyPair::from_pem(key).map_err(|_| InvalidCa::Malformed)?;
-    if !fits(&pair) {
+    if !key_matches(&pair) {
         return Err(InvalidCa::KeyMismatch);
     }
     let usage = parsed.key_usage().map_err(|_| InvalidCa::Malformed)?;
@@ -272,7 +272,7 @@ fn can_issue(ca: &Pair) -> bool {
 
 /// Whether the key matches the certificate.
 #[must_use]
-pub fn fits(pair: &Pair) -> bool {
+pub fn key_matches(pair: &Pair) -> bool {
     let (Ok(pem), Ok(key)) = (pem(&pair.cert), KeyPair::from_pem(&pair.key)) else {
         return false;
     };
@@ -304,8 +304,8 @@ mod tests {
         assert!(node.cert.contains("BEGIN CERTIFICATE") && node.key.contains("PRIVATE KEY"));
         assert_ne!(node.key, ca.key);
         assert!(!format!("{node:?}").contains("PRIVATE"));
-        let facts = facts(&node.cert).expect("a certificate");
-        let left = facts.expires - Timestamp::now().as_second();
+        let info = cert_info(&node.cert).expect("a certificate");
+        let left = info.expires - Timestamp::now().as_second();
         assert!((3_590..=3_600).contains(&left), "{left}");
         assert!(is_issued_by(&node.cert, &ca.cert) && !is_issued_by(&ca.cert, &node.cert));
         let (_, other_ca) = Authority::generate("c-1", VALIDITY).expect("created");
@@ -313,12 +313,12 @@ mod tests {
             !is_issued_by(&node.cert, &other_ca.cert),
             "another CA with the same name"
         );
-        assert!(fits(&node) && fits(&ca));
+        assert!(key_matches(&node) && key_matches(&ca));
         let other = Pair {
             cert: ca.cert,
             key: "no key".into(),
         };
-        assert!(Authority::load(&other).is_err() && !fits(&other));
+        assert!(Authority::load(&other).is_err() && !key_matches(&other));
     }
 
     #[test]

@@ -136,7 +136,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             Ok(outcome) => outcome,
             Err(error) => {
                 // This error lasts until an administrator intervenes, so the log is not enough.
-                if error.class() == Class::Refused {
+                if error.class() == Class::Rejected {
                     let status = status::failed(&latest, &error, now);
                     if let Err(error) = self.write_status(context, object, &status).await {
                         let error = &error as &dyn std::error::Error;

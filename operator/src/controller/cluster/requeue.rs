@@ -11,7 +11,7 @@ use crate::crd::KvCluster;
 use crate::crd::condition::{self, ConditionType};
 use crate::model::Phase;
 use crate::platform::kubernetes::KubernetesPlatform;
-use crate::platform::kubernetes::api::SENT_KEPT;
+use crate::platform::kubernetes::api::CACHE_LAG_MAX;
 use crate::platform::kubernetes::error::Class;
 use crate::reconcile::Outcome;
 
@@ -75,7 +75,7 @@ impl Requeue {
         } else if has_pod || outcome.is_stuck || platform.observer().waits_for_pods() {
             // No watch reports a node's first response, an administrator's fix, or a timeout.
             (unchanged / UNCHANGED_DIVISOR).clamp(BUSY, BACKOFF_MAX)
-        } else if unchanged < SENT_KEPT {
+        } else if unchanged < CACHE_LAG_MAX {
             // A recent write is assumed to have taken effect. Check that once the assumption ends.
             unchanged.max(BUSY)
         } else {
@@ -104,8 +104,8 @@ impl Requeue {
 /// Returns the interval after the given number of consecutive failures.
 pub fn backoff(class: Class, failures: u32) -> Duration {
     match class {
-        Class::Refused => BACKOFF_MAX,
-        Class::Conflict | Class::NotFound | Class::Disruption | Class::Passing => {
+        Class::Rejected => BACKOFF_MAX,
+        Class::Conflict | Class::NotFound | Class::Disruption | Class::Transient => {
             let factor = 2_u32.pow(failures.saturating_sub(1).min(10));
             (BUSY * factor).min(BACKOFF_MAX)
         }

@@ -15,7 +15,7 @@ use super::reconciler::{Error, TableReconciler};
 use crate::controller::connections::ConnectionPool;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
-use crate::platform::kubernetes::watches::Listed;
+use crate::platform::kubernetes::watches::Synced;
 
 /// The maximum number of tables that are reconciled at a time.
 const CONCURRENCY: u16 = 32;
@@ -28,7 +28,7 @@ pub struct Context {
     pub connections: ConnectionPool,
     pub clusters: Store<KvCluster>,
     /// Signals that `clusters` has received its initial list.
-    pub clusters_listed: Listed,
+    pub clusters_listed: Synced,
     pub tables: Store<KvTable>,
     pub reconcilers: Mutex<HashMap<ObjectRef<KvTable>, Arc<Mutex<TableReconciler>>>>,
 }

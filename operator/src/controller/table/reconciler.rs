@@ -78,7 +78,7 @@ impl TableReconciler {
         self.failures = self.failures.saturating_add(1);
         let is_lasting = match error {
             Error::Table(error) => error.is_refusal(),
-            Error::Kubernetes(error) => error.class() == Class::Refused,
+            Error::Kubernetes(error) => error.class() == Class::Rejected,
         };
         if is_lasting {
             return BACKOFF_MAX;

@@ -24,7 +24,7 @@ use crate::mutants::{Mutant, active};
 /// The timeout of one request.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a write is assumed to have taken effect before a watch shows it.
-pub const SENT_KEPT: Duration = Duration::from_secs(10);
+pub const CACHE_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// Creates a client from the environment. The client does not retry; the next reconcile does.
 ///
@@ -162,7 +162,7 @@ impl Writer {
     ) -> Result<T, Error> {
         let result = call(&self.metrics, verb, kind, name, request).await;
         let outcome = result.as_ref().err().map(Error::class);
-        if verb != "get" && outcome != Some(Class::Refused) {
+        if verb != "get" && outcome != Some(Class::Rejected) {
             self.writes.fetch_add(1, Ordering::Relaxed);
         }
         result
@@ -223,7 +223,7 @@ impl Writer {
         if let Some((sent, at)) = self.sent.get(&key)
             && !must_send
             && *sent == digest
-            && at.elapsed() < SENT_KEPT
+            && at.elapsed() < CACHE_LAG_MAX
         {
             return Ok(false);
         }
@@ -250,7 +250,7 @@ impl Writer {
         let api = self.api::<K>();
         self.call("apply", kind, &name, api.patch(&name, &params, &patch))
             .await?;
-        self.sent.retain(|_, (_, at)| at.elapsed() < SENT_KEPT);
+        self.sent.retain(|_, (_, at)| at.elapsed() < CACHE_LAG_MAX);
         self.sent.insert(key, (digest, Instant::now()));
         Ok(true)
     }
@@ -406,7 +406,7 @@ pub async fn call<T>(
 
 fn is_eviction_blocked(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == 429)
-        && class(error) == Class::Passing
+        && class(error) == Class::Transient
 }
 
 /// Returns preconditions that match only this version of this object.

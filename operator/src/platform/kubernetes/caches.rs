@@ -16,7 +16,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, ResourceExt};
 
 use super::api::Kind;
-use super::watches::Listed;
+use super::watches::Synced;
 use super::{names, watches};
 
 /// The cached objects of all clusters.
@@ -64,7 +64,7 @@ type Names = HashMap<(String, String), BTreeSet<String>>;
 pub struct Cache<K: Kind> {
     store: Store<K>,
     names: Arc<RwLock<Names>>,
-    listed: Listed,
+    synced: Synced,
 }
 
 impl<K: Kind> Cache<K> {
@@ -72,7 +72,7 @@ impl<K: Kind> Cache<K> {
         Self {
             store,
             names: Arc::default(),
-            listed: Listed::default(),
+            synced: Synced::default(),
         }
     }
 
@@ -87,7 +87,7 @@ impl<K: Kind> Cache<K> {
             writer.apply_watcher_event(&Event::InitApply(object));
         }
         writer.apply_watcher_event(&Event::InitDone);
-        cache.listed.notify();
+        cache.synced.notify();
         cache
     }
 
@@ -123,7 +123,7 @@ impl<K: Kind> Cache<K> {
                 Event::Delete(object) => after.unindex(object),
                 Event::InitDone => {
                     after.unindex_missing();
-                    after.listed.notify();
+                    after.synced.notify();
                 }
                 Event::Init | Event::InitApply(_) | Event::Apply(_) => {}
             });
@@ -150,7 +150,7 @@ impl<K: Kind> Cache<K> {
     }
 
     async fn wait_until_synced(&self) {
-        self.listed.wait().await;
+        self.synced.wait().await;
     }
 
     fn index(&self, object: &K) {

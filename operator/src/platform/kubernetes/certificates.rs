@@ -36,7 +36,7 @@ pub(super) fn files(
     let pair = text(existing, "tls.crt").zip(text(existing, "tls.key"));
     let pair = pair.map(|(cert, key)| pki::Pair { cert, key });
     let now = Timestamp::now().as_second();
-    let good = pair.filter(|pair| stored.authorities().is_good(pair, &desired.tls, now));
+    let good = pair.filter(|pair| stored.authorities().is_up_to_date(pair, &desired.tls, now));
     let pair = match good {
         Some(pair) => pair,
         None => stored.issue(member.id, &member.name, &desired.tls)?,
@@ -108,8 +108,8 @@ impl Observer {
     /// Returns the state of the supplied CA for the planner.
     pub(super) fn offered(&self) -> Option<Offered> {
         let supplied_ca = self.supplied_ca.as_ref()?;
-        let fingerprint = |pair: &pki::Pair| match pki::facts(&pair.cert) {
-            Ok(facts) => Offered::Fit(facts.fingerprint),
+        let fingerprint = |pair: &pki::Pair| match pki::cert_info(&pair.cert) {
+            Ok(info) => Offered::Fit(info.fingerprint),
             Err(error) => Offered::Refused(error.to_string()),
         };
         let refused = |why: &String| Offered::Refused(why.clone());

@@ -12,9 +12,9 @@ pub enum Class {
     /// A PodDisruptionBudget blocks an eviction.
     Disruption,
     /// The request is forbidden or invalid, and will fail until an administrator intervenes.
-    Refused,
+    Rejected,
     /// A retry may succeed: a timeout, throttling or a connection failure.
-    Passing,
+    Transient,
 }
 
 impl Class {
@@ -25,8 +25,8 @@ impl Class {
             Self::Conflict => "conflict",
             Self::NotFound => "not_found",
             Self::Disruption => "disruption",
-            Self::Refused => "rejected",
-            Self::Passing => "transient",
+            Self::Rejected => "rejected",
+            Self::Transient => "transient",
         }
     }
 }
@@ -164,7 +164,7 @@ impl Error {
     pub fn class(&self) -> Class {
         match self {
             Self::Api { source, .. } => class(source),
-            Self::Timeout { .. } => Class::Passing,
+            Self::Timeout { .. } => Class::Transient,
             Self::EvictionBlocked { .. } => Class::Disruption,
             Self::IdentityTaken { .. } | Self::Changed { .. } => Class::Conflict,
             Self::Damaged { .. }
@@ -174,7 +174,7 @@ impl Error {
             | Self::Certificate { .. }
             | Self::Foreign { .. }
             | Self::Retired { .. }
-            | Self::Json { .. } => Class::Refused,
+            | Self::Json { .. } => Class::Rejected,
         }
     }
 }
@@ -186,9 +186,9 @@ pub fn class(error: &kube::Error) -> Class {
         kube::Error::Api(status) => match status.code {
             404 => Class::NotFound,
             409 => Class::Conflict,
-            400 | 401 | 403 | 405 | 413 | 415 | 422 => Class::Refused,
-            _ => Class::Passing,
+            400 | 401 | 403 | 405 | 413 | 415 | 422 => Class::Rejected,
+            _ => Class::Transient,
         },
-        _ => Class::Passing,
+        _ => Class::Transient,
     }
 }

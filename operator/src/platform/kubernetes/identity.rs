@@ -267,7 +267,7 @@ impl IdentitySecret {
             Certify::RenewOperator | Certify::Give(_) => before.clone(),
         };
         let now = Timestamp::now().as_second();
-        let operator = if authorities.is_good(&self.operator, &desired.tls, now) {
+        let operator = if authorities.is_up_to_date(&self.operator, &desired.tls, now) {
             self.operator.clone()
         } else {
             let issued = authorities.issue(cluster_id, Subject::Operator, &desired.tls);

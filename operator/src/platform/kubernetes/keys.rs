@@ -83,7 +83,7 @@ impl Observer {
             return self.cache_keys(&[], false);
         };
         let secret = match self.reader.secret(&name).await {
-            Err(error) if error.class() == Class::Refused => return self.cache_keys(&[], false),
+            Err(error) if error.class() == Class::Rejected => return self.cache_keys(&[], false),
             result => result?,
         };
         let is_wrong = |secret: &Secret| self.with_desired_owner(secret).is_some();

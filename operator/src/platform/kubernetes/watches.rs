@@ -19,9 +19,9 @@ use serde::de::DeserializeOwned;
 /// Signals that a watch has completed its initial list. A `Store` can also be awaited, but it wakes
 /// only the most recent waiter.
 #[derive(Clone, Debug, Default)]
-pub struct Listed(Arc<tokio::sync::watch::Sender<bool>>);
+pub struct Synced(Arc<tokio::sync::watch::Sender<bool>>);
 
-impl Listed {
+impl Synced {
     /// Wakes all waiters, and lets later ones return at once.
     pub fn notify(&self) {
         self.0.send_replace(true);
@@ -30,16 +30,16 @@ impl Listed {
     /// Waits until [`Self::notify`] has been called.
     pub async fn wait(&self) {
         // This cannot fail, because `self` keeps the sender alive.
-        let _ = self.0.subscribe().wait_for(|is_listed| *is_listed).await;
+        let _ = self.0.subscribe().wait_for(|is_synced| *is_synced).await;
     }
 }
 
 /// A zero backoff for the work queue. Each watch backs off by itself after a failure, and a backoff
 /// of the queue would delay the events of the other watches.
 #[derive(Debug)]
-pub struct NoPause;
+pub struct NoBackoff;
 
-impl Iterator for NoPause {
+impl Iterator for NoBackoff {
     type Item = Duration;
 
     fn next(&mut self) -> Option<Duration> {
@@ -47,7 +47,7 @@ impl Iterator for NoPause {
     }
 }
 
-impl Backoff for NoPause {
+impl Backoff for NoBackoff {
     fn reset(&mut self) {}
 }
 
@@ -145,17 +145,17 @@ mod tests {
 
     #[tokio::test]
     async fn wakes_all_waiters() {
-        let listed = Listed::default();
+        let synced = Synced::default();
         let waiting = [(); 3].map(|()| {
-            let listed = listed.clone();
-            tokio::spawn(async move { listed.wait().await })
+            let synced = synced.clone();
+            tokio::spawn(async move { synced.wait().await })
         });
         tokio::task::yield_now().await;
-        listed.notify();
+        synced.notify();
         for task in waiting {
             task.await.expect("the task finishes");
         }
-        listed.wait().await;
+        synced.wait().await;
     }
 
     #[tokio::test]

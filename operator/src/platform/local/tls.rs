@@ -166,7 +166,7 @@ impl<'a> Issuer<'a> {
     /// Issues a certificate, unless the one that is there is as it should be.
     fn issue(&self, subject: Subject<'_>, cert_path: &Path, key_path: &Path) -> Result<(), Error> {
         let there = read_pair(cert_path, key_path)?;
-        if there.is_some_and(|pair| self.authorities.is_good(&pair, self.policy, self.now)) {
+        if there.is_some_and(|pair| self.authorities.is_up_to_date(&pair, self.policy, self.now)) {
             return Ok(());
         }
         let issued = self
@@ -338,6 +338,6 @@ mod tests {
         let last = trust(&dir).expect("read").expect("there");
         assert_eq!((last.current.fingerprint, last.next), (next, None));
         let ca = read_pair(&ca_path(&dir), &ca_key_path(&dir)).expect("read");
-        assert!(pki::fits(&ca.expect("there")));
+        assert!(pki::key_matches(&ca.expect("there")));
     }
 }

@@ -58,7 +58,7 @@ impl KubernetesPlatform {
         }
         // The watches may not show a recent write yet.
         let recent = self.set_up.get(&id);
-        if recent.is_some_and(|(_, at)| at.elapsed() < api::SENT_KEPT) {
+        if recent.is_some_and(|(_, at)| at.elapsed() < api::CACHE_LAG_MAX) {
             return true;
         }
         if object.phase == Phase::Running {

@@ -18,7 +18,7 @@ impl KubernetesPlatform {
     pub(super) async fn repair_credentials(&mut self) -> Result<(), Error> {
         match self.access_keys().await {
             // Running nodes keep their keys. The next start of a node reports the error.
-            Err(error) if error.class() == Class::Refused => self.observer.cache_keys(&[], false),
+            Err(error) if error.class() == Class::Rejected => self.observer.cache_keys(&[], false),
             result => result.map(|_| ()),
         }
     }

@@ -173,7 +173,7 @@ impl KubernetesPlatform {
             return Ok(None);
         };
         self.set_up
-            .retain(|_, (_, at)| at.elapsed() < api::SENT_KEPT);
+            .retain(|_, (_, at)| at.elapsed() < api::CACHE_LAG_MAX);
         let setup_key = |revision_tag: &str| format!("{revision_tag}/{drain_seconds}");
         let before = self.set_up.get(&id).map(|(setup_key, _)| setup_key);
         if before == Some(&setup_key(&self.observer.revision_tag(revision))) {
@@ -325,7 +325,7 @@ impl KubernetesPlatform {
     /// Records whether the creation or the start of a node was permanently rejected.
     pub(super) fn record_rejection(&mut self, id: NodeId, result: &Result<(), Error>) {
         let class = result.as_ref().err().map(Error::class);
-        if class == Some(error::Class::Refused) {
+        if class == Some(error::Class::Rejected) {
             self.observer.rejected_nodes.insert(id);
         } else {
             self.observer.rejected_nodes.remove(&id);

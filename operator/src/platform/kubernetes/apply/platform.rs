@@ -75,7 +75,7 @@ impl KubernetesPlatform {
     /// Records a permanent rejection for the status, so that it does not fail the step.
     pub(super) fn tolerate_rejection<T>(&mut self, result: Result<T, Error>) -> Result<(), Error> {
         match result {
-            Err(error) if error.class() == error::Class::Refused => {
+            Err(error) if error.class() == error::Class::Rejected => {
                 self.rejection.get_or_insert_with(|| error.to_string());
                 Ok(())
             }

@@ -131,7 +131,7 @@ impl KubernetesPlatform {
         };
         let is_rejected = applied
             .as_ref()
-            .is_err_and(|error| error.class() == error::Class::Refused);
+            .is_err_and(|error| error.class() == error::Class::Rejected);
         self.tolerate_rejection(applied)?;
         // Apply everything except the size.
         if let Some(requested) = requested.filter(|_| is_rejected) {
