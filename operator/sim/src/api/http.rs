@@ -251,10 +251,10 @@ fn grace(store: &super::Store, key: &super::Key, options: &Value) -> Option<u64>
     if key.kind != &kinds::POD {
         return None;
     }
-    let parsed = options["gracePeriodSeconds"].as_u64();
+    let requested = options["gracePeriodSeconds"].as_u64();
     let pod = store.get(key);
     let own = pod.and_then(|pod| pod["spec"]["terminationGracePeriodSeconds"].as_u64());
-    parsed.or(own).or(Some(30))
+    requested.or(own).or(Some(30))
 }
 
 /// Checks the disruption budgets that select the pod. A pod that is not ready can always be
