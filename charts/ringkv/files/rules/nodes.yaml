@@ -90,7 +90,7 @@ groups:
         The disk has {{ $value | humanize1024 }}B free. Reads still work. Raise `spec.storage.size`
         of KvCluster {{ $labels.ringkv_cluster }}, add nodes, or delete data. Writes resume
         automatically when there is enough free space.
-      condition: Degraded WritesRefused
+      condition: Degraded WritesRejected
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvDiskNearlyFull
     # Suppressed while volumes grow automatically. The operator reports when they no longer can.
@@ -122,7 +122,7 @@ groups:
         The prediction is based on the last three hours. Check which clients write the data. In
         KvCluster {{ $labels.ringkv_cluster }}, raise `spec.storage.size`, enable
         `spec.storage.growth`, or add nodes.
-      condition: Degraded WritesRefused
+      condition: Degraded WritesRejected
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvHighErrorRate
     # Counts server errors only, not client errors.
@@ -252,5 +252,5 @@ groups:
       description: >-
         The node keeps using its previous certificate. Its log says what is wrong with the files. If
         you supply your own CA, check the Secret that `spec.tls.secretName` names.
-      condition: Degraded CertificateRefused
+      condition: Degraded CertificateRejected
       runbook: operator/DESIGN.md#conditions

@@ -113,7 +113,7 @@ groups:
       description: >-
         Find the tables that are not Ready with `kubectl get kvtable -A`. Their conditions give the
         cause.
-      condition: Ready NodesNotAnswering
+      condition: Ready NodesUnreachable
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvOperatorRequestsRejected
     expr: sum by (namespace, verb, kind) (rate(ringkv_operator_api_calls_total{outcome="rejected"}[10m])) > 0
