@@ -166,7 +166,8 @@ impl<'a> Issuer<'a> {
     /// Issues a certificate unless the existing one is still valid and current.
     fn issue(&self, subject: Subject<'_>, cert_path: &Path, key_path: &Path) -> Result<(), Error> {
         let existing = read_pair(cert_path, key_path)?;
-        if existing.is_some_and(|pair| self.authorities.is_good(&pair, self.policy, self.now)) {
+        if existing.is_some_and(|pair| self.authorities.is_up_to_date(&pair, self.policy, self.now))
+        {
             return Ok(());
         }
         let issued = self
@@ -343,6 +344,6 @@ mod tests {
         let last = trust(&dir).expect("read").expect("exists");
         assert_eq!((last.current.fingerprint, last.next), (next, None));
         let ca = read_pair(&ca_path(&dir), &ca_key_path(&dir)).expect("read");
-        assert!(pki::fits(&ca.expect("exists")));
+        assert!(pki::key_matches(&ca.expect("exists")));
     }
 }
