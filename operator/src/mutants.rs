@@ -1,32 +1,34 @@
-//! Classic bugs of operators, brought back one at a time to prove that the simulation catches them.
+//! Typical operator bugs that can be enabled one at a time, to prove that the simulator catches
+//! them.
 //!
-//! Without the feature `mutants` every question is answered by a constant `false` and the code behind it is not compiled in.
+//! Without the `mutants` feature, `active` is a constant `false` and the faulty code is compiled
+//! out.
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// A bug that can be switched on.
+        /// A bug that can be enabled.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant { $($(#[$doc])* $name,)* }
 
         impl Mutant {
-            /// All of them.
+            /// All mutants.
             pub const ALL: &[Mutant] = &[$(Mutant::$name,)*];
         }
     };
 }
 
 mutants! {
-    /// Deletes and evicts whatever has the name of what its cache shows.
+    /// Deletes and evicts objects by name, although the cache may show an older object.
     ActsOnStaleCache,
-    /// Takes a node's objects away as soon as the node is to go.
+    /// Deletes the objects of a leaving node before it is drained.
     DeletesBeforeDrained,
-    /// Restarts a node without asking for the permit.
-    ForgetsPermit,
-    /// Restarts nodes whose pods are of an earlier operator's template.
+    /// Restarts a node without the restart lock.
+    SkipsRestartLock,
+    /// Restarts nodes whose pods were created from an earlier operator's template.
     RollsOnOwnTemplate,
-    /// Takes a pod for dead whose worker can't be reached.
+    /// Treats a pod on an unreachable Kubernetes node as dead.
     TakesUnknownForDead,
-    /// Writes the status each round, changed or not.
+    /// Writes the status in every reconcile, even if it is unchanged.
     WritesUnchangedStatus,
 }
 
@@ -38,7 +40,7 @@ mod switch {
         static ACTIVE: Cell<Option<super::Mutant>> = const { Cell::new(None) };
     }
 
-    /// Switches a bug on for this thread, or all off.
+    /// Enables one bug for this thread, or disables all with `None`.
     pub fn activate(mutant: Option<super::Mutant>) {
         ACTIVE.set(mutant);
     }
@@ -53,7 +55,7 @@ pub use switch::activate;
 #[cfg(feature = "mutants")]
 pub(crate) use switch::active;
 
-/// Whether the bug is switched on; always false in what is shipped.
+/// Whether the bug is enabled. It is always false without the `mutants` feature.
 #[cfg(not(feature = "mutants"))]
 pub(crate) const fn active(_: Mutant) -> bool {
     false

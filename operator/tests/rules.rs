@@ -1,4 +1,4 @@
-//! The rules of a `KvCluster`, as an API server evaluates them and here.
+//! Checks that the CEL and Rust versions of the `KvCluster` rules agree.
 
 mod both_ways;
 
@@ -249,7 +249,7 @@ fn zones(zones: &[&str]) -> Option<Vec<String>> {
     Some(zones.iter().map(|&zone| zone.to_owned()).collect())
 }
 
-/// A spec for each row, in the order of the rows, that breaks that row alone.
+/// Returns one case per rule, in rule order, that violates only that rule.
 fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
     let auth = |mode, name: Option<&str>| {
         Some(Auth {
@@ -424,7 +424,7 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
             ..base()
         }),
         alone(stored(Some("1Mi"), None)),
-        // What is no size can't be compared with one.
+        // An unparsable limit is not compared with the size.
         alone(grown("100Zi", None, None)),
         alone(grown("9Gi", None, None)),
         alone(grown("20Gi", Some(40), None)),
@@ -436,12 +436,12 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
 }
 
 #[test]
-fn each_row_is_broken_by_some_spec_and_says_the_same_both_ways() {
+fn each_rule_reports_the_same_violation_in_cel_and_rust() {
     RIDES.check_rows(&broken());
 }
 
 #[test]
-fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
+fn default_volume_size_counts_for_the_shrink_check() {
     let sized = |size: Option<&str>| KvClusterSpec {
         storage: size.map(|size| Storage {
             size: Some(Bytes::Text(size.into())),
@@ -449,7 +449,7 @@ fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
         }),
         ..spec(3)
     };
-    for (old, new, may) in [
+    for (old, new, is_allowed) in [
         (Some("20Gi"), None, false),
         (Some("10Gi"), None, true),
         (Some("1Gi"), None, true),
@@ -458,14 +458,14 @@ fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
         (None, None, true),
     ] {
         let (before, after) = (sized(old), sized(new));
-        let said = RIDES.here(&after, Some(&before));
-        assert_eq!(said.is_empty(), may, "from {old:?} to {new:?}: {said:?}");
-        assert_eq!(RIDES.by_cel(&after, Some(&before)), said);
+        let violations = RIDES.here(&after, Some(&before));
+        assert_eq!(violations.is_empty(), is_allowed, "from {old:?} to {new:?}: {violations:?}");
+        assert_eq!(RIDES.by_cel(&after, Some(&before)), violations);
     }
 }
 
 #[test]
-fn names_are_judged_the_same_both_ways() {
+fn name_rule_agrees_in_cel_and_rust() {
     let long = "a".repeat(41);
     for name in [
         "rides",

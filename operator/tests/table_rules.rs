@@ -1,4 +1,4 @@
-//! The rules of a `KvTable`, as an API server evaluates them and here.
+//! Checks that the CEL and Rust versions of the `KvTable` rules agree.
 
 mod both_ways;
 
@@ -44,7 +44,7 @@ fn billed(mode: BillingMode, read_units: Option<i64>, write_units: Option<i64>) 
     }
 }
 
-/// A spec for each row, in the order of the rows, that breaks that row alone.
+/// Returns one case per rule, in rule order, that violates only that rule.
 fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
     let cluster = |name: &str| KvTableSpec {
         cluster_name: name.into(),
@@ -81,12 +81,12 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
 }
 
 #[test]
-fn each_row_is_broken_by_some_spec_and_says_the_same_both_ways() {
+fn each_rule_reports_the_same_violation_in_cel_and_rust() {
     ORDERS.check_rows(&broken());
 }
 
 #[test]
-fn names_are_judged_the_same_both_ways() {
+fn name_rule_agrees_in_cel_and_rust() {
     let named = KvTableSpec {
         table_name: Some("orders".into()),
         ..spec()

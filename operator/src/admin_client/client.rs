@@ -1,4 +1,4 @@
-//! The admin service of each node, over mutual TLS.
+//! Clients for the admin service of each node, over mutual TLS.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,22 +19,25 @@ use tonic::transport::Channel;
 
 use super::dial::{Transport, connect};
 use super::{Call, DataPlane, ObserveNodes, Targets};
+use crate::error_chain::chain;
 use crate::model::{ClusterView, NodeView};
 
-/// How long one look at a node may take: a node that hangs must not hold up the others.
+/// The timeout for observing one node, so that a hung node does not delay the reconcile.
 const OBSERVE_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// The same for who looks only once.
+/// The timeout for commands that observe only once.
 const OBSERVE_ONCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same through the API server, which is far away and dials a worker first.
+/// The timeout through a port forward. The API server may be remote and must first connect to a
+/// Kubernetes node.
 const OBSERVE_FORWARDED_TIMEOUT: Duration = Duration::from_secs(15);
-/// For so long a node's last answer stands for one that does not come in time: on a busy machine a late answer is no news.
-const ANSWER_KEPT: Duration = Duration::from_secs(5);
+/// How long a node's last response substitutes for a late one. Late responses are normal on a busy
+/// machine.
+const RESPONSE_TTL: Duration = Duration::from_secs(5);
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a call to the metadata leader may take, its election included.
+/// The timeout for a call to the metadata leader, including a leader election.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many nodes are tried for one call.
+/// The maximum number of nodes that are tried for one call.
 const TRIES_MAX: usize = 3;
-/// How many nodes are asked at a time.
+/// The maximum number of nodes that are observed concurrently.
 const IN_FLIGHT_MAX: usize = 64;
 
 /// The operator's PEM files.
@@ -44,93 +47,117 @@ pub struct TlsPaths {
     pub ca: PathBuf,
     /// The operator's certificate.
     pub cert: PathBuf,
-    /// Its key.
+    /// The operator's private key.
     pub key: PathBuf,
 }
 
-/// Where the operator's certificates come from.
+/// The source of the operator's certificates.
 #[derive(Clone, Debug)]
 pub enum TlsSource {
-    /// Files, read when a connection is made.
+    /// Files that are read for each new connection.
     Files(TlsPaths),
-    /// They are here.
-    Texts(ClientTls),
-    /// There are none yet.
+    /// PEM data in memory.
+    InMemory(ClientTls),
+    /// No certificates exist yet.
     Nothing,
 }
 
-/// Why a call failed.
+/// The reason why a call failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no node to ask.
-    #[error("no node answers")]
+    /// No node is available for the call.
+    #[error("no node is responding")]
     Nobody,
-    /// The cluster's CA is not made yet.
+    /// The cluster's CA has not been created yet.
     #[error("the cluster has no certificates yet")]
     NoCertificates,
-    /// There is no connection.
+    /// The connection could not be established.
     #[error(transparent)]
     Connect(#[from] client::Error),
-    /// The node refused or did not answer.
-    #[error("the node at {address} refused or did not answer: {}", source.message())]
+    /// The node rejected the call or did not respond.
+    #[error("{}", describe(address, status))]
     Call {
-        /// The address.
+        /// The address of the node's admin service.
         address: String,
-        /// What it said.
-        source: Box<tonic::Status>,
+        /// The gRPC status. It is not the error's `source`, so that error chains do not print it
+        /// raw.
+        status: Box<tonic::Status>,
     },
 }
 
 impl Error {
-    /// Whether the metadata leader understood and refuses for now.
+    /// Whether the metadata leader rejected the call in the cluster's current state.
     #[must_use]
-    pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Call { source, .. } if source.code() == tonic::Code::FailedPrecondition)
+    pub fn is_rejection(&self) -> bool {
+        matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::FailedPrecondition)
     }
 
-    /// Whether the request itself is wrong, whoever is asked and whenever.
+    /// Whether the request is invalid, so that a retry cannot succeed.
     #[must_use]
     pub fn is_mistake(&self) -> bool {
-        matches!(self, Self::Call { source, .. } if source.code() == tonic::Code::InvalidArgument)
+        matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::InvalidArgument)
     }
 
-    /// What the node said.
+    /// Returns the node's error message, or else a description of this error.
     #[must_use]
     pub fn reason(&self) -> String {
         match self {
-            Self::Call { source, .. } => source.message().to_owned(),
+            Self::Call { status, .. } => status.message().to_owned(),
             other => other.to_string(),
         }
     }
 }
 
-/// Clients of all nodes; each keeps its connection and dials again by itself.
+/// Whether a call failed without a definite response, so that another node may succeed.
+fn is_unavailable(status: &tonic::Status) -> bool {
+    matches!(
+        status.code(),
+        tonic::Code::Unavailable | tonic::Code::DeadlineExceeded | tonic::Code::Unknown
+    )
+}
+
+/// Formats the message of [`Error::Call`].
+fn describe(address: &str, status: &tonic::Status) -> String {
+    // A transport failure carries its details in the source of the status.
+    let cause = match std::error::Error::source(status) {
+        Some(source) => chain(source),
+        None if status.message().is_empty() => status.code().description().to_owned(),
+        None => status.message().to_owned(),
+    };
+    if is_unavailable(status) {
+        format!("the node at {address} is unavailable: {cause}")
+    } else {
+        format!("the node at {address} rejected the request: {cause}")
+    }
+}
+
+/// The clients of all nodes. Each keeps its connection and reconnects automatically.
 #[derive(Debug)]
 pub struct AdminClients {
     tls: TlsSource,
     transport: Transport,
     timeout: Duration,
-    /// What connections are made with.
+    /// The certificates of the existing connections.
     in_use: Option<ClientTls>,
     clients: BTreeMap<String, AdminClient<Channel>>,
-    answers: BTreeMap<NodeId, (Instant, Answer)>,
+    responses: BTreeMap<NodeId, (Instant, NodeResponse)>,
 }
 
-/// What a node said of itself and of its cluster.
+/// A node's report on itself and on its cluster.
 #[derive(Clone, Debug)]
-struct Answer {
+struct NodeResponse {
     node: NodeView,
     cluster: Option<GetClusterReply>,
 }
 
 impl AdminClients {
-    /// Certificates are read when the first connection is made: they need not exist yet.
+    /// Creates clients that read their certificates on first use, so the files need not exist yet.
     #[must_use]
     pub const fn new(tls: TlsPaths) -> Self {
         Self::with(TlsSource::Files(tls))
     }
 
-    /// Clients of whatever source.
+    /// Creates clients with the given source of certificates.
     #[must_use]
     pub const fn with(tls: TlsSource) -> Self {
         Self {
@@ -139,11 +166,11 @@ impl AdminClients {
             timeout: OBSERVE_TIMEOUT,
             in_use: None,
             clients: BTreeMap::new(),
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
         }
     }
 
-    /// For who looks only once, and had rather wait than be wrong.
+    /// Creates clients with a longer timeout, for commands that observe only once.
     #[must_use]
     pub fn patient(tls: TlsPaths) -> Self {
         Self {
@@ -152,22 +179,22 @@ impl AdminClients {
         }
     }
 
-    /// For who looks only once, over connections that somebody else makes.
+    /// Creates clients that connect through `transport`, for commands that observe only once.
     #[must_use]
     pub fn forwarded(tls: ClientTls, transport: Transport) -> Self {
         Self {
             timeout: OBSERVE_FORWARDED_TIMEOUT,
             transport,
-            ..Self::with(TlsSource::Texts(tls))
+            ..Self::with(TlsSource::InMemory(tls))
         }
     }
 
-    /// Takes other certificates; connections are made anew if they differ.
+    /// Sets the certificates. If they have changed, the next observation reconnects.
     pub fn set_certificates(&mut self, tls: ClientTls) {
-        self.tls = TlsSource::Texts(tls);
+        self.tls = TlsSource::InMemory(tls);
     }
 
-    /// Drops connections that were made with other certificates: they would be dialled again with those.
+    /// Drops connections that use other certificates, because they would reconnect with those.
     fn use_certificates(&mut self, tls: &ClientTls) {
         let is_same = |old: &ClientTls| {
             (&old.ca, &old.certificate, &old.key) == (&tls.ca, &tls.certificate, &tls.key)
@@ -183,7 +210,7 @@ impl AdminClients {
             TlsSource::Files(TlsPaths { ca, cert, key }) => {
                 Ok(ClientTls::from_files(ca, cert, key)?)
             }
-            TlsSource::Texts(tls) => Ok(tls.clone()),
+            TlsSource::InMemory(tls) => Ok(tls.clone()),
             TlsSource::Nothing => Err(Error::NoCertificates),
         }
     }
@@ -197,7 +224,7 @@ impl AdminClients {
         Ok(client)
     }
 
-    /// Calls nodes in turn until one has an answer of its own: that it can't be reached is none.
+    /// Tries the nodes in order until one responds. An unreachable node or a timeout is skipped.
     async fn any<T, F>(
         &mut self,
         addresses: &[String],
@@ -218,27 +245,24 @@ impl AdminClients {
             let status = match timeout(CALL_TIMEOUT, call(client)).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => tonic::Status::deadline_exceeded("no answer in 5 s"),
+                Err(_) => tonic::Status::deadline_exceeded("timed out after 5 s"),
             };
-            let is_answer = !matches!(
-                status.code(),
-                tonic::Code::Unavailable | tonic::Code::DeadlineExceeded | tonic::Code::Unknown
-            );
+            let has_responded = !is_unavailable(&status);
             last = Error::Call {
                 address: address.clone(),
-                source: Box::new(status),
+                status: Box::new(status),
             };
-            if is_answer {
+            if has_responded {
                 break;
             }
         }
         Err(last)
     }
 
-    /// The busiest partitions, keys or nodes.
+    /// Returns the busiest partitions, keys or nodes.
     ///
     /// # Errors
-    /// No node answers, or the one that does refuses.
+    /// No node responded, or a node rejected the request.
     pub async fn top(
         &mut self,
         addresses: &[String],
@@ -251,10 +275,10 @@ impl AdminClients {
         .await
     }
 
-    /// Runs an operation on a table as a whole.
+    /// Runs a table-level DynamoDB operation.
     ///
     /// # Errors
-    /// As [`Self::top`]; what the DynamoDB API refuses is an answer.
+    /// See [`Self::top`]. An error of the DynamoDB API is returned as a response.
     pub async fn control_table(
         &mut self,
         addresses: &[String],
@@ -267,7 +291,7 @@ impl AdminClients {
         .await
     }
 
-    /// Forgets nodes but these.
+    /// Closes the connections to all other addresses.
     pub fn keep_only(&mut self, addresses: &[String]) {
         self.clients
             .retain(|address, _| addresses.contains(address));
@@ -276,7 +300,7 @@ impl AdminClients {
     /// Splits a partition.
     ///
     /// # Errors
-    /// As [`Self::top`].
+    /// See [`Self::top`].
     pub async fn split(
         &mut self,
         addresses: &[String],
@@ -289,7 +313,8 @@ impl AdminClients {
         .await
     }
 
-    /// What is known of moves under way: their records are everywhere, their bytes with the leader of the metadata.
+    /// Fetches the progress of moves, preferably from the metadata leader. Every node knows the
+    /// moves, but only the leader knows their sizes.
     async fn progress(
         &mut self,
         targets: &Targets,
@@ -304,45 +329,46 @@ impl AdminClients {
         Some(call.await.ok()?.ok()?.into_inner())
     }
 
-    /// Forgets nodes that are not asked any more: one that was away is another process when it is back.
+    /// Drops the state of nodes that are no longer targets. A node that returns is a new process.
     fn forget(&mut self, targets: &Targets) {
         let known: BTreeSet<&String> = targets.addresses.values().collect();
         self.clients.retain(|address, _| known.contains(address));
-        self.answers
+        self.responses
             .retain(|id, _| targets.addresses.contains_key(id));
     }
 
-    /// Notes what came of a look. A refusal counts at once, silence only after a while.
-    fn note(&mut self, observe: Observation, cluster_id: &str) {
+    /// Records the result of an observation. An error discards the previous response at once, and a
+    /// timeout only after [`RESPONSE_TTL`].
+    fn record(&mut self, observe: Observation, cluster_id: &str) {
         let Observation {
             id,
             address,
             result,
         } = observe;
         match result {
-            Ok(Ok((client, answer))) => {
+            Ok(Ok((client, response))) => {
                 self.clients.insert(address, client);
-                let identity = &answer.node.identity;
+                let identity = &response.node.identity;
                 if identity.node_id == id.0 && identity.cluster_id == cluster_id {
-                    self.answers.insert(id, (Instant::now(), answer));
+                    self.responses.insert(id, (Instant::now(), response));
                 } else {
-                    self.answers.remove(&id);
+                    self.responses.remove(&id);
                 }
             }
             Ok(Err(error)) => {
                 tracing::debug!(
                     node = id.0,
                     error = &error as &dyn std::error::Error,
-                    "no answer"
+                    "failed to observe the node"
                 );
-                self.answers.remove(&id);
+                self.responses.remove(&id);
             }
             Err(_) => {
-                tracing::debug!(node = id.0, "no answer in time");
-                match self.answers.get_mut(&id) {
-                    Some((at, answer)) if at.elapsed() <= ANSWER_KEPT => answer.node.is_late = true,
+                tracing::debug!(node = id.0, "timed out observing the node");
+                match self.responses.get_mut(&id) {
+                    Some((at, response)) if at.elapsed() <= RESPONSE_TTL => response.node.is_late = true,
                     _ => {
-                        self.answers.remove(&id);
+                        self.responses.remove(&id);
                     }
                 }
             }
@@ -357,7 +383,8 @@ impl ObserveNodes for AdminClients {
 
     async fn observe(&mut self, targets: &Targets) -> ClusterView {
         self.forget(targets);
-        // Certificates are made with the nodes: before that there is nobody to ask.
+        // Certificates are created together with the nodes, so without them there are no nodes to
+        // observe.
         let Ok(tls) = self.tls() else {
             return ClusterView::default();
         };
@@ -377,13 +404,13 @@ impl ObserveNodes for AdminClients {
                 break;
             };
             if let Ok(observe) = done {
-                self.note(observe, &targets.cluster_id);
+                self.record(observe, &targets.cluster_id);
             }
         }
         let mut view = ClusterView::default();
-        for (&id, (_, answer)) in &self.answers {
-            view.nodes.insert(id, answer.node.clone());
-            view.cluster = newer(view.cluster.take(), answer.cluster.clone());
+        for (&id, (_, response)) in &self.responses {
+            view.nodes.insert(id, response.node.clone());
+            view.cluster = newer(view.cluster.take(), response.cluster.clone());
         }
         view.progress = self.progress(targets, &view).await;
         view
@@ -419,11 +446,11 @@ impl DataPlane for AdminClients {
         let status = match call.await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(status)) => status,
-            Err(_) => tonic::Status::deadline_exceeded("no answer in 10 s"),
+            Err(_) => tonic::Status::deadline_exceeded("timed out after 10 s"),
         };
         Err(Error::Call {
             address: address.to_owned(),
-            source: Box::new(status),
+            status: Box::new(status),
         })
     }
 }
@@ -471,7 +498,7 @@ async fn dispatch(
 struct Observation {
     id: NodeId,
     address: String,
-    result: Result<Result<(AdminClient<Channel>, Answer), Error>, Elapsed>,
+    result: Result<Result<(AdminClient<Channel>, NodeResponse), Error>, Elapsed>,
 }
 
 async fn observe(
@@ -479,9 +506,9 @@ async fn observe(
     address: String,
     known: Option<AdminClient<Channel>>,
     settings: (ClientTls, Transport),
-    patience: Duration,
+    time_limit: Duration,
 ) -> Observation {
-    let result = timeout(patience, ask(&address, known, settings)).await;
+    let result = timeout(time_limit, query(&address, known, settings)).await;
     Observation {
         id,
         address,
@@ -489,18 +516,18 @@ async fn observe(
     }
 }
 
-async fn ask(
+async fn query(
     address: &str,
     known: Option<AdminClient<Channel>>,
     (tls, transport): (ClientTls, Transport),
-) -> Result<(AdminClient<Channel>, Answer), Error> {
+) -> Result<(AdminClient<Channel>, NodeResponse), Error> {
     let mut client = match known {
         Some(client) => client,
         None => connect(address, &tls, &transport).await?,
     };
     let failed = |status| Error::Call {
         address: address.to_owned(),
-        source: Box::new(status),
+        status: Box::new(status),
     };
     let identity = client
         .get_identity(GetIdentityRequest {})
@@ -509,7 +536,7 @@ async fn ask(
         .into_inner();
     let (mut status, mut cluster) = (None, None);
     if identity.joined {
-        // A node that can say who it is but no more is there all the same.
+        // A node that reports its identity counts as responding, even if the other calls fail.
         status = client
             .get_node_status(GetNodeStatusRequest {})
             .await
@@ -523,7 +550,7 @@ async fn ask(
     }
     Ok((
         client,
-        Answer {
+        NodeResponse {
             node: NodeView {
                 identity,
                 status,
@@ -536,7 +563,8 @@ async fn ask(
 
 fn newer(one: Option<GetClusterReply>, other: Option<GetClusterReply>) -> Option<GetClusterReply> {
     match (one, other) {
-        // Only the metadata's leader knows how the groups are; a follower may not even have heard who leads.
+        // Only the metadata leader knows the health of the groups. A follower may not even know the
+        // leader.
         (Some(one), Some(other)) => Some(if rank(&other) > rank(&one) {
             other
         } else {
@@ -555,7 +583,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_answer_counts_and_of_equals_the_one_that_knows_the_leader() {
+    fn error_chain_has_no_raw_grpc_status() {
+        let error = Error::Call {
+            address: "rides-1:7001".into(),
+            status: Box::new(tonic::Status::failed_precondition("too few keys")),
+        };
+        assert_eq!(
+            chain(&error),
+            "the node at rides-1:7001 rejected the request: too few keys"
+        );
+    }
+
+    #[test]
+    fn prefers_the_newest_revision_and_then_a_known_leader() {
         let reply = |revision, meta_leader| {
             Some(GetClusterReply {
                 revision,

@@ -1,5 +1,5 @@
-//! How connections to admin services are made: by the network, or by somebody who has a way to where they are. What runs over them is the
-//! same, TLS included.
+//! Connects to admin services, directly or through a custom dialer such as a port forward. Both use
+//! the same protocol, including TLS.
 
 use std::fmt::Debug;
 use std::io;
@@ -13,41 +13,41 @@ use kv_proto::client::{ClientTls, Error, admin, connect_admin, endpoint};
 use tokio::io::DuplexStream;
 use tonic::transport::{Channel, Uri};
 
-/// How long a connection may take that somebody else makes, TLS included.
+/// The timeout for connecting through a custom dialer, including the TLS handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes connections.
+/// A custom way to open connections.
 pub trait Dial: Debug + Send + Sync {
-    /// A stream of bytes to and from `host:port`.
+    /// Opens a byte stream to `host:port`.
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<DuplexStream>>;
 }
 
-/// How connections are made.
+/// The way in which connections are opened.
 #[derive(Clone, Debug, Default)]
 pub enum Transport {
-    /// Addresses are within reach.
+    /// Connect directly over the network.
     #[default]
     Direct,
-    /// Somebody else makes them.
+    /// Connect through a custom dialer.
     Over(Arc<dyn Dial>),
 }
 
-/// Connects to an admin service. The client dials again by itself, the same way.
+/// Connects to an admin service. The client reconnects automatically through the same transport.
 ///
 /// # Errors
-/// Nobody answers there, or one side does not trust the other.
+/// The address is unreachable, or the TLS handshake failed.
 pub async fn connect(
     address: &str,
     tls: &ClientTls,
     transport: &Transport,
 ) -> Result<AdminClient<Channel>, Error> {
-    let dialler = match transport {
+    let dialer = match transport {
         Transport::Direct => return connect_admin(address, tls).await,
-        Transport::Over(dialler) => Arc::clone(dialler),
+        Transport::Over(dialer) => Arc::clone(dialer),
     };
     let connector = tower::service_fn(move |uri: Uri| {
         let address = uri.authority().map(ToString::to_string);
-        let stream = dialler.dial(address.unwrap_or_default());
+        let stream = dialer.dial(address.unwrap_or_default());
         async move { stream.await.map(TokioIo::new) }
     });
     let endpoint = endpoint(address, tls)?.connect_timeout(DIAL_TIMEOUT);

@@ -1,4 +1,4 @@
-//! Tables as a whole, through the admin service: the DynamoDB API's own operations in its own JSON.
+//! Table-level DynamoDB operations, sent as DynamoDB JSON through the admin service.
 
 use kv_proto::admin::{ControlTableReply, ControlTableRequest};
 use serde::Deserialize;
@@ -7,66 +7,68 @@ use serde_json::{Value, json};
 
 use super::{AdminClients, client};
 use crate::crd::{BillingMode, KeyType, TableBilling, TableKey, TableKeys};
-use crate::plan::table::{Change, Declared, Found, State};
+use crate::plan::table::{Change, Declared, ObservedTable, State};
 
-/// The tag of a table that was made for a `KvTable`; its value is the `KvTable`'s UID.
+/// The tag that marks a table as created for a `KvTable`. Its value is the `KvTable`'s UID.
 pub const OWNER_TAG: &str = "ringkv.dev/kvtable";
 const NOT_FOUND: &str = "ResourceNotFoundException";
 const IN_USE: &str = "ResourceInUseException";
-/// The member with the units of a table, or of an index.
+/// The JSON member that holds the capacity units of a table or an index.
 const UNITS: &str = "ProvisionedThroughput";
 
-/// Why a table is not as it should be.
+/// The reason why a table operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// No node answers.
+    /// The call to the nodes failed.
     #[error(transparent)]
     Nodes(#[from] client::Error),
-    /// The API refuses, for good as far as it says.
-    #[error("{operation} was refused: {kind}: {message}")]
-    Refused {
-        /// What was asked.
+    /// The DynamoDB API rejected the request with an error that is not retryable.
+    #[error("{operation} was rejected: {kind}: {message}")]
+    Rejected {
+        /// The name of the operation.
         operation: &'static str,
-        /// The exception.
+        /// The name of the exception.
         kind: String,
-        /// The API's words.
+        /// The API's error message.
         message: String,
     },
-    /// The API can't at the moment.
+    /// The DynamoDB API returned a retryable error.
     #[error("{operation} failed: {kind}: {message}")]
-    Passing {
-        /// What was asked.
+    Transient {
+        /// The name of the operation.
         operation: &'static str,
-        /// The exception.
+        /// The name of the exception.
         kind: String,
-        /// The API's words.
+        /// The API's error message.
         message: String,
     },
-    /// An answer that this operator can't read.
-    #[error("the answer to {operation} can't be read")]
+    /// The response could not be parsed.
+    #[error("cannot parse the response to {operation}; check that the operator and the nodes run \
+        compatible versions")]
     Unreadable {
-        /// What was asked.
+        /// The name of the operation.
         operation: &'static str,
-        /// Why.
+        /// The parser's error.
         source: serde_json::Error,
     },
 }
 
 impl Error {
-    /// Whether the same again will be refused until somebody changes something.
+    /// Whether a retry will fail until the spec or the table changes.
     #[must_use]
-    pub const fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused { .. })
+    pub const fn is_rejection(&self) -> bool {
+        matches!(self, Self::Rejected { .. })
     }
 
-    /// A table that was there a moment ago is being deleted: the next look shows it.
-    fn of_one_that_goes(self) -> Self {
+    /// Treats "not found" as transient, for a table that existed a moment ago. The next reconcile
+    /// observes the deletion.
+    fn not_found_as_transient(self) -> Self {
         match self {
-            Self::Refused {
+            Self::Rejected {
                 operation,
                 kind,
                 message,
-            } if kind == NOT_FOUND => Self::Passing {
+            } if kind == NOT_FOUND => Self::Transient {
                 operation,
                 kind,
                 message,
@@ -76,7 +78,7 @@ impl Error {
     }
 
     fn is(&self, exception: &str) -> bool {
-        matches!(self, Self::Refused { kind, .. } if kind == exception)
+        matches!(self, Self::Rejected { kind, .. } if kind == exception)
     }
 }
 
@@ -103,7 +105,7 @@ struct Table {
     deletion_protection_enabled: bool,
 }
 
-/// A global index, which clients made.
+/// A global secondary index. Only clients create these.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Index {
@@ -199,7 +201,7 @@ struct Expiry {
 }
 
 impl Table {
-    fn found(self) -> Found {
+    fn found(self) -> ObservedTable {
         let of = |role: Role| {
             let element = self
                 .key_schema
@@ -219,7 +221,7 @@ impl Table {
             .billing_mode_summary
             .is_some_and(|summary| summary.billing_mode == "PAY_PER_REQUEST");
         let units = |units| (!is_on_demand).then_some(units);
-        Found {
+        ObservedTable {
             keys: TableKeys {
                 partition: of(Role::Hash).unwrap_or_default(),
                 sort: of(Role::Range),
@@ -248,19 +250,19 @@ impl Table {
     }
 }
 
-/// The tables of one account of one cluster.
+/// A client for the tables of one account in one cluster.
 #[derive(Debug)]
 pub struct Tables<'c> {
-    /// Connections to its nodes.
+    /// The connections to the cluster's nodes.
     pub clients: &'c mut AdminClients,
-    /// Nodes to ask, the best first.
+    /// The admin addresses to try, in order.
     pub addresses: &'c [String],
-    /// The account.
+    /// The account that owns the tables.
     pub account: &'static str,
 }
 
 impl Tables<'_> {
-    async fn ask<T: DeserializeOwned>(
+    async fn call<T: DeserializeOwned>(
         &mut self,
         operation: &'static str,
         body: Value,
@@ -274,13 +276,13 @@ impl Tables<'_> {
         read(operation, &reply)
     }
 
-    /// What there is of a table.
+    /// Describes a table, or returns `None` if it does not exist.
     ///
     /// # Errors
-    /// No node answers, or the API can't.
-    pub async fn observe(&mut self, declared: &Declared) -> Result<Option<Found>, Error> {
+    /// No node responded, or the API returned an error.
+    pub async fn observe(&mut self, declared: &Declared) -> Result<Option<ObservedTable>, Error> {
         let name = json!({"TableName": declared.name});
-        let described: Described = match self.ask("DescribeTable", name.clone()).await {
+        let described: Described = match self.call("DescribeTable", name.clone()).await {
             Err(error) if error.is(NOT_FOUND) => return Ok(None),
             described => described?,
         };
@@ -289,15 +291,15 @@ impl Tables<'_> {
             return Ok(Some(found));
         }
         let arn = json!({"ResourceArn": found.arn});
-        let tagged = self.ask("ListTagsOfResource", arn).await;
-        let tagged: Tagged = tagged.map_err(Error::of_one_that_goes)?;
+        let tagged = self.call("ListTagsOfResource", arn).await;
+        let tagged: Tagged = tagged.map_err(Error::not_found_as_transient)?;
         let mut tags = tagged.tags.into_iter();
         found.owner = tags
             .find(|tag| tag.key == OWNER_TAG)
             .map(|Tag { key: _, value }| value);
         if declared.time_to_live.is_some() {
-            let expiring = self.ask("DescribeTimeToLive", name).await;
-            let expiring: Expiring = expiring.map_err(Error::of_one_that_goes)?;
+            let expiring = self.call("DescribeTimeToLive", name).await;
+            let expiring: Expiring = expiring.map_err(Error::not_found_as_transient)?;
             let expiry = expiring.time_to_live_description;
             found.time_to_live = expiry
                 .attribute_name
@@ -306,46 +308,48 @@ impl Tables<'_> {
         Ok(Some(found))
     }
 
-    /// Makes a table, with the tag. One that is there by now is no error: the next look shows what it is.
+    /// Creates a table with the owner tag. If it already exists, the call succeeds and the next
+    /// reconcile observes it.
     ///
     /// # Errors
-    /// No node answers, or the API refuses.
+    /// No node responded, or the API returned an error.
     pub async fn create(&mut self, declared: &Declared) -> Result<(), Error> {
-        settle(self.ask("CreateTable", creation(declared)).await, IN_USE)
+        ignore_exception(self.call("CreateTable", create_request(declared)).await, IN_USE)
     }
 
-    /// Puts a setting right. A table that just changes is no error: the next look shows more.
+    /// Changes a setting. If the table is busy with another update, the call succeeds and the next
+    /// reconcile retries.
     ///
     /// # Errors
-    /// No node answers, or the API refuses.
+    /// No node responded, or the API returned an error.
     pub async fn change(&mut self, name: &str, change: &Change) -> Result<(), Error> {
-        let (operation, mut body) = changing(name, change);
+        let (operation, mut body) = update_request(name, change);
         if body.get(UNITS).is_some() {
-            let asked = self.ask("DescribeTable", json!({"TableName": name}));
-            let described: Described = asked.await.map_err(Error::of_one_that_goes)?;
+            let result = self.call("DescribeTable", json!({"TableName": name}));
+            let described: Described = result.await.map_err(Error::not_found_as_transient)?;
             add_index_units(&mut body, &described.table.global_secondary_indexes);
         }
-        settle(self.ask(operation, body).await, IN_USE)
+        ignore_exception(self.call(operation, body).await, IN_USE)
     }
 
-    /// Deletes a table. One that is gone is no error.
+    /// Deletes a table. The call succeeds if the table does not exist.
     ///
     /// # Errors
-    /// No node answers, or the API refuses.
+    /// No node responded, or the API returned an error.
     pub async fn delete(&mut self, name: &str) -> Result<(), Error> {
-        let asked = self.ask("DeleteTable", json!({"TableName": name})).await;
-        settle(asked, NOT_FOUND)
+        let result = self.call("DeleteTable", json!({"TableName": name})).await;
+        ignore_exception(result, NOT_FOUND)
     }
 }
 
-fn settle(asked: Result<Value, Error>, expected: &str) -> Result<(), Error> {
-    match asked {
+fn ignore_exception(result: Result<Value, Error>, expected: &str) -> Result<(), Error> {
+    match result {
         Err(error) if error.is(expected) => Ok(()),
-        asked => asked.map(|_| ()),
+        result => result.map(|_| ()),
     }
 }
 
-fn creation(declared: &Declared) -> Value {
+fn create_request(declared: &Declared) -> Value {
     let keys = &declared.keys;
     let keys = std::iter::once((&keys.partition, "HASH"))
         .chain(keys.sort.iter().map(|sort| (sort, "RANGE")));
@@ -378,7 +382,8 @@ fn add_billing(body: &mut Value, billing: TableBilling) {
     }
 }
 
-/// Indexes without units get those of their table, which is refused its own otherwise.
+/// Gives the table's capacity units to indexes that have none. The API rejects the update
+/// otherwise.
 fn add_index_units(body: &mut Value, indexes: &[Index]) {
     let units = body[UNITS].clone();
     let without = indexes
@@ -392,7 +397,7 @@ fn add_index_units(body: &mut Value, indexes: &[Index]) {
     }
 }
 
-fn changing(name: &str, change: &Change) -> (&'static str, Value) {
+fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
     let expiry = |attribute: &str, is_on: bool| {
         json!({
             "TableName": name,
@@ -422,22 +427,22 @@ fn read<T: DeserializeOwned>(
     if reply.status == 200 {
         return serde_json::from_slice(&reply.body).map_err(unreadable);
     }
-    let said: Value = serde_json::from_slice(&reply.body).map_err(unreadable)?;
-    let text = |name: &str| said.get(name).and_then(Value::as_str);
+    let body: Value = serde_json::from_slice(&reply.body).map_err(unreadable)?;
+    let text = |name: &str| body.get(name).and_then(Value::as_str);
     let full = text("__type").unwrap_or_default();
     let kind = full.rsplit('#').next().unwrap_or(full).to_owned();
     let message = text("message").or_else(|| text("Message"));
     let message = message.unwrap_or_default().to_owned();
-    let is_passing =
+    let is_transient =
         reply.status >= 500 || ["ThrottlingException", "LimitExceededException"].contains(&&*kind);
-    Err(if is_passing {
-        Error::Passing {
+    Err(if is_transient {
+        Error::Transient {
             operation,
             kind,
             message,
         }
     } else {
-        Error::Refused {
+        Error::Rejected {
             operation,
             kind,
             message,
@@ -457,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn a_description_is_read() {
+    fn parses_a_table_description() {
         let mut body = json!({"Table": {
             "AttributeDefinitions": [
                 {"AttributeName": "other", "AttributeType": "B"},
@@ -496,26 +501,26 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_told_apart() {
+    fn classifies_errors() {
         let error = |status, kind: &str| {
             let body = json!({"__type": format!("com.amazonaws.dynamodb.v20120810#{kind}"), "message": "why"});
             read::<Value>("CreateTable", &reply(status, &body)).expect_err("no success")
         };
         assert!(error(400, NOT_FOUND).is(NOT_FOUND));
-        let refused = error(400, "ValidationException");
-        assert!(refused.is_refusal());
+        let rejected = error(400, "ValidationException");
+        assert!(rejected.is_rejection());
         assert_eq!(
-            refused.to_string(),
-            "CreateTable was refused: ValidationException: why"
+            rejected.to_string(),
+            "CreateTable was rejected: ValidationException: why"
         );
-        assert!(!error(400, "ThrottlingException").is_refusal());
-        assert!(!error(503, "ServiceUnavailableException").is_refusal());
-        assert!(settle(Err(error(400, IN_USE)), IN_USE).is_ok());
-        assert!(settle(Err(refused), IN_USE).is_err());
+        assert!(!error(400, "ThrottlingException").is_rejection());
+        assert!(!error(503, "ServiceUnavailableException").is_rejection());
+        assert!(ignore_exception(Err(error(400, IN_USE)), IN_USE).is_ok());
+        assert!(ignore_exception(Err(rejected), IN_USE).is_err());
     }
 
     #[test]
-    fn a_table_is_made_with_its_tag_and_on_demand_unless_declared_otherwise() {
+    fn creates_a_tagged_on_demand_table_by_default() {
         let mut declared = Declared {
             name: "orders".into(),
             keys: TableKeys {
@@ -530,7 +535,7 @@ mod tests {
             deletion_protection: None,
             owner: "uid-1".into(),
         };
-        let body = creation(&declared);
+        let body = create_request(&declared);
         assert_eq!(body["BillingMode"], "PAY_PER_REQUEST");
         assert_eq!(body["Tags"], json!([{"Key": OWNER_TAG, "Value": "uid-1"}]));
         assert_eq!(body["AttributeDefinitions"][0]["AttributeType"], "S");
@@ -540,18 +545,18 @@ mod tests {
             read_units: Some(5),
             write_units: Some(6),
         });
-        let body = creation(&declared);
+        let body = create_request(&declared);
         assert_eq!(body["ProvisionedThroughput"]["WriteCapacityUnits"], 6);
     }
 
     #[test]
-    fn indexes_without_units_get_those_of_their_table() {
+    fn indexes_without_units_inherit_them() {
         let billing = TableBilling {
             mode: BillingMode::Provisioned,
             read_units: Some(5),
             write_units: Some(6),
         };
-        let (_, mut body) = changing("orders", &Change::Billing(billing));
+        let (_, mut body) = update_request("orders", &Change::Billing(billing));
         let index = |name: &str, units: i64| Index {
             index_name: name.into(),
             provisioned_throughput: Throughput {

@@ -1,4 +1,4 @@
-//! The operator's own port: `/metrics`, `/healthz`, `/readyz` over HTTP/1.1, nothing secret among it.
+//! The operator's HTTP endpoints: `/metrics`, `/healthz` and `/readyz`. They expose no secrets.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,27 +8,27 @@ use tokio::net::TcpListener;
 
 use crate::metrics::Metrics;
 
-/// Whether the process can do its work: its watches have shown what is there, or it stands by.
+/// Whether the operator is ready: its caches have synced, or it is a standby.
 #[derive(Clone, Debug, Default)]
 pub struct Readiness(Arc<AtomicBool>);
 
 impl Readiness {
-    /// From now on.
+    /// Sets the readiness.
     pub fn set(&self, is_ready: bool) {
         self.0.store(is_ready, Ordering::Relaxed);
     }
 
-    /// Now.
+    /// Returns the current readiness.
     #[must_use]
     pub fn is_set(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Serves until the process ends.
+/// Serves the endpoints in a background task until the process exits.
 ///
 /// # Errors
-/// The address can't be listened on.
+/// The address could not be bound.
 pub async fn serve(
     address: SocketAddr,
     metrics: Metrics,

@@ -64,7 +64,7 @@ impl Elector {
                 Ok(false) => stands_by(),
                 Err(error) => tracing::warn!(
                     error = &error as &dyn std::error::Error,
-                    "the lease can't be had"
+                    "failed to acquire the leader lease; retrying"
                 ),
             }
             tokio::time::sleep(RENEW).await;
@@ -83,7 +83,7 @@ impl Elector {
                 Err(error) => {
                     tracing::warn!(
                         error = &error as &dyn std::error::Error,
-                        "the lease can't be renewed"
+                        "failed to renew the leader lease"
                     );
                     if last.elapsed() >= DEADLINE {
                         return;
@@ -112,7 +112,7 @@ impl Elector {
     async fn attempt(&mut self) -> Result<bool, kube::Error> {
         match tokio::time::timeout(REQUEST_TIMEOUT, self.try_once()).await {
             Ok(result) => result,
-            Err(_) => Err(kube::Error::Service("no answer in 5 s".into())),
+            Err(_) => Err(kube::Error::Service("timed out after 5 s".into())),
         }
     }
 

@@ -41,10 +41,11 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No client for the API server could be configured.
-    #[error("the API server can't be reached")]
+    #[error("cannot configure a client for the Kubernetes API server; check the kubeconfig or the \
+        ServiceAccount")]
     Client(#[source] Box<kube::Error>),
     /// The metrics and health endpoints could not be started.
-    #[error("can't listen on {address}")]
+    #[error("cannot listen on {address}")]
     Listen {
         /// The address that could not be bound.
         address: SocketAddr,
@@ -52,10 +53,10 @@ pub enum Error {
         source: std::io::Error,
     },
     /// The signal handlers could not be installed.
-    #[error("signals can't be caught")]
+    #[error("cannot install the signal handlers")]
     Signals(#[source] std::io::Error),
     /// The lease was lost, so another operator may be the leader now.
-    #[error("the lease was lost")]
+    #[error("lost the leader lease; exiting because another operator may be the leader")]
     LeaseLost,
 }
 
@@ -195,8 +196,10 @@ async fn report_readiness(synced: impl Future, readiness: &Readiness) {
         readiness.set(false);
         tracing::warn!(
             seconds = SYNC_TIMEOUT.as_secs(),
-            "what there is was not listed yet, and nothing is done before: does the API server answer, does it know KvClusters and KvTables, and may \
-             this operator list them, StatefulSets, Pods, PersistentVolumeClaims, Services and PodDisruptionBudgets?"
+            "caches have not synced, so nothing is reconciled yet; check that the API server is \
+             reachable, that the CRDs are installed, and that the operator may list KvClusters, \
+             KvTables, StatefulSets, Pods, PersistentVolumeClaims, Services and \
+             PodDisruptionBudgets"
         );
     }
     readiness.set(true);

@@ -1,36 +1,37 @@
-//! Conditions and the bounded list of their reasons. `operator/DESIGN.md` has a row for each: what it means, what to do.
+//! Condition types and reasons. `operator/DESIGN.md` lists each reason with its meaning and remedy.
 
 use std::fmt;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// Longest message kept: a status is bounded.
+/// The maximum length of a message, which bounds the size of a status.
 pub const MESSAGE_CHARS_MAX: usize = 1024;
 
-/// What a condition is about.
+/// The type of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConditionType {
-    /// Every node serves and every partition that they know of has a leader.
+    /// Every node is serving, and every partition known to the nodes has a leader.
     Ready,
-    /// From a change of the spec to the end of what it takes.
+    /// A change is being applied to the cluster.
     Progressing,
-    /// Something needs attention, though the cluster may serve.
+    /// The cluster needs attention, although it may still be serving.
     Degraded,
-    /// The identity was kept, but no disk holds anything.
+    /// The cluster's identity exists, but all disks are empty.
     DataLost,
-    /// One key takes more requests than a partition can serve.
+    /// One key receives more requests than a partition can serve.
     HotKey,
     /// Partitions need to split, but their nodes cannot hold more replicas.
     SplitsBlocked,
-    /// Nodes run as an earlier operator made them; their next restart brings what it makes now. On Kubernetes only.
+    /// Pods were created from an older template, and their next restart updates them. Kubernetes
+    /// only.
     RestartPending,
-    /// Of a `KvTable`: the table differs from what is declared.
+    /// The table differs from its `KvTable`.
     Drifted,
 }
 
 impl ConditionType {
-    /// Those of a `KvCluster`.
+    /// The condition types of a `KvCluster`.
     pub const OF_CLUSTERS: [Self; 7] = [
         Self::Ready,
         Self::Progressing,
@@ -44,125 +45,126 @@ impl ConditionType {
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Why a condition is as it is.
+        /// The reason for a condition's status.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Reason {
             $($(#[$doc])* $name),*
         }
 
         impl Reason {
-            /// All there are.
+            /// All reasons.
             pub const ALL: &[Self] = &[$(Self::$name),*];
         }
     };
 }
 
 reasons! {
-    /// Ready: all nodes have joined, all partitions have leaders.
+    /// Ready: all nodes have joined, and all partitions have leaders.
     Serving,
-    /// Ready: nodes are missing, starting or not answering.
+    /// Ready: nodes are missing, starting or unresponsive.
     NodesNotUp,
-    /// Ready: the cluster has not been made yet.
+    /// Ready: the cluster has not been bootstrapped yet.
     NotBootstrapped,
     /// Ready: partitions have no leader.
     Leaderless,
-    /// Ready: its nodes were stopped on purpose.
+    /// Ready: the nodes were stopped deliberately.
     Stopped,
-    /// Progressing: the cluster is being made.
+    /// Progressing: the cluster is being created.
     Creating,
-    /// Progressing: nodes come or go.
+    /// Progressing: nodes are joining or leaving.
     Scaling,
-    /// Progressing: nodes that are lost, or that a person wants away, are replaced.
+    /// Progressing: nodes are being replaced, after a failure or on request.
     Replacing,
-    /// Progressing: replicas are on their way to where they should be.
+    /// Progressing: replicas are moving between nodes.
     Rebalancing,
-    /// Progressing: nodes are restarted one by one.
+    /// Progressing: nodes are being restarted one at a time.
     Restarting,
-    /// Progressing: all nodes run a newer version, whose formats will be used after the soak time.
+    /// Progressing: all nodes run a newer version, which is enabled after the soak period.
     Upgrading,
-    /// Progressing: settings or weights are brought to the nodes.
+    /// Progressing: settings or weights are being updated.
     Configuring,
-    /// Progressing: certificates are renewed, or the CA is turned.
+    /// Progressing: certificates are being renewed, or the CA is being rotated.
     RotatingCertificates,
-    /// Progressing: a step can't be taken yet; the message says what it waits for.
+    /// Progressing: a step cannot be taken yet. The message gives the cause.
     Waiting,
-    /// Progressing: what is to be done waits for a maintenance window.
+    /// Progressing: a change is waiting for a maintenance window.
     OutsideWindow,
-    /// Progressing: what the spec asks for is there.
+    /// Progressing: the cluster matches the spec.
     UpToDate,
-    /// Progressing: the file has a mistake; the spec before it stays in force.
+    /// Progressing: the spec is invalid. The previous spec stays in effect.
     InvalidSpec,
-    /// Progressing: this change is not supported once the cluster is made; the spec before it stays in force.
+    /// Progressing: an existing cluster does not support this change. The previous spec stays in
+    /// effect.
     ChangeNotSupported,
-    /// Progressing: a condition that a person must resolve stands in the way.
+    /// Progressing: an administrator must resolve another condition first.
     Blocked,
     /// Degraded: nothing is wrong.
     AsExpected,
-    /// Degraded: processes end by themselves and are started again.
+    /// Degraded: node processes have exited and are being restarted.
     NodesDown,
-    /// Degraded: a node does not answer, though its process runs, or nobody can tell whether it does.
+    /// Degraded: a node does not respond, and its process is running or in an unknown state.
     NodesUnresponsive,
-    /// Degraded: a node can't be started.
+    /// Degraded: a node cannot be started.
     CannotStart,
-    /// Degraded: a node's disk is empty though the cluster counts on it.
+    /// Degraded: a node's disk is empty, although it should hold data.
     IdentityLost,
     /// Degraded: nodes have data, but the cluster's identity is missing.
     IdentityMissing,
-    /// Degraded: volumes of an earlier cluster of this name were kept.
+    /// Degraded: volumes of an earlier cluster of the same name were retained.
     OrphanedVolumes,
-    /// Degraded: nodes are gone for good and are being replaced.
+    /// Degraded: nodes have failed permanently and are being replaced.
     NodesLost,
     /// Degraded: partitions have no quorum.
     QuorumLost,
     /// Degraded: partitions have fewer healthy replicas than they should.
     UnderReplicated,
-    /// Degraded: disks are nearly full and refuse writes.
+    /// Degraded: nodes reject writes because their disks are nearly full.
     WritesRefused,
-    /// Degraded: volumes are nearly full and as large as they may become by themselves.
+    /// Degraded: volumes are nearly full and have reached their limit for automatic growth.
     VolumesAtLimit,
-    /// Degraded: the CA that a Secret offers can't be used; the one before stays.
+    /// Degraded: the CA in the supplied Secret is unusable. The previous CA stays in use.
     CertificateRefused,
-    /// Degraded: a step failed and is tried again.
+    /// Degraded: a step failed and will be retried.
     StepFailed,
-    /// DataLost: the identity was kept, but every disk is empty.
+    /// DataLost: the cluster's identity exists, but all disks are empty.
     EveryDiskEmpty,
-    /// DataLost: there is data, or there never was any.
+    /// DataLost: the data is present, or the cluster never had any.
     DataPresent,
-    /// HotKey: one key alone is too much for its partition, which no split can help.
+    /// HotKey: one key overloads its partition, so a split cannot help.
     KeyTooHot,
-    /// HotKey: no key is.
+    /// HotKey: no key overloads its partition.
     NoHotKey,
     /// SplitsBlocked: nodes hold as many replicas as their memory allows.
     ReplicaLimitReached,
-    /// SplitsBlocked: no split is waiting for room.
+    /// SplitsBlocked: no split is blocked by the replica limit.
     NoBlockedSplits,
-    /// RestartPending: nodes run another image than the one that is the default now.
+    /// RestartPending: nodes run an image other than the current default.
     OlderImage,
-    /// RestartPending: nodes run from another template than they would be made from now.
+    /// RestartPending: pods were created from an older template.
     OlderTemplate,
-    /// RestartPending: every node runs as it would be made now.
+    /// RestartPending: all pods match the current template.
     AllCurrent,
-    /// Ready of a table: it is there, as declared, and serves.
+    /// Ready (table): the table exists with the declared keys and is serving.
     TableActive,
-    /// Ready of a table: it is being made.
+    /// Ready (table): the table is being created.
     TableCreating,
-    /// Ready of a table: it is being deleted.
+    /// Ready (table): the table is being deleted.
     TableDeleting,
-    /// Ready of a table: its `KvCluster` is not there, or is being deleted.
+    /// Ready (table): the `KvCluster` does not exist or is being deleted.
     ClusterMissing,
-    /// Ready of a table: its `KvCluster` does not serve yet.
+    /// Ready (table): the `KvCluster` is not ready.
     ClusterNotReady,
-    /// Ready of a table: an older `KvTable` declares the same one.
+    /// Ready (table): an older `KvTable` declares the same table.
     DeclaredTwice,
-    /// Ready of a table: the nodes did not answer.
+    /// Ready (table): no node responded, or the request failed temporarily.
     NodesNotAnswering,
-    /// Ready of a table: the DynamoDB API refuses what is declared.
-    Refused,
-    /// Ready and Drifted: a table of that name has other keys.
+    /// Ready (table): the DynamoDB API rejected a request.
+    RequestRejected,
+    /// Ready (table) and Drifted: a table of that name exists with different keys.
     KeysDiffer,
-    /// Drifted: settings differ, and the DynamoDB API refuses to change them.
+    /// Drifted: settings differ, and the DynamoDB API rejected the change.
     SettingsDiffer,
-    /// Drifted: the table is as declared.
+    /// Drifted: the table matches its declaration.
     AsDeclared,
 }
 
@@ -178,21 +180,21 @@ impl fmt::Display for Reason {
     }
 }
 
-/// A condition without its times.
+/// A condition without its transition time and generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConditionUpdate {
-    /// What it is about.
+    /// The type of the condition.
     pub type_: ConditionType,
-    /// Whether it holds.
+    /// Whether the status is `True`.
     pub holds: bool,
-    /// Why.
+    /// The reason for the status.
     pub reason: Reason,
-    /// For people: what is the case and, where something is wrong, what to do.
+    /// A human-readable description. For a problem, it includes the next step.
     pub message: String,
 }
 
 impl ConditionUpdate {
-    /// A verdict that holds.
+    /// Creates an update with the status `True`.
     pub fn yes(type_: ConditionType, reason: Reason, message: impl Into<String>) -> Self {
         Self {
             type_,
@@ -202,7 +204,7 @@ impl ConditionUpdate {
         }
     }
 
-    /// A verdict that does not hold.
+    /// Creates an update with the status `False`.
     pub fn no(type_: ConditionType, reason: Reason, message: impl Into<String>) -> Self {
         Self {
             type_,
@@ -212,7 +214,8 @@ impl ConditionUpdate {
         }
     }
 
-    /// As a condition: the transition time stays that of `previous` unless the status differs.
+    /// Builds the condition. It keeps the transition time from `previous` unless the status has
+    /// changed.
     #[must_use]
     pub fn into_condition(
         self,
@@ -240,14 +243,14 @@ impl ConditionUpdate {
     }
 }
 
-/// The condition of a type.
+/// Returns the condition of the given type.
 #[must_use]
 pub fn find(conditions: &[Condition], type_: ConditionType) -> Option<&Condition> {
     let name = type_.to_string();
     conditions.iter().find(|condition| condition.type_ == name)
 }
 
-/// Whether a condition of this type is there and holds.
+/// Whether a condition of the given type exists and is `True`.
 #[must_use]
 pub fn holds(conditions: &[Condition], type_: ConditionType) -> bool {
     find(conditions, type_).is_some_and(|condition| condition.status == "True")
@@ -258,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transition_time_changes_with_the_status_only() {
+    fn transition_time_changes_only_with_the_status() {
         let at = |second| Timestamp::from_second(second).expect("in range");
         let first = ConditionUpdate::no(ConditionType::Ready, Reason::NotBootstrapped, "a")
             .into_condition(&[], 1, at(1));
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn every_reason_is_explained_in_the_design() {
+    fn every_reason_is_documented() {
         let design = include_str!("../../DESIGN.md");
         for reason in Reason::ALL {
             assert!(

@@ -1,4 +1,4 @@
-//! Reads a `KvCluster` from YAML and tells for every mistake its path and line.
+//! Reads a `KvCluster` from YAML, and reports the path and line of each error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,19 +10,19 @@ use super::condition::Reason;
 use super::rules::{self, Violation};
 use super::{GROUP, KvCluster, KvClusterSpec, VERSION};
 
-/// A mistake in a file, to be shown after the file's name.
+/// An error in a manifest. It is formatted to follow the file name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
-    /// Line in the file, from 1; `None` where it can't be told.
+    /// The line number, starting at 1, if it is known.
     pub line: Option<usize>,
-    /// What is wrong, with the path of the field before it.
+    /// The path of the field and a description of the problem.
     pub message: String,
-    /// Whether the spec is wrong by itself, or only the change to it.
+    /// Whether the spec itself is invalid, or only the change is unsupported.
     pub reason: Reason,
 }
 
 impl Mistake {
-    /// A mistake in the field at `path`, found in `text`.
+    /// Creates an error for the field at `path`, and looks up its line in `text`.
     #[must_use]
     pub fn at(text: &str, path: &str, message: impl Into<String>, reason: Reason) -> Self {
         locate(
@@ -65,7 +65,8 @@ struct Manifest {
     _status: Option<IgnoredAny>,
 }
 
-/// What servers set stands in all that `kubectl get -o yaml` and `status -o yaml` print, and says nothing of what is wanted.
+/// Object metadata. Server-set fields are accepted and ignored, so that the output of `kubectl get
+/// -o yaml` and `status -o yaml` is valid input.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Metadata {
@@ -93,12 +94,12 @@ struct Metadata {
     _uid: Option<IgnoredAny>,
 }
 
-/// Reads and checks a file's text, as a change from `old` if there is one.
+/// Parses and validates a manifest. If `old` is given, the change from it is validated too.
 ///
 /// # Errors
-/// Every rule that is broken; or, where the text can't be read as a `KvCluster` at all, the first reason for it.
+/// All rule violations, or the first error if the text cannot be parsed as a `KvCluster`.
 pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<Mistake>> {
-    let manifest = read(text).map_err(|mistake| vec![mistake])?;
+    let manifest = read(text).map_err(|error| vec![error])?;
     let Manifest {
         _api_version: _,
         _kind: _,
@@ -118,7 +119,7 @@ pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<Mista
         .and_then(|old| old.metadata.name.as_deref())
         .filter(|&old| old != name)
     {
-        let message = format!("can't change from {old:?} to {name:?}: a cluster keeps its name");
+        let message = format!("cannot change from {old:?} to {name:?}: a cluster cannot be renamed");
         broken.push(Violation {
             path: "metadata.name".into(),
             message,
@@ -167,7 +168,7 @@ fn check_header(
         )),
         None => Err(invalid(
             Some(1),
-            format!("{field}: is missing, must be {expected}"),
+            format!("{field}: is required and must be {expected}"),
         )),
     }
 }
@@ -187,7 +188,7 @@ fn locate(text: &str, violation: Violation) -> Mistake {
         reason,
     } = violation;
     let segments: Vec<&str> = path.split('.').collect();
-    // A field that is not there is missed where its parent stands.
+    // A missing field is reported at the line of its parent.
     let line = (1..=segments.len())
         .rev()
         .find_map(|depth| line_of(text, &segments[..depth]));
@@ -198,7 +199,8 @@ fn locate(text: &str, violation: Violation) -> Mistake {
     }
 }
 
-/// serde_yaml's words, without the position that stands before them.
+/// Converts a parser error. The position is removed from the message, because it is shown as a
+/// prefix.
 fn from_yaml(error: &serde_yaml::Error) -> Mistake {
     let mut message = error.to_string();
     let line = error.location().map(|location| location.line());
@@ -212,7 +214,7 @@ fn from_yaml(error: &serde_yaml::Error) -> Mistake {
     invalid(line, plain)
 }
 
-/// The line of the value at a path, or of its key's mapping.
+/// Returns the line of the value at `path`.
 fn line_of(text: &str, path: &[&str]) -> Option<usize> {
     let error = Find { path }
         .deserialize(serde_yaml::Deserializer::from_str(text))
@@ -225,7 +227,7 @@ fn line_of(text: &str, path: &[&str]) -> Option<usize> {
 
 const FOUND: &str = "ringkv-field-found";
 
-/// Walks down a path and fails at its end: the parser then says where it is.
+/// Follows a path and fails at its end, so that the parser's error contains the position.
 #[derive(Clone, Copy)]
 struct Find<'a> {
     path: &'a [&'a str],
@@ -242,7 +244,7 @@ impl<'de> DeserializeSeed<'de> for Find<'_> {
 impl<'de> Visitor<'de> for Find<'_> {
     type Value = ();
 
-    // At the end of the path whatever is there is "not what was expected", and the error tells where.
+    // At the end of the path, every value is unexpected and produces an error with this text.
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.path.is_empty() {
             FOUND
@@ -273,16 +275,16 @@ mod tests {
     const HEAD: &str =
         "apiVersion: ringkv.dev/v1alpha1\nkind: KvCluster\nmetadata:\n  name: rides\n";
 
-    fn mistakes(text: &str) -> Vec<String> {
+    fn errors(text: &str) -> Vec<String> {
         parse(text, None)
-            .expect_err("refused")
+            .expect_err("invalid")
             .iter()
             .map(ToString::to_string)
             .collect()
     }
 
     #[test]
-    fn the_least_there_can_be_is_read() {
+    fn parses_a_minimal_manifest() {
         let cluster = parse(&format!("{HEAD}spec: {{nodes: 3}}\n"), None).expect("valid");
         assert_eq!(
             (cluster.spec.nodes, cluster.spec.replication_factor()),
@@ -292,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_prints_is_read_for_its_spec() {
+    fn ignores_server_set_fields() {
         let text = "apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
@@ -319,11 +321,11 @@ status:
         assert_eq!(cluster.metadata.generation, None);
         assert_eq!(cluster.metadata.namespace.as_deref(), Some("there"));
         let typo = text.replace("  uid:", "  uuid:");
-        assert!(mistakes(&typo)[0].starts_with("15: metadata: unknown field `uuid`"));
+        assert!(errors(&typo)[0].starts_with("15: metadata: unknown field `uuid`"));
     }
 
     #[test]
-    fn every_mistake_has_its_line_and_path() {
+    fn errors_have_a_line_and_a_path() {
         let cases = [
             (
                 "spec:\n  nodes: 0\n",
@@ -343,21 +345,22 @@ status:
             ),
             (
                 "spec:\n  nodes: 1\n  zones:\n    - a\n    - B\n",
-                "8: spec.zones: must be DNS labels: at most 63 of a-z, 0-9 and '-', with a letter or digit at both ends",
+                "8: spec.zones: must be DNS labels: at most 63 lowercase letters, digits or '-', \
+                 starting and ending with a letter or digit",
             ),
             (
                 "spec:\n  nodes: 2\n  replicationFactor: 3\n",
-                "7: spec.replicationFactor: must be at most spec.nodes, since every copy needs a node of its own, \
-                 got 3 copies for 2 nodes",
+                "7: spec.replicationFactor: must be at most spec.nodes, because each replica needs \
+                 its own node, got 3 replicas for 2 nodes",
             ),
         ];
         for (body, expected) in cases {
-            assert_eq!(mistakes(&format!("{HEAD}{body}")), [expected], "{body}");
+            assert_eq!(errors(&format!("{HEAD}{body}")), [expected], "{body}");
         }
     }
 
     #[test]
-    fn an_unknown_field_is_refused_with_its_path_and_line() {
+    fn rejects_unknown_fields() {
         let cases = [
             (
                 "spec:\n  nodes: 3\n  node: 4\n",
@@ -373,7 +376,7 @@ status:
             ),
         ];
         for (body, expected) in cases {
-            let found = mistakes(&format!("{HEAD}{body}"));
+            let found = errors(&format!("{HEAD}{body}"));
             assert!(
                 found.len() == 1 && found[0].starts_with(expected),
                 "{found:?} should start with {expected}"
@@ -382,27 +385,27 @@ status:
     }
 
     #[test]
-    fn a_wrong_head_is_told_first() {
+    fn reports_header_errors_first() {
         assert_eq!(
-            mistakes("kind: KvCluster\n"),
-            ["1: apiVersion: is missing, must be ringkv.dev/v1alpha1"]
+            errors("kind: KvCluster\n"),
+            ["1: apiVersion: is required and must be ringkv.dev/v1alpha1"]
         );
         assert_eq!(
-            mistakes("apiVersion: ringkv.dev/v1alpha1\nkind: KvTable\n"),
+            errors("apiVersion: ringkv.dev/v1alpha1\nkind: KvTable\n"),
             ["2: kind: must be KvCluster, got KvTable"]
         );
         assert_eq!(
-            mistakes(""),
+            errors(""),
             [" the file is empty; it needs apiVersion, kind, metadata and spec"]
         );
-        assert!(mistakes("a: [\n").len() == 1);
+        assert!(errors("a: [\n").len() == 1);
     }
 
     #[test]
-    fn a_change_that_is_not_supported_says_so() {
+    fn rejects_unsupported_changes() {
         let old = parse(&format!("{HEAD}spec: {{nodes: 3}}\n"), None).expect("valid");
         let changed =
-            parse(&format!("{HEAD}spec:\n  nodes: 1\n"), Some(&old)).expect_err("refused");
+            parse(&format!("{HEAD}spec:\n  nodes: 1\n"), Some(&old)).expect_err("invalid");
         assert_eq!(changed.len(), 1);
         assert_eq!(
             (changed[0].line, changed[0].reason),
@@ -413,11 +416,11 @@ status:
         let same = format!("{HEAD}spec:\n  nodes: 3\n  replicationFactor: 3\n");
         assert!(
             parse(&same, Some(&old)).is_ok(),
-            "the default spelt out is no change"
+            "an explicit default is not a change"
         );
         let renamed = same.replace("rides", "walks");
         assert_eq!(
-            parse(&renamed, Some(&old)).expect_err("refused")[0].line,
+            parse(&renamed, Some(&old)).expect_err("renamed")[0].line,
             Some(4)
         );
     }

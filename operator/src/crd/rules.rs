@@ -1,5 +1,7 @@
-//! What a spec must fulfil. A rule is one row: its CEL goes into the CRD for the API server, its check runs here.
-//! `tests/rules.rs` feeds both with the same specs and compares verdicts and words.
+//! The validation rules of a `KvCluster`.
+//!
+//! Each rule has a CEL expression, which the API server evaluates, and an equivalent Rust check.
+//! `tests/rules.rs` verifies that both give the same results and messages.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 
@@ -8,71 +10,74 @@ use super::spec::{
     AuthMode, Bytes, Growth, KvClusterSpec, MaintenanceWindow, NodeGroup, duration, time_of_day,
 };
 
-/// The most nodes of a cluster.
+/// The maximum number of nodes in a cluster.
 pub const NODES_MAX: i32 = 1000;
-/// The most copies of an item.
+/// The maximum replication factor.
 pub const REPLICATION_FACTOR_MAX: i32 = 7;
-/// The most zones.
+/// The maximum number of zones.
 pub const ZONES_MAX: usize = 20;
-/// The most groups of nodes.
+/// The maximum number of node groups.
 pub const GROUPS_MAX: usize = 20;
-/// The most maintenance windows.
+/// The maximum number of maintenance windows.
 pub const WINDOWS_MAX: usize = 20;
-/// The largest weight of a node.
+/// The maximum weight of a node.
 pub const WEIGHT_MAX: i32 = 1000;
-/// The longest name of a cluster: names of its objects add to it and must stay DNS labels.
+/// The maximum length of a cluster name. Object names add suffixes to it and must remain DNS
+/// labels.
 pub const NAME_CHARS_MAX: usize = 40;
-/// The longest DNS label (RFC 1123).
+/// The maximum length of a DNS label (RFC 1123).
 const LABEL_CHARS_MAX: usize = 63;
 
-/// One row.
+/// A validation rule for a spec of type `S`.
 #[derive(Debug)]
 pub struct Rule<S = KvClusterSpec> {
-    /// The field of `spec` that is to blame.
+    /// The field of `spec` for which a violation is reported.
     pub field: &'static str,
-    /// The rule in CEL, `self` being the spec, `oldSelf` the one before.
+    /// The rule in CEL. `self` is the new spec, and `oldSelf` is the previous one.
     pub cel: &'static str,
-    /// What must be so, said of the field.
+    /// The requirement, worded to follow the field's path.
     pub message: &'static str,
-    /// What is so instead: as CEL that yields a string, and the same here.
+    /// The invalid value, which is appended to the message.
     pub got: Option<Got<S>>,
-    /// The rule here.
+    /// The rule in Rust.
     pub check: Check<S>,
 }
 
-/// The offending value in words. CEL's `format` makes them: the API server takes every `string(…)` that is joined to a text for endless, and
-/// refuses the definition for what it could cost.
+/// Formats an invalid value for a message.
+///
+/// The CEL side uses `format`. The API server estimates an unbounded cost for concatenating
+/// `string(…)`, and would reject the CRD.
 #[derive(Debug)]
 pub struct Got<S = KvClusterSpec> {
-    /// With a `%d` for each argument.
+    /// A format string with one `%d` per argument.
     pub format: &'static str,
     /// The arguments in CEL.
     pub cel: &'static str,
-    /// Here.
-    pub here: fn(&S) -> String,
+    /// The equivalent in Rust.
+    pub rust: fn(&S) -> String,
 }
 
-/// The rule as a function.
+/// The Rust implementation of a rule.
 #[derive(Debug)]
 pub enum Check<S = KvClusterSpec> {
-    /// Of a spec by itself.
+    /// Checks a spec on its own.
     Spec(fn(&S) -> bool),
-    /// Of a change: the new spec, the old one.
+    /// Checks a change. The arguments are the new spec and the old spec.
     Change(fn(&S, &S) -> bool),
 }
 
-/// A rule that a spec breaks.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The field, from the root of the object: `spec.nodes`.
+    /// The path of the field from the root of the object, such as `spec.nodes`.
     pub path: String,
-    /// What must be so and what is so.
+    /// The requirement and, for some rules, the invalid value.
     pub message: String,
     /// [`Reason::InvalidSpec`] or [`Reason::ChangeNotSupported`].
     pub reason: Reason,
 }
 
-/// All rows. Order is that of complaints.
+/// All rules, in the order in which violations are reported.
 pub const RULES: &[Rule] = &[
     Rule {
         field: "nodes",
@@ -108,13 +113,13 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "replicationFactor",
         cel: "!has(self.replicationFactor) || self.nodes < 1 || self.replicationFactor <= self.nodes",
-        message: "must be at most spec.nodes, since every copy needs a node of its own",
+        message: "must be at most spec.nodes, because each replica needs its own node",
         got: Some(Got {
-            format: "%d copies for %d nodes",
+            format: "%d replicas for %d nodes",
             cel: "self.replicationFactor, self.nodes",
-            here: |spec| {
+            rust: |spec| {
                 format!(
-                    "{} copies for {} nodes",
+                    "{} replicas for {} nodes",
                     spec.replication_factor(),
                     spec.nodes
                 )
@@ -130,18 +135,18 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "zones",
         cel: "!has(self.zones) || size(self.zones) >= 1",
-        message: "must name at least one zone; leave it out for the default",
+        message: "must list at least one zone; omit the field to use the default",
         got: None,
         check: Check::Spec(|spec| zones(spec).is_none_or(|zones| !zones.is_empty())),
     },
     Rule {
         field: "zones",
         cel: "!has(self.zones) || size(self.zones) <= 20",
-        message: "must name at most 20 zones",
+        message: "must list at most 20 zones",
         got: Some(Got {
             format: "%d",
             cel: "size(self.zones)",
-            here: |spec| zones(spec).map_or(0, <[_]>::len).to_string(),
+            rust: |spec| zones(spec).map_or(0, <[_]>::len).to_string(),
         }),
         check: Check::Spec(|spec| zones(spec).is_none_or(|zones| zones.len() <= ZONES_MAX)),
     },
@@ -149,7 +154,8 @@ pub const RULES: &[Rule] = &[
         field: "zones",
         cel: "!has(self.zones) || self.zones.all(zone, size(zone) <= 63 && \
               zone.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'))",
-        message: "must be DNS labels: at most 63 of a-z, 0-9 and '-', with a letter or digit at both ends",
+        message: "must be DNS labels: at most 63 lowercase letters, digits or '-', starting and \
+            ending with a letter or digit",
         got: None,
         check: Check::Spec(|spec| {
             zones(spec).is_none_or(|zones| zones.iter().all(|zone| is_label(zone)))
@@ -158,7 +164,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "zones",
         cel: "!has(self.zones) || self.zones.all(zone, self.zones.exists_one(other, other == zone))",
-        message: "must not name a zone twice",
+        message: "must not contain duplicates",
         got: None,
         check: Check::Spec(|spec| {
             zones(spec).is_none_or(|zones| {
@@ -172,7 +178,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "auth",
         cel: "!has(self.auth) || self.auth.mode != 'Secret' || has(self.auth.secretName)",
-        message: "must name the Secret in secretName when mode is Secret",
+        message: "secretName is required when mode is Secret",
         got: None,
         check: Check::Spec(|spec| {
             spec.auth
@@ -183,7 +189,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "auth",
         cel: "!has(self.auth) || self.auth.mode != 'None' || !has(self.auth.secretName)",
-        message: "must not have a secretName when mode is None",
+        message: "secretName must be omitted when mode is None",
         got: None,
         check: Check::Spec(|spec| {
             spec.auth
@@ -194,7 +200,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || size(self.nodeGroups) >= 1",
-        message: "must name at least one group; leave it out for the default",
+        message: "must list at least one group; omit the field to use the default",
         got: None,
         check: Check::Spec(|spec| {
             spec.node_groups
@@ -205,11 +211,11 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || size(self.nodeGroups) <= 20",
-        message: "must name at most 20 groups",
+        message: "must list at most 20 groups",
         got: Some(Got {
             format: "%d",
             cel: "size(self.nodeGroups)",
-            here: |spec| groups(spec).len().to_string(),
+            rust: |spec| groups(spec).len().to_string(),
         }),
         check: Check::Spec(|spec| groups(spec).len() <= GROUPS_MAX),
     },
@@ -217,7 +223,8 @@ pub const RULES: &[Rule] = &[
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || self.nodeGroups.all(group, size(group.name) <= 40 && \
               group.name.matches('^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'))",
-        message: "must have DNS labels for names: at most 40 of a-z, 0-9 and '-', with a letter or digit at both ends",
+        message: "names must be DNS labels: at most 40 lowercase letters, digits or '-', starting \
+            and ending with a letter or digit",
         got: None,
         check: Check::Spec(|spec| {
             let fits =
@@ -228,7 +235,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || self.nodeGroups.all(group, self.nodeGroups.exists_one(other, other.name == group.name))",
-        message: "must not have two groups of one name; rename one",
+        message: "names must be unique; rename one of the groups",
         got: None,
         check: Check::Spec(|spec| {
             let is_new = |(index, group): (usize, &NodeGroup)| {
@@ -242,7 +249,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || self.nodeGroups.all(group, !has(group.weight) || (group.weight >= 1 && group.weight <= 1000))",
-        message: "must have weights from 1 to 1000; to take all data off a group's nodes set its count to 0",
+        message: "weight must be between 1 and 1000; to move all data off a group, set its count \
+            to 0",
         got: None,
         check: Check::Spec(|spec| {
             groups(spec).iter().all(|group| {
@@ -255,7 +263,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || self.nodeGroups.all(group, !has(group.count) || (group.count >= 0 && group.count <= 1000))",
-        message: "must have counts from 0 to 1000",
+        message: "count must be between 0 and 1000",
         got: None,
         check: Check::Spec(|spec| {
             groups(spec).iter().all(|group| {
@@ -268,7 +276,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || size(self.nodeGroups.filter(group, !has(group.count))) <= 1",
-        message: "may leave out count in one group only, which takes what spec.nodes leaves",
+        message: "only one group may omit count; that group gets the remaining nodes",
         got: None,
         check: Check::Spec(|spec| {
             groups(spec)
@@ -284,27 +292,28 @@ pub const RULES: &[Rule] = &[
               (self.nodeGroups.exists(group, !has(group.count)) \
               ? self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum() <= self.nodes \
               : self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum() == self.nodes)",
-        message: "must have counts that add up to spec.nodes, or to at most that where one group leaves count out; change a count or spec.nodes",
+        message: "counts must add up to spec.nodes, or at most to spec.nodes if one group omits \
+            count; change a count or spec.nodes",
         got: Some(Got {
             format: "%d for %d nodes",
             cel: "self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum(), self.nodes",
-            here: |spec| format!("{} for {} nodes", counted(spec), spec.nodes),
+            rust: |spec| format!("{} for {} nodes", total_count(spec), spec.nodes),
         }),
         check: Check::Spec(|spec| {
             let is_open = groups(spec).iter().any(|group| group.count.is_none());
             let nodes = i64::from(spec.nodes);
             groups(spec).is_empty()
                 || if is_open {
-                    counted(spec) <= nodes
+                    total_count(spec) <= nodes
                 } else {
-                    counted(spec) == nodes
+                    total_count(spec) == nodes
                 }
         }),
     },
     Rule {
         field: "nodeGroups",
         cel: "!has(self.nodeGroups) || self.nodeGroups.all(group, !has(group.zone) || (has(self.zones) && group.zone in self.zones))",
-        message: "must name zones of spec.zones only; add the zone there, or mend its name here",
+        message: "zone must be listed in spec.zones; add the zone there or correct its name",
         got: None,
         check: Check::Spec(|spec| {
             groups(spec)
@@ -320,14 +329,15 @@ pub const RULES: &[Rule] = &[
               (!has(group.count) || group.count > 0)))) >= (size(self.zones) < (has(self.replicationFactor) ? self.replicationFactor : \
               (self.nodes < 3 ? self.nodes : 3)) ? size(self.zones) : (has(self.replicationFactor) ? self.replicationFactor : \
               (self.nodes < 3 ? self.nodes : 3)))",
-        message: "must leave nodes in as many zones as there are copies, or in all zones; give more zones a group, or take them out of spec.zones",
+        message: "must place nodes in at least replicationFactor zones, or in all zones; add \
+            groups for more zones, or remove zones from spec.zones",
         got: None,
         check: Check::Spec(covers_zones),
     },
     Rule {
         field: "leaderZones",
         cel: "!has(self.leaderZones) || size(self.leaderZones) <= 20",
-        message: "must name at most 20 zones",
+        message: "must list at most 20 zones",
         got: None,
         check: Check::Spec(|spec| {
             spec.leader_zones
@@ -338,7 +348,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "leaderZones",
         cel: "!has(self.leaderZones) || self.leaderZones.all(zone, has(self.zones) && zone in self.zones)",
-        message: "must name zones of spec.zones only; add the zone there, or mend its name here",
+        message: "each zone must be listed in spec.zones; add the zone there or correct its name",
         got: None,
         check: Check::Spec(|spec| {
             spec.leader_zones
@@ -350,7 +360,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "drainSeconds",
         cel: "!has(self.drainSeconds) || (self.drainSeconds >= 0 && self.drainSeconds <= 3600)",
-        message: "must be 0 to 3600",
+        message: "must be between 0 and 3600",
         got: None,
         check: Check::Spec(|spec| {
             spec.drain_seconds
@@ -360,7 +370,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "repair",
         cel: "!has(self.repair) || !has(self.repair.after) || self.repair.after.matches('^[0-9]{1,6}[smh]$')",
-        message: "must have a time such as 30s, 10m or 2h in after",
+        message: "after must be a duration such as 30s, 10m or 2h",
         got: None,
         check: Check::Spec(|spec| {
             let after = spec
@@ -373,7 +383,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "upgrade",
         cel: "!has(self.upgrade) || !has(self.upgrade.soak) || self.upgrade.soak.matches('^[0-9]{1,6}[smh]$')",
-        message: "must have a time such as 30s, 10m or 2h in soak",
+        message: "soak must be a duration such as 30s, 10m or 2h",
         got: None,
         check: Check::Spec(|spec| {
             let soak = spec
@@ -386,7 +396,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         field: "maintenance",
         cel: "!has(self.maintenance) || (size(self.maintenance.windows) >= 1 && size(self.maintenance.windows) <= 20)",
-        message: "must have 1 to 20 windows; leave maintenance out to let work begin at any time",
+        message: "must have 1 to 20 windows; omit spec.maintenance to allow maintenance at any \
+            time",
         got: None,
         check: Check::Spec(|spec| {
             let count = spec
@@ -400,7 +411,7 @@ pub const RULES: &[Rule] = &[
         field: "maintenance",
         cel: "!has(self.maintenance) || self.maintenance.windows.all(window, !has(window.days) || \
               (size(window.days) >= 1 && size(window.days) <= 7))",
-        message: "must have windows with 1 to 7 days; leave days out for all",
+        message: "days must list 1 to 7 days; omit days for a daily window",
         got: None,
         check: Check::Spec(|spec| {
             let fits = |window: &MaintenanceWindow| {
@@ -414,7 +425,7 @@ pub const RULES: &[Rule] = &[
         field: "maintenance",
         cel: "!has(self.maintenance) || self.maintenance.windows.all(window, \
               window.start.matches('^([01][0-9]|2[0-3]):[0-5][0-9]$'))",
-        message: "must have windows with a time of the day in UTC for start, such as 02:30 or 22:00",
+        message: "start must be a time of day in UTC, such as 02:30 or 22:00",
         got: None,
         check: Check::Spec(|spec| {
             let fits = |window: &MaintenanceWindow| time_of_day(&window.start).is_some();
@@ -425,7 +436,7 @@ pub const RULES: &[Rule] = &[
         field: "maintenance",
         cel: "!has(self.maintenance) || self.maintenance.windows.all(window, \
               window.duration.matches('^([1-9][0-9]{0,2}m|1[0-3][0-9]{2}m|14[0-3][0-9]m|1440m|[1-9]h|1[0-9]h|2[0-4]h)$'))",
-        message: "must have windows of 1m to 24h in duration, such as 90m or 2h",
+        message: "duration must be between 1m and 24h, such as 90m or 2h",
         got: None,
         check: Check::Spec(|spec| {
             let fits = |window: &MaintenanceWindow| is_window_duration(&window.duration);
@@ -436,30 +447,30 @@ pub const RULES: &[Rule] = &[
         field: "tls",
         cel: "!has(self.tls) || !has(self.tls.certificateLife) || \
               self.tls.certificateLife.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
-        message: "must have a time of at least 1m in certificateLife, such as 90m or 2160h",
+        message: "certificateDuration must be a duration of at least 1m, such as 90m or 2160h",
         got: None,
         check: Check::Spec(|spec| {
             let tls = spec.tls.as_ref();
             tls.and_then(|tls| tls.certificate_life.as_deref())
-                .is_none_or(is_life)
+                .is_none_or(is_certificate_duration)
         }),
     },
     Rule {
         field: "tls",
         cel: "!has(self.tls) || !has(self.tls.caLife) || \
               self.tls.caLife.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
-        message: "must have a time of at least 1m in caLife, such as 2160h",
+        message: "caDuration must be a duration of at least 1m, such as 2160h",
         got: None,
         check: Check::Spec(|spec| {
             let tls = spec.tls.as_ref();
             tls.and_then(|tls| tls.ca_life.as_deref())
-                .is_none_or(is_life)
+                .is_none_or(is_certificate_duration)
         }),
     },
     Rule {
         field: "rebalance",
         cel: "!has(self.rebalance) || !has(self.rebalance.bytesPerSecond) || self.rebalance.bytesPerSecond >= 1",
-        message: "must have at least 1 for bytesPerSecond; to stop moves set paused: true",
+        message: "bytesPerSecond must be at least 1; to pause rebalancing, set paused: true",
         got: None,
         check: Check::Spec(|spec| {
             let rate = spec
@@ -473,7 +484,7 @@ pub const RULES: &[Rule] = &[
         field: "rebalance",
         cel: "!has(self.rebalance) || !has(self.rebalance.movesPerNode) || \
               (self.rebalance.movesPerNode >= 1 && self.rebalance.movesPerNode <= 64)",
-        message: "must have 1 to 64 for movesPerNode; to stop moves set paused: true",
+        message: "movesPerNode must be between 1 and 64; to pause rebalancing, set paused: true",
         got: None,
         check: Check::Spec(|spec| {
             let moves = spec
@@ -487,7 +498,7 @@ pub const RULES: &[Rule] = &[
         field: "background",
         cel: "!has(self.background) || !has(self.background.guaranteedSharePercent) || \
               (self.background.guaranteedSharePercent >= 1 && self.background.guaranteedSharePercent <= 100)",
-        message: "must have 1 to 100 for guaranteedSharePercent",
+        message: "guaranteedSharePercent must be between 1 and 100",
         got: None,
         check: Check::Spec(|spec| {
             let background = spec.background.as_ref();
@@ -499,7 +510,8 @@ pub const RULES: &[Rule] = &[
         field: "partitions",
         cel: "!has(self.partitions) || !has(self.partitions.maxBytes) || \
               string(self.partitions.maxBytes).matches('^([1-9][0-9]{5,14}|[1-9][0-9]{2,8}Ki|[1-9][0-9]{2,8}k|[1-9][0-9]{0,6}[MGT]i?)$')",
-        message: "must have at least 100k for maxBytes, as a number of bytes or a quantity such as 512Mi or 10Gi",
+        message: "maxBytes must be at least 100k, as a number of bytes or a quantity such as 512Mi \
+            or 10Gi",
         got: None,
         check: Check::Spec(|spec| {
             let bytes = spec
@@ -513,7 +525,8 @@ pub const RULES: &[Rule] = &[
         field: "storage",
         cel: "!has(self.storage) || !has(self.storage.size) || \
               string(self.storage.size).matches('^([1-9][0-9]{7,14}|[1-9][0-9]{1,8}Mi|[1-9][0-9]{1,8}M|[1-9][0-9]{0,6}[GT]i?)$')",
-        message: "must have at least 10M for size, as a number of bytes or a quantity such as 512Mi or 10Gi",
+        message: "size must be at least 10M, as a number of bytes or a quantity such as 512Mi or \
+            10Gi",
         got: None,
         check: Check::Spec(|spec| {
             let size = spec
@@ -527,7 +540,8 @@ pub const RULES: &[Rule] = &[
         field: "storage",
         cel: "!has(self.storage) || !has(self.storage.growth) || \
               string(self.storage.growth.limit).matches('^([1-9][0-9]{7,14}|[1-9][0-9]{1,8}Mi|[1-9][0-9]{1,8}M|[1-9][0-9]{0,6}[GT]i?)$')",
-        message: "must have at least 10M for growth.limit, as a number of bytes or a quantity such as 512Mi or 100Gi",
+        message: "growth.limit must be at least 10M, as a number of bytes or a quantity such as \
+            512Mi or 100Gi",
         got: None,
         check: Check::Spec(|spec| growth(spec).is_none_or(|growth| is_volume_size(&growth.limit))),
     },
@@ -538,7 +552,7 @@ pub const RULES: &[Rule] = &[
               (!string(self.storage.size).matches('^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$') || \
               quantity(string(self.storage.growth.limit)).compareTo(quantity(string(self.storage.size))) >= 0) : \
               quantity(string(self.storage.growth.limit)).compareTo(quantity('10Gi')) >= 0)",
-        message: "must have a growth.limit of at least size, which is 10Gi where it is left out",
+        message: "growth.limit must not be less than size, which defaults to 10Gi",
         got: None,
         check: Check::Spec(|spec| {
             let limit = growth(spec).and_then(|growth| growth.limit.get());
@@ -551,7 +565,7 @@ pub const RULES: &[Rule] = &[
         field: "storage",
         cel: "!has(self.storage) || !has(self.storage.growth) || !has(self.storage.growth.at) || \
               (self.storage.growth.at >= 50 && self.storage.growth.at <= 95)",
-        message: "must have 50 to 95 percent for growth.at",
+        message: "growth.at must be between 50 and 95 (percent)",
         got: None,
         check: Check::Spec(|spec| {
             let at = growth(spec).and_then(|growth| growth.at);
@@ -562,7 +576,8 @@ pub const RULES: &[Rule] = &[
         field: "storage",
         cel: "!has(self.storage) || !has(self.storage.growth) || !has(self.storage.growth.step) || \
               self.storage.growth.step.matches('^([1-9][0-9]?%|100%|[1-9][0-9]{7,14}|[1-9][0-9]{1,8}Mi|[1-9][0-9]{1,8}M|[1-9][0-9]{0,6}[GT]i?)$')",
-        message: "must have 1% to 100% for growth.step, or at least 10M, as a number of bytes or a quantity such as 512Mi or 10Gi",
+        message: "growth.step must be a percentage from 1% to 100%, or at least 10M as a number of \
+            bytes or a quantity such as 512Mi or 10Gi",
         got: None,
         check: Check::Spec(|spec| {
             let step = growth(spec).and_then(|growth| growth.step.as_ref());
@@ -579,7 +594,7 @@ pub const RULES: &[Rule] = &[
               (!has(oldSelf.storage) || !has(oldSelf.storage.size) || \
               !string(oldSelf.storage.size).matches('^[0-9]{1,15}(Ki|Mi|Gi|Ti|k|M|G|T)?$') || \
               quantity('10Gi').compareTo(quantity(string(oldSelf.storage.size))) >= 0)",
-        message: "must not have a smaller size than before, which is 10Gi where it is left out: volumes can only grow",
+        message: "size, which defaults to 10Gi, cannot be reduced: volumes can only grow",
         got: None,
         check: Check::Change(|new, old| {
             let sizes = volume_size(new).zip(volume_size(old));
@@ -590,7 +605,7 @@ pub const RULES: &[Rule] = &[
         field: "storage",
         cel: "(has(self.storage) && has(self.storage.className) ? self.storage.className : '') == \
               (has(oldSelf.storage) && has(oldSelf.storage.className) ? oldSelf.storage.className : '')",
-        message: "must keep its className: volumes can't change their class; make a new cluster and copy the data",
+        message: "className cannot be changed; create a new cluster and copy the data",
         got: None,
         check: Check::Change(|new, old| class_name(new) == class_name(old)),
     },
@@ -598,7 +613,8 @@ pub const RULES: &[Rule] = &[
         field: "nodes",
         cel: "has(self.replicationFactor) || self.nodes >= (has(oldSelf.replicationFactor) ? oldSelf.replicationFactor : \
               (oldSelf.nodes < 3 ? oldSelf.nodes : 3))",
-        message: "must not be less than the number of copies that the cluster keeps; say with replicationFactor how many it should keep",
+        message: "must not be less than the current replication factor; to scale further down, \
+            lower spec.replicationFactor too",
         got: Some(GOT_NODES),
         check: Check::Change(|new, old| {
             new.replication_factor.is_some() || new.nodes >= old.replication_factor()
@@ -609,16 +625,16 @@ pub const RULES: &[Rule] = &[
 const GOT_NODES: Got = Got {
     format: "%d",
     cel: "self.nodes",
-    here: |spec| spec.nodes.to_string(),
+    rust: |spec| spec.nodes.to_string(),
 };
 const GOT_FACTOR: Got = Got {
     format: "%d",
     cel: "self.replicationFactor",
-    here: |spec| spec.replication_factor().to_string(),
+    rust: |spec| spec.replication_factor().to_string(),
 };
 
 impl<S> Rule<S> {
-    /// The rule for the API server.
+    /// Returns the rule in the form that the API server evaluates.
     #[must_use]
     pub fn to_cel(&self) -> ValidationRule {
         let text = self.message.replace('\'', "\\'");
@@ -636,7 +652,7 @@ impl<S> Rule<S> {
 
     fn violation(&self, spec: &S) -> Violation {
         let message = match &self.got {
-            Some(got) => format!("{}, got {}", self.message, (got.here)(spec)),
+            Some(got) => format!("{}, got {}", self.message, (got.rust)(spec)),
             None => self.message.to_owned(),
         };
         let reason = match self.check {
@@ -651,13 +667,13 @@ impl<S> Rule<S> {
     }
 }
 
-/// Every rule that `new` breaks, by itself or as a change from `old`.
+/// Returns the violations of `new`, including those of the change from `old`.
 #[must_use]
 pub fn violations(new: &KvClusterSpec, old: Option<&KvClusterSpec>) -> Vec<Violation> {
     broken(RULES, new, old)
 }
 
-/// Of these rows those that `new` breaks, by itself or as a change from `old`.
+/// Returns the violations of the given rules by `new`, including those of the change from `old`.
 #[must_use]
 pub fn broken<S>(rules: &[Rule<S>], new: &S, old: Option<&S>) -> Vec<Violation> {
     let breaks = |rule: &&Rule<S>| match rule.check {
@@ -671,10 +687,11 @@ pub fn broken<S>(rules: &[Rule<S>], new: &S, old: Option<&S>) -> Vec<Violation> 
         .collect()
 }
 
-/// At least a minute: shorter-lived certificates end before every node has the next one.
-fn is_life(text: &str) -> bool {
-    const LEAST: std::time::Duration = std::time::Duration::from_secs(60);
-    !text.starts_with('0') && duration(text).is_some_and(|life| life >= LEAST)
+/// Requires at least one minute, because a certificate must not expire before every node has
+/// received its successor.
+fn is_certificate_duration(text: &str) -> bool {
+    const MINIMUM: std::time::Duration = std::time::Duration::from_secs(60);
+    !text.starts_with('0') && duration(text).is_some_and(|validity| validity >= MINIMUM)
 }
 
 fn windows(spec: &KvClusterSpec) -> &[MaintenanceWindow] {
@@ -682,7 +699,7 @@ fn windows(spec: &KvClusterSpec) -> &[MaintenanceWindow] {
     maintenance.map_or(&[], |maintenance| &maintenance.windows)
 }
 
-/// A minute to a day, in minutes or hours.
+/// Requires one minute to one day, written in minutes or hours.
 fn is_window_duration(text: &str) -> bool {
     let is_plain = !text.starts_with('0') && !text.ends_with('s');
     let fits = |time: std::time::Duration| (60..=86_400).contains(&time.as_secs());
@@ -690,9 +707,10 @@ fn is_window_duration(text: &str) -> bool {
 }
 
 const NAME_MESSAGE: &str =
-    "must be a DNS label of at most 40 characters: a-z, 0-9 and '-', a letter first, no '-' last";
+    "must be a DNS label of at most 40 characters: lowercase letters, digits or '-', starting with \
+     a letter and not ending with '-'";
 
-/// The rule on `metadata.name`; it stands at the root of the object.
+/// Returns the rule for `metadata.name`, which belongs at the root of the schema.
 #[must_use]
 pub fn name_rule() -> ValidationRule {
     ValidationRule {
@@ -702,7 +720,7 @@ pub fn name_rule() -> ValidationRule {
     }
 }
 
-/// What is wrong with a cluster's name.
+/// Validates the name of a cluster.
 #[must_use]
 pub fn name_violation(name: &str) -> Option<Violation> {
     let fits = name.len() <= NAME_CHARS_MAX
@@ -723,7 +741,7 @@ fn class_name(spec: &KvClusterSpec) -> &str {
         .unwrap_or_default()
 }
 
-/// Of each node's volume, in bytes; none if it is no size.
+/// Returns the size of each volume in bytes, or `None` if the size cannot be parsed.
 fn volume_size(spec: &KvClusterSpec) -> Option<u64> {
     let storage = spec.storage.as_ref();
     match storage.and_then(|storage| storage.size.as_ref()) {
@@ -736,7 +754,7 @@ fn growth(spec: &KvClusterSpec) -> Option<&Growth> {
     spec.storage.as_ref()?.growth.as_ref()
 }
 
-/// A part in percent, or a size.
+/// Accepts a percentage or a size.
 fn is_step(step: &str) -> bool {
     match step.strip_suffix('%') {
         Some(percent) => {
@@ -749,7 +767,7 @@ fn is_step(step: &str) -> bool {
     }
 }
 
-/// What the CEL of the size says, digit by digit.
+/// Accepts exactly what the regular expression in the CEL rule for `size` accepts.
 fn is_volume_size(size: &Bytes) -> bool {
     let text = match size {
         Bytes::Number(number) => number.to_string(),
@@ -774,7 +792,7 @@ fn groups(spec: &KvClusterSpec) -> &[NodeGroup] {
     spec.node_groups.as_deref().unwrap_or_default()
 }
 
-fn counted(spec: &KvClusterSpec) -> i64 {
+fn total_count(spec: &KvClusterSpec) -> i64 {
     groups(spec)
         .iter()
         .map(|group| i64::from(group.count.unwrap_or(0)))
@@ -785,7 +803,7 @@ fn has_zone(spec: &KvClusterSpec, zone: &String) -> bool {
     zones(spec).is_some_and(|zones| zones.contains(zone))
 }
 
-/// Groups that are all bound to zones must not leave copies without a zone of their own.
+/// If every group is pinned to a zone, the groups must cover enough zones to separate the replicas.
 fn covers_zones(spec: &KvClusterSpec) -> bool {
     let (groups, Some(zones)) = (groups(spec), zones(spec)) else {
         return true;
@@ -794,16 +812,17 @@ fn covers_zones(spec: &KvClusterSpec) -> bool {
         return true;
     }
     let has_nodes = |zone: &&String| {
-        let is_there = |group: &NodeGroup| {
+        let is_in_zone = |group: &NodeGroup| {
             group.zone.as_ref() == Some(*zone) && group.count.is_none_or(|count| count > 0)
         };
-        groups.iter().any(is_there)
+        groups.iter().any(is_in_zone)
     };
-    let copies = usize::try_from(spec.replication_factor()).unwrap_or(0);
-    zones.iter().filter(has_nodes).count() >= copies.min(zones.len())
+    let replicas = usize::try_from(spec.replication_factor()).unwrap_or(0);
+    zones.iter().filter(has_nodes).count() >= replicas.min(zones.len())
 }
 
-/// The shapes of the rule's regular expression: 100 kB and more.
+/// Accepts exactly what the regular expression in the CEL rule for `maxBytes` accepts: 100 kB or
+/// more.
 fn is_size(bytes: &Bytes) -> bool {
     let text = match bytes {
         Bytes::Number(number) => number.to_string(),

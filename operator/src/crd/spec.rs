@@ -1,4 +1,5 @@
-//! What a user writes. Every field says its unit and default: these sentences are `kubectl explain`.
+//! The spec of a `KvCluster`. The doc comments become the output of `kubectl explain`, so each
+//! field states its unit and default.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::status::KvClusterStatus;
 
-/// `spec.replicationFactor` where the spec has none and there are nodes enough.
+/// The default of `spec.replicationFactor`, if the cluster has enough nodes.
 pub const REPLICATION_FACTOR_DEFAULT: i32 = 3;
 
-/// What a cluster should be. Everything but `nodes` has a default.
+/// Desired state of the cluster. Only `nodes` is required.
 #[derive(CustomResource, Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[kube(
     group = "ringkv.dev",
@@ -29,53 +30,60 @@ pub const REPLICATION_FACTOR_DEFAULT: i32 = 3;
         label_selector_path = ".status.selector"
     ),
     derive = "PartialEq",
-    doc = "A cluster of nodes that hold DynamoDB-compatible tables, replicated over zones.",
-    printcolumn = r#"{"name":"Ready", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].status", "description":"Every node serves and every partition has a leader"}"#,
-    printcolumn = r#"{"name":"Nodes", "type":"string", "jsonPath":".status.nodesReady", "description":"Nodes that serve, of those wanted"}"#,
-    printcolumn = r#"{"name":"Version", "type":"integer", "jsonPath":".status.clusterVersion", "description":"Version of the formats that nodes write"}"#,
-    printcolumn = r#"{"name":"Zones", "type":"integer", "jsonPath":".status.zones", "description":"Number of zones that nodes are in"}"#,
-    printcolumn = r#"{"name":"Plan", "type":"string", "jsonPath":".status.plan.step", "description":"What is being done; nothing where it is empty"}"#,
-    printcolumn = r#"{"name":"Reason", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].reason", "description":"Why it is ready or not"}"#,
-    printcolumn = r#"{"name":"Age", "type":"date", "jsonPath":".metadata.creationTimestamp", "description":"Time since the cluster was made"}"#
+    doc = "A cluster of nodes that store DynamoDB-compatible tables, replicated across zones.",
+    printcolumn = r#"{"name":"Ready", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].status", "description":"Whether every node is serving and every partition has a leader"}"#,
+    printcolumn = r#"{"name":"Nodes", "type":"string", "jsonPath":".status.nodesReady", "description":"Serving nodes out of desired nodes"}"#,
+    printcolumn = r#"{"name":"Version", "type":"integer", "jsonPath":".status.clusterVersion", "description":"Version of the data formats that nodes write"}"#,
+    printcolumn = r#"{"name":"Zones", "type":"integer", "jsonPath":".status.zones", "description":"Number of zones that contain nodes"}"#,
+    printcolumn = r#"{"name":"Plan", "type":"string", "jsonPath":".status.plan.step", "description":"Current step of the change in progress, if any"}"#,
+    printcolumn = r#"{"name":"Reason", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].reason", "description":"Reason of the Ready condition"}"#,
+    printcolumn = r#"{"name":"Age", "type":"date", "jsonPath":".metadata.creationTimestamp", "description":"Time since the cluster was created"}"#
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KvClusterSpec {
-    /// Number of nodes, 1 to 1000. Three survive the loss of one. Has no default. Changing it scales the cluster while it serves;
-    /// not below `replicationFactor`, whose default follows `nodes` up but not down.
+    /// Number of nodes, from 1 to 1000. A cluster of three nodes tolerates the loss of one.
+    /// Changing this value scales the cluster without downtime. It cannot be less than the
+    /// replication factor; scaling down never lowers the replication factor implicitly. Required.
     pub nodes: i32,
 
-    /// Number of copies of every item, each on another node and in another zone while zones suffice; 1 to 7, at most `nodes`.
-    /// A write is acknowledged when most of them have it on disk. Default: 3, or `nodes` where there are fewer.
+    /// Number of replicas of each item, from 1 to 7 and at most `nodes`. Replicas are placed on
+    /// different nodes, and in different zones if there are enough. A write is acknowledged once a
+    /// majority of replicas has it on disk. Default: 3, or `nodes` if that is less.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i32>,
 
-    /// Names of the zones that nodes are dealt to evenly; 1 to 20, each a DNS label, none twice. Default: a, b and c on the
-    /// local platform; on Kubernetes none: all copies may lie in one zone. Nodes in a zone that is taken out are replaced by nodes in
-    /// the others; where `zones` is taken out as a whole, nodes stay where they are.
+    /// Zones across which nodes are spread evenly: 1 to 20 unique DNS labels. Removing a zone
+    /// replaces its nodes with nodes in the remaining zones. Removing the whole field leaves
+    /// existing nodes where they are. Default: none on Kubernetes, so all replicas may be in one
+    /// zone; a, b and c on the local platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20), inner(length(max = 63)))]
     pub zones: Option<Vec<String>>,
 
-    /// Kinds of nodes, at most 20. Default: one group, `default`, of all nodes.
+    /// Groups of nodes with their own weight, zone or resources. Maximum: 20 groups. Default: one
+    /// group named `default` that contains all nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20))]
     pub node_groups: Option<Vec<NodeGroup>>,
 
-    /// Zones that partitions' leaders are kept in while a replica there is healthy; at most 20, of `zones`. Default: all.
+    /// Preferred zones for partition leaders. A partition's leader is in one of these zones as long
+    /// as it has a healthy replica there. At most 20 entries, each listed in `zones`. Default: all
+    /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20), inner(length(max = 63)))]
     pub leader_zones: Option<Vec<String>>,
 
-    /// Seconds for which a node that is told to stop serves on, so that clients find the others; 0 to 3600. A node
-    /// takes it from its start. Default: 10.
+    /// Number of seconds that a node keeps serving after it is told to stop, so that clients can
+    /// switch to other nodes. From 0 to 3600. A change takes effect at each node's next start.
+    /// Default: 10.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_seconds: Option<i32>,
 
-    /// When nodes that are gone are replaced.
+    /// Automatic replacement of failed nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repair: Option<Repair>,
 
-    /// How fast data moves between nodes.
+    /// Limits on moving data between nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<Rebalance>,
 
@@ -83,187 +91,198 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub background: Option<Background>,
 
-    /// When partitions split.
+    /// Partition size limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<Partitions>,
 
-    /// What planned restarts may do.
+    /// Disruption allowed during planned restarts and evictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disruption: Option<Disruption>,
 
-    /// When planned work that disrupts may begin. Default: at any time.
+    /// Windows in which disruptive planned work may start. Default: at any time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
 
-    /// What becomes of disks.
+    /// Size, class and retention of the nodes' volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
 
-    /// How a newer version of the data plane is taken into use.
+    /// Activation of a new version after an upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<Upgrade>,
 
-    /// Any text of at most 64 characters, such as a time: changing it restarts all nodes, one by one. Has no default.
+    /// Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all
+    /// nodes, one at a time. Default: unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub restarted_at: Option<String>,
 
-    /// Whom the DynamoDB API serves. Default: on the local platform everyone on this machine; on Kubernetes who has the keys of the
-    /// Secret `<cluster>-credentials`, which the operator makes.
+    /// Authentication for the DynamoDB API. Default: on Kubernetes, the access keys that the
+    /// operator generates in the Secret `<cluster>-credentials`; on the local platform, no
+    /// authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
 
-    /// The certificates by which nodes and the operator know each other.
+    /// Certificates for mutual TLS among the nodes and the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
-    /// CPU and memory of each node, as a container has them, where its group says nothing. Default: none asked for, no limit. The local
-    /// platform gives no heed to them but restarts nodes when they change.
+    /// CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes.
+    /// The local platform does not enforce these values. Default: no requests and no limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 
-    /// The image that nodes run, at most 512 characters; on Kubernetes only. One without a tag, or with the tag `latest`, is pulled at each
-    /// start, which may bring another build. Default: the one that the operator came with.
+    /// Container image of the nodes, at most 512 characters. An image without a tag or with the tag
+    /// `latest` is pulled at every start, so nodes may run different builds. Kubernetes only.
+    /// Default: the operator's node image (`nodeImage` in the Helm chart).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     pub image: Option<String>,
 
-    /// The Service that clients use, named like the cluster; on Kubernetes only.
+    /// Client Service, which has the same name as the cluster. Kubernetes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
 
-    /// What pods have beside what the operator gives them; on Kubernetes only.
+    /// Additions to the pod template of the nodes. Kubernetes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<Pod>,
 
-    /// How monitoring finds the nodes; on Kubernetes only.
+    /// Discovery of the nodes by monitoring systems. Kubernetes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub monitoring: Option<Monitoring>,
 }
 
-/// How monitoring finds the nodes.
+/// Discovery of the nodes by monitoring systems.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Monitoring {
-    /// Whether the Service `<cluster>-nodes` has the annotations `prometheus.io/scrape`, `port` and `path`, by which many installations
-    /// of Prometheus find what they scrape, each node by itself. A change restarts nothing. Default: false.
+    /// Whether to add the annotations `prometheus.io/scrape`, `prometheus.io/port` and
+    /// `prometheus.io/path` to the Service `<cluster>-nodes`, so that Prometheus can discover and
+    /// scrape each node. A change restarts no nodes. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<bool>,
 }
 
-/// The Service that clients use.
+/// Settings of the client Service.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Service {
-    /// How it can be reached: `ClusterIP` from within, `NodePort`, or `LoadBalancer`. Default: ClusterIP.
+    /// Type of the Service: `ClusterIP`, `NodePort` or `LoadBalancer`. Default: ClusterIP.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub type_: Option<ServiceType>,
-    /// Annotations that it gets, as load balancers want them. Has no default.
+    /// Annotations for the Service, for example to configure a load balancer. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
-/// How a Service can be reached.
+/// Type of a Service.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum ServiceType {
-    /// From within the Kubernetes cluster.
+    /// Reachable only within the Kubernetes cluster.
     #[default]
     #[serde(rename = "ClusterIP")]
     ClusterIp,
-    /// On a port of every worker.
+    /// Reachable on a port of every Kubernetes node.
     NodePort,
-    /// By a load balancer.
+    /// Reachable through a load balancer.
     LoadBalancer,
 }
 
-/// What pods have beside what the operator gives them. A change restarts nodes one by one, but for one of `imagePullSecrets`.
+/// Additions to the pod template. Changing any field except `imagePullSecrets` restarts the nodes,
+/// one at a time.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Pod {
-    /// Secrets in the cluster's namespace that the image is pulled with, at most 20. A change restarts nothing: each node takes it from its
-    /// next start. Default: those that the chart names (`nodeImage.pullSecrets`), else those of the ServiceAccount.
+    /// Secrets in the cluster's namespace for pulling the image, at most 20. A change restarts no
+    /// nodes and takes effect at each node's next start. Default: `nodeImage.pullSecrets` from the
+    /// Helm chart, or else the pull Secrets of the ServiceAccount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20))]
     pub image_pull_secrets: Option<Vec<PullSecret>>,
-    /// Labels that each pod gets; those of the operator win. Has no default.
+    /// Additional labels for each pod. The operator's own labels take precedence. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub labels: Option<BTreeMap<String, String>>,
-    /// Annotations that each pod gets. Has no default.
+    /// Additional annotations for each pod. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
-    /// Labels that a worker must have. Has no default.
+    /// Labels that a Kubernetes node must have to run a pod. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node_selector: Option<BTreeMap<String, String>>,
-    /// Taints of workers that pods put up with. Has no default.
+    /// Tolerations of each pod, at most 50. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 50))]
     pub tolerations: Option<Vec<Toleration>>,
-    /// Where pods should run, as a pod has it, beside the zone and the wish for different workers, which the operator says: all of it
-    /// must hold. Has no default.
+    /// Affinity rules for each pod. They apply in addition to the operator's rules, which require
+    /// the node's zone and prefer different Kubernetes nodes. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub affinity: Option<Affinity>,
-    /// Name of the PriorityClass. Has no default.
+    /// Name of the pods' PriorityClass. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
-    /// Name of the ServiceAccount, whose token pods don't get. Default: `default`.
+    /// Name of the pods' ServiceAccount. Its token is not mounted. Default: `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub service_account_name: Option<String>,
 }
 
-/// A Secret with what a registry asks for.
+/// Reference to a Secret with registry credentials.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PullSecret {
-    /// Its name, at most 253 characters. Has no default.
+    /// Name of the Secret, at most 253 characters. Required.
     #[schemars(length(max = 253))]
     pub name: String,
 }
 
-/// Nodes of one kind.
+/// A set of nodes with the same configuration.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodeGroup {
-    /// Its name, a DNS label of at most 40 characters, none twice. Has no default.
+    /// Unique name of the group: a DNS label of at most 40 characters. Required.
     #[schemars(length(max = 40))]
     pub name: String,
-    /// Number of its nodes, from 0; all counts add up to `nodes`. One group may leave it out and takes what `nodes` leaves.
+    /// Number of nodes in the group, from 0 to 1000. The counts of all groups must add up to
+    /// `nodes`. Only one group may omit this field. Default: the remaining nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<i32>,
-    /// How much data each of its nodes bears, relative to other nodes; 1 to 1000. Default: 1.
+    /// Amount of data that each node of the group holds, relative to other nodes. From 1 to 1000.
+    /// Default: 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<i32>,
-    /// The zone of all its nodes, one of `zones`. Default: they are spread over all zones.
+    /// Zone of all nodes in the group. It must be listed in `zones`. Default: the nodes are spread
+    /// across all zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 63))]
     pub zone: Option<String>,
-    /// CPU and memory of each node, as a container has them; the local platform gives no heed to them but restarts nodes when they change.
+    /// CPU and memory of each node in the group. A change restarts these nodes. The local platform
+    /// does not enforce these values. Default: `spec.resources`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 }
 
-/// When nodes that are gone are replaced.
+/// Automatic replacement of failed nodes.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Repair {
-    /// How long a node must be gone until a new one takes its place, as `30s`, `10m` or `2h`. Default: 10m.
+    /// How long a node may be down before it is replaced, such as `30s`, `10m` or `2h`. Default:
+    /// 10m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub after: Option<String>,
 }
 
-/// How fast data moves between nodes.
+/// Limits on moving data between nodes.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Rebalance {
     /// Maximum rebalancing bandwidth per node, in bytes per second. Minimum: 1. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<i64>,
-    /// The most replicas that a node takes in at a time, 1 to 64. Default: what the data plane holds fit.
+    /// Maximum number of replicas that a node receives concurrently, from 1 to 64. Default: 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_per_node: Option<i32>,
-    /// Whether nothing moves for balance's sake for now. Default: false.
+    /// Whether to pause moves that only improve the balance. Drains continue. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
 }
@@ -279,7 +298,7 @@ pub struct Background {
     pub guaranteed_share_percent: Option<i32>,
 }
 
-/// When partitions split.
+/// Partition size limit.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Partitions {
@@ -290,13 +309,13 @@ pub struct Partitions {
     pub max_bytes: Option<Bytes>,
 }
 
-/// A number of bytes, plain or with a unit.
+/// A size, as a number of bytes or as a quantity.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 #[serde(untagged)]
 pub enum Bytes {
-    /// Bytes.
+    /// A number of bytes.
     Number(i64),
-    /// With one of the units Ki, Mi, Gi, Ti, k, M, G and T, or without.
+    /// An integer with an optional suffix: Ki, Mi, Gi, Ti, k, M, G or T.
     Text(String),
 }
 
@@ -311,7 +330,7 @@ impl JsonSchema for Bytes {
 }
 
 impl Bytes {
-    /// The number, if it is one.
+    /// Returns the size in bytes, or `None` if it is invalid.
     #[must_use]
     pub fn get(&self) -> Option<u64> {
         let text = match self {
@@ -336,38 +355,42 @@ impl Bytes {
     }
 }
 
-/// What planned restarts may do.
+/// Disruption allowed during planned restarts and evictions.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Disruption {
-    /// Whether partitions may be without a quorum while a node is restarted or evicted: with fewer than three copies the only way to
-    /// restart nodes, or to drain their workers. Default: false.
+    /// Whether partitions may lose their quorum, and become unavailable, while a node is restarted
+    /// or evicted. With fewer than three replicas, this is required to restart nodes or to drain
+    /// the Kubernetes nodes that they run on. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_unavailable: Option<bool>,
 }
 
-/// When planned work that disrupts may begin: restarts since the spec has changed, and the use of a newer version. Nothing else waits, nor do
-/// restarts that a person orders; a node whose restart has begun is finished.
+/// Windows in which disruptive planned work may start: restarts caused by a spec change, and the
+/// activation of a new version. Other work, including restarts that an administrator requests, does
+/// not wait. A restart that has begun is completed.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Maintenance {
-    /// The stretches of time, 1 to 20; it may begin while any of them is open. Has no default.
+    /// Maintenance windows, 1 to 20. Work may start while any of them is open. Required.
     #[schemars(length(max = 20))]
     pub windows: Vec<MaintenanceWindow>,
 }
 
-/// A stretch of time that comes again each week.
+/// A weekly recurring period.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MaintenanceWindow {
-    /// The days on which it opens, in UTC, of Mon, Tue, Wed, Thu, Fri, Sat and Sun; 1 to 7. Default: all.
+    /// Days on which the window opens, in UTC: 1 to 7 of Mon, Tue, Wed, Thu, Fri, Sat and Sun.
+    /// Default: every day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 7))]
     pub days: Option<Vec<Day>>,
-    /// When it opens, as `22:30`, in UTC. Has no default.
+    /// Time of day at which the window opens, in UTC, such as `22:30`. Required.
     #[schemars(length(max = 16))]
     pub start: String,
-    /// How long it stays open, over midnight too, 1m to 24h, as `90m` or `2h`. Has no default.
+    /// Length of the window, from 1m to 24h, such as `90m` or `2h`. It may extend past midnight.
+    /// Required.
     #[schemars(length(max = 16))]
     pub duration: String,
 }
@@ -392,7 +415,7 @@ pub enum Day {
 }
 
 impl Day {
-    /// The week, from Monday on.
+    /// All days, starting with Monday.
     pub const ALL: [Self; 7] = [
         Self::Mon,
         Self::Tue,
@@ -404,69 +427,76 @@ impl Day {
     ];
 }
 
-/// What becomes of disks.
+/// Size, class and retention of the nodes' volumes.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Storage {
-    /// `Retain`: the disk of a node that left is kept. `Delete`: it is deleted once the node is removed. Default: Retain.
+    /// Whether the volume of a removed node is kept (`Retain`) or deleted (`Delete`). Default:
+    /// Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<StoragePolicy>,
-    /// How large each node's volume is, as a quantity such as `10Gi`; it may grow but not shrink. A node refuses writes while less than
-    /// 256Mi of it, or 2 %, is free, and keeps as much for its log: below 1Gi next to nothing is left for data. On Kubernetes only. Default: 10Gi.
+    /// Size of each node's volume, as a quantity such as `10Gi`. It can be increased but not
+    /// decreased. A node rejects writes while less than 256Mi or 2% is free, and reserves the same
+    /// amount for its log, so a volume below 1Gi has almost no space for data. Kubernetes only.
+    /// Default: 10Gi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
-    /// When and how far a node's volume grows by itself; the StorageClass must allow expansion. On Kubernetes only. Default: it does not.
+    /// Automatic volume growth. The StorageClass must allow volume expansion. Kubernetes only.
+    /// Default: disabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth: Option<Growth>,
-    /// Name of the StorageClass of volumes that are made from now on, which can't be changed; at most 253 characters. On Kubernetes
-    /// only. Default: the default class there.
+    /// Name of the StorageClass for new volumes, at most 253 characters. Immutable. Kubernetes
+    /// only. Default: the default StorageClass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub class_name: Option<String>,
-    /// The id of an earlier cluster of this name whose volumes were kept: they are taken over with all their data. At most 64
-    /// characters. On Kubernetes only. Has no default.
+    /// ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts
+    /// those volumes with all their data. At most 64 characters. Kubernetes only. Default: unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub adopt: Option<String>,
 }
 
-/// When and how far a node's volume grows by itself. One that has grown stays as it is, whatever becomes of `size`.
+/// Automatic volume growth. A volume that has grown never shrinks back to `size`.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Growth {
-    /// How large a volume may become by itself, as a quantity such as `100Gi`; at least `size`. Has no default.
+    /// Maximum size to which a volume grows automatically, as a quantity such as `100Gi`. It must
+    /// not be less than `size`. Required.
     pub limit: Bytes,
-    /// How full a disk must be for its volume to grow, in percent, 50 to 95; one that refuses writes grows in any case. Default: 80.
+    /// Disk usage at which a volume grows, in percent, from 50 to 95. A volume also grows when its
+    /// node rejects writes for lack of space. Default: 80.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<i32>,
-    /// By how much it grows each time: a part of what it is as `25%`, 1 to 100, or a quantity as `10Gi`. Default: 25%.
+    /// Amount by which a volume grows each time: a percentage of its size from `1%` to `100%`, or a
+    /// quantity such as `10Gi`. Default: 25%.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub step: Option<String>,
 }
 
-/// What becomes of the disk of a node that left.
+/// Retention policy for the volume of a removed node.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum StoragePolicy {
-    /// It is kept for a person to judge.
+    /// The volume is kept until an administrator deletes it.
     #[default]
     Retain,
-    /// It is deleted.
+    /// The volume is deleted.
     Delete,
 }
 
-/// How a newer version of the data plane is taken into use.
+/// Activation of a new version after an upgrade.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Upgrade {
-    /// How long all nodes must have run the newer version until its formats are used, from when on the older can't come back; as
-    /// `30s`, `10m` or `2h`. Default: 10m.
+    /// How long all nodes must run a new version before its data formats are enabled, such as
+    /// `30s`, `10m` or `2h`. After that, the cluster cannot be downgraded. Default: 10m.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub soak: Option<String>,
 }
 
-/// A time as `30s`, `10m` or `2h`.
+/// Parses a duration such as `30s`, `10m` or `2h`.
 #[must_use]
 pub fn duration(text: &str) -> Option<std::time::Duration> {
     let unit = text.chars().next_back()?;
@@ -483,7 +513,7 @@ pub fn duration(text: &str) -> Option<std::time::Duration> {
     Some(std::time::Duration::from_secs(number * factor))
 }
 
-/// Seconds of the day of a time as `22:30`.
+/// Parses a time such as `22:30` into seconds after midnight.
 #[must_use]
 pub fn time_of_day(text: &str) -> Option<u64> {
     let (hours, minutes) = text.split_once(':')?;
@@ -495,43 +525,46 @@ pub fn time_of_day(text: &str) -> Option<u64> {
     Some(number(hours, 24)? * 3_600 + number(minutes, 60)? * 60)
 }
 
-/// Whom the DynamoDB API serves.
+/// Authentication for the DynamoDB API.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Auth {
-    /// `None`: any signature passes. `Secret`: requests are signed with keys of the Secret named in `secretName`, which the
-    /// local platform does not have. Has no default.
+    /// `None` accepts any signature. `Secret` requires requests to be signed with the access keys
+    /// in the Secret `secretName`, and is not available on the local platform. Required.
     pub mode: AuthMode,
-    /// Name of the Secret with the access keys, in the cluster's namespace; at most 253 characters. Needed with mode
-    /// `Secret`, refused with `None`. Has no default. Another pair of keys in it restarts all nodes, one by one; they accept the pair before
-    /// too, until another `restartedAt` restarts them again.
+    /// Name of the Secret with the access keys, in the cluster's namespace. At most 253 characters.
+    /// Required with mode `Secret`, and not allowed with mode `None`. Changing the keys in the
+    /// Secret restarts all nodes, one at a time. They also accept the previous keys until you
+    /// restart them again by changing `restartedAt`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub secret_name: Option<String>,
 }
 
-/// The certificates by which nodes and the operator know each other. All are renewed in the last third of their life, without a
-/// restart.
+/// Certificates for mutual TLS among the nodes and the operator. Each is renewed in the last third
+/// of its validity, without a restart.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Tls {
-    /// Any text of at most 64 characters, such as a time: changing it replaces the CA and all certificates while everything
-    /// serves. Has no default.
+    /// Arbitrary text of at most 64 characters, such as a timestamp. Changing it rotates the CA and
+    /// all certificates without downtime. Default: unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub rotated_at: Option<String>,
-    /// Name of a Secret in the cluster's namespace with the CA to use, in `ca.crt` and `ca.key`; at most 253 characters. Another CA
-    /// there takes the place of the one before while everything serves; one that can't be used is refused, and the one before
-    /// stays. `rotatedAt` and `caLife` then mean nothing. On Kubernetes only. Default: a CA that the operator makes.
+    /// Name of a Secret in the cluster's namespace that supplies the CA in `ca.crt` and `ca.key`.
+    /// At most 253 characters. Updating the Secret rotates the CA without downtime. An unusable CA
+    /// is rejected, and the previous one stays in use. If this field is set, `rotatedAt` and
+    /// `caDuration` are ignored. Kubernetes only. Default: the operator generates a CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub secret_name: Option<String>,
-    /// How long a certificate is good for, at least 1m, as `90m` or `2160h`; below an hour Kubernetes may take too long to bring the
-    /// next one to a node. Default: 8760h.
+    /// Validity of node and operator certificates, such as `90m` or `2160h`. Minimum: 1m. Below one
+    /// hour, Kubernetes may deliver a renewed certificate to a pod too late. Default: 8760h (one
+    /// year).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub certificate_life: Option<String>,
-    /// How long a CA is good for, at least 1m, as `2160h`. Default: 87600h.
+    /// Validity of a generated CA, such as `2160h`. Minimum: 1m. Default: 87600h (ten years).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub ca_life: Option<String>,
@@ -540,14 +573,14 @@ pub struct Tls {
 /// How requests are authenticated.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum AuthMode {
-    /// Any signature passes.
+    /// Any signature is accepted.
     None,
-    /// Keys come from a Secret.
+    /// Requests must be signed with access keys from a Secret.
     Secret,
 }
 
 impl KvClusterSpec {
-    /// The number of copies, default included.
+    /// Returns the replication factor, with the default applied.
     #[must_use]
     pub fn replication_factor(&self) -> i32 {
         self.replication_factor

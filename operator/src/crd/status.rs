@@ -1,4 +1,5 @@
-//! What the operator reports. Bounded: at most [`STATUS_NODES_MAX`] nodes, one row a condition type.
+//! The status of a `KvCluster`. Its size is bounded: it has at most [`STATUS_NODES_MAX`] nodes and
+//! one condition per type.
 
 use std::fmt;
 
@@ -6,75 +7,76 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// More nodes than this are counted, but not listed.
+/// The maximum number of nodes that a status lists. Further nodes are only counted.
 pub const STATUS_NODES_MAX: usize = 100;
 
-/// What is known of a cluster, as of the last look at it.
+/// Most recently observed state of the cluster.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KvClusterStatus {
-    /// The `metadata.generation` that this status was made for.
+    /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The cluster's identity, chosen before its nodes were told of it; it never changes.
+    /// Unique ID of the cluster. It is assigned before the nodes start and never changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// Version of the formats and commands that all nodes write.
+    /// Version of the data formats and commands that all nodes write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<u32>,
-    /// Number of nodes that exist, whatever their state.
+    /// Number of existing nodes, in any state.
     pub replicas: i32,
-    /// Label selector of the nodes' pods, for `kubectl scale` and autoscalers; on Kubernetes only.
+    /// Label selector of the nodes' pods, for `kubectl scale` and autoscalers. Kubernetes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// Number of nodes that serve.
+    /// Number of serving nodes.
     pub nodes_up: i32,
-    /// Number of nodes that serve, and of those that are wanted, as `3/3`.
+    /// Number of serving nodes and desired nodes, such as `3/3`.
     pub nodes_ready: String,
-    /// Number of zones that nodes are in.
+    /// Number of zones that contain nodes.
     pub zones: i32,
-    /// What is being done now; left out while nothing is.
+    /// The change in progress. Omitted if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanStatus>,
     /// Global indexes that are being built, at most 100. Omitted while there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub index_builds: Vec<IndexBuildStatus>,
-    /// A newer version that all nodes run and whose formats are not used yet; left out while there is none.
+    /// A new version that all nodes run but that is not enabled yet. Omitted if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upgrade: Option<UpgradeStatus>,
-    /// Where clients reach the cluster; any endpoint serves any request.
+    /// Client endpoints. Any endpoint can serve any request.
     pub endpoints: Vec<Endpoint>,
-    /// The nodes by id, at most 100 of them.
+    /// The first 100 nodes, ordered by ID.
     pub nodes: Vec<NodeStatus>,
-    /// Ready, Progressing, Degraded, DataLost, HotKey and SplitsBlocked, on Kubernetes RestartPending too, as the Kubernetes API conventions have them.
+    /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
+    /// and, on Kubernetes, RestartPending.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
-/// What is being done, rounded: a status is written on change only.
+/// Progress of a change. Numbers are rounded to limit status updates.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlanStatus {
-    /// The step under way, in words.
+    /// Description of the current step.
     pub step: String,
-    /// Names of nodes that come, at most 20.
+    /// Names of joining nodes, at most 20.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joining: Vec<String>,
-    /// Names of nodes that go, at most 20.
+    /// Names of leaving nodes, at most 20.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub leaving: Vec<String>,
-    /// Number of partitions whose replicas are not yet where they should be.
+    /// Number of partitions whose replicas still have to move.
     pub moves_left: u64,
-    /// Bytes of replicas moved so far.
+    /// Bytes of replica data moved so far.
     pub bytes_done: u64,
-    /// Bytes of replicas that are still to be moved.
+    /// Bytes of replica data left to move.
     pub bytes_left: u64,
-    /// Bytes a second that move now.
+    /// Current rate of the moves, in bytes per second.
     pub bytes_per_second: u64,
-    /// Seconds until the moves are done at this rate; left out while nothing moves.
+    /// Estimated seconds left at the current rate. Omitted while no data is moving.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub eta_seconds: Option<u64>,
-    /// What the step waits for, if it can't go on; left out otherwise.
+    /// Reason why the step cannot proceed. Omitted if it is not waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting_for: Option<String>,
 }
@@ -96,79 +98,86 @@ pub struct IndexBuildStatus {
     pub eta_seconds: Option<u64>,
 }
 
-/// A version that is not in use yet.
+/// A version that is not enabled yet.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UpgradeStatus {
-    /// The version that all nodes can write.
+    /// Cluster version that all nodes support.
     pub version: u32,
-    /// Since when all of them can; its formats are used `spec.upgrade.soak` later.
+    /// Time since which all nodes support the version. It is enabled `spec.upgrade.soak` later.
     pub since: k8s_openapi::apimachinery::pkg::apis::meta::v1::Time,
 }
 
-/// One way in.
+/// A client endpoint.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoint {
-    /// The protocol: `dynamodb`, the DynamoDB API over HTTP, or `grpc`, the native API.
+    /// Protocol: `dynamodb` for the DynamoDB API over HTTP, or `grpc` for the native API.
     pub name: String,
-    /// The node that listens there, where the endpoint is a node's own.
+    /// Name of the node, if the endpoint belongs to a single node.
     pub node: String,
-    /// The URL to give to a client, as `http://127.0.0.1:8000`.
+    /// URL for clients, such as `http://127.0.0.1:8000`.
     pub url: String,
 }
 
-/// One node.
+/// Status of one node.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     /// Name of the object that runs the node, `<cluster>-<id>`.
     pub name: String,
-    /// The node's id, which is never used for another node.
+    /// ID of the node. IDs are never reused.
     pub id: u64,
-    /// The zone that it counts for.
+    /// Zone of the node.
     pub zone: String,
-    /// `Up`: it serves. `Starting`: its process runs but has not joined. `Unresponsive`: its process runs but does not answer.
-    /// `Joining`: it serves but holds no data yet. `Draining`: it serves and gives its data away. `Removed`: it has left.
-    /// `Stopping`: it was told to end. `Down`: no process runs. `Unknown`: can't be told.
+    /// State of the node. `Up`: serving. `Starting`: running but not yet joined. `Unresponsive`:
+    /// running but not responding. `Joining`: serving but holding no data yet. `Draining`: serving
+    /// while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting
+    /// down. `Down`: not running. `Unknown`: the state cannot be determined.
     pub state: NodeState,
-    /// URL of its DynamoDB API; left out until it has one.
+    /// URL of the node's DynamoDB API. Omitted until the node has an address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,
-    /// The fraction of the ring's positions whose first node it is, 0 to 1; shares add up to 1.
+    /// Fraction of the token ring for which this node is the first replica, from 0 to 1. The shares
+    /// of all nodes add up to 1.
     pub share: f64,
-    /// Number of partitions that it leads.
+    /// Number of partitions that the node leads.
     pub leaders: u64,
-    /// Number of partitions that it has a replica of.
+    /// Number of partition replicas on the node.
     pub partitions: u64,
-    /// How full the file system of its data is, in percent, in steps of five; left out until it has said.
+    /// Maximum number of partition replicas on the node. At this limit, its partitions cannot
+    /// split. Omitted until the node has started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replica_limit: Option<u32>,
+    /// Usage of the node's data file system, in percent, rounded to a multiple of 5. Omitted until
+    /// the node reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_used_percent: Option<u32>,
-    /// Process id, on the local platform while the process runs.
+    /// Process ID of a running node. Local platform only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pid: Option<u32>,
 }
 
-/// Where a node stands.
+/// State of a node.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum NodeState {
-    /// It serves.
+    /// The node is serving.
     Up,
-    /// Its process runs but has not joined the cluster.
+    /// The process is running but has not joined the cluster.
     Starting,
-    /// Its process runs and was up before, but does not answer.
+    /// The process is running and was up before, but does not respond.
     Unresponsive,
-    /// It serves but has no place on the ring yet.
+    /// The node is serving but has no tokens yet.
     Joining,
-    /// It gives its data away.
+    /// The node's data is moving to other nodes.
     Draining,
-    /// It has left the cluster for ever.
+    /// The node has left the cluster permanently.
     Removed,
-    /// It was told to end and has not yet.
+    /// The process is shutting down.
     Stopping,
-    /// No process runs.
+    /// The process is not running.
     Down,
-    /// The platform can't tell; never taken for dead.
+    /// The platform cannot determine the state. The node is never assumed to be dead.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! `KvTable`: what a user writes, and what the operator reports. These sentences are `kubectl explain`.
+//! The spec and status of a `KvTable`. The doc comments become the output of `kubectl explain`.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, ResourceExt};
@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::IndexBuildStatus;
 
-/// A table of a cluster. What is not said here, a table may have: indexes, streams, tags.
+/// Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes,
+/// streams and tags.
 #[derive(CustomResource, Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[kube(
     group = "ringkv.dev",
@@ -19,47 +20,52 @@ use super::IndexBuildStatus;
     category = "ringkv",
     status = "KvTableStatus",
     derive = "PartialEq",
-    doc = "A DynamoDB-compatible table of a KvCluster in the same namespace. It is made if it is missing, adopted if its keys are the same, and else left alone.",
-    printcolumn = r#"{"name":"Cluster", "type":"string", "jsonPath":".spec.clusterName", "description":"The KvCluster that it belongs to"}"#,
-    printcolumn = r#"{"name":"Table", "type":"string", "jsonPath":".status.tableName", "description":"Its name in the DynamoDB API"}"#,
-    printcolumn = r#"{"name":"Ready", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].status", "description":"The table is there, as declared, and serves"}"#,
-    printcolumn = r#"{"name":"Reason", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].reason", "description":"Why it is ready or not"}"#,
-    printcolumn = r#"{"name":"Drifted", "type":"string", "priority":1, "jsonPath":".status.conditions[?(@.type==\"Drifted\")].status", "description":"The table differs from what is declared"}"#,
-    printcolumn = r#"{"name":"Origin", "type":"string", "priority":1, "jsonPath":".status.origin", "description":"Whether it was made or adopted"}"#,
-    printcolumn = r#"{"name":"Age", "type":"date", "jsonPath":".metadata.creationTimestamp", "description":"Time since the KvTable was made"}"#
+    doc = "A DynamoDB-compatible table in a KvCluster of the same namespace. The operator creates \
+        a missing table, adopts an existing table with the same keys, and leaves a table with \
+        different keys unchanged.",
+    printcolumn = r#"{"name":"Cluster", "type":"string", "jsonPath":".spec.clusterName", "description":"KvCluster that holds the table"}"#,
+    printcolumn = r#"{"name":"Table", "type":"string", "jsonPath":".status.tableName", "description":"Name of the table in the DynamoDB API"}"#,
+    printcolumn = r#"{"name":"Ready", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].status", "description":"Whether the table exists with the declared keys and is serving"}"#,
+    printcolumn = r#"{"name":"Reason", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].reason", "description":"Reason of the Ready condition"}"#,
+    printcolumn = r#"{"name":"Drifted", "type":"string", "priority":1, "jsonPath":".status.conditions[?(@.type==\"Drifted\")].status", "description":"Whether the table differs from the spec"}"#,
+    printcolumn = r#"{"name":"Origin", "type":"string", "priority":1, "jsonPath":".status.origin", "description":"Whether the table was created or adopted"}"#,
+    printcolumn = r#"{"name":"Age", "type":"date", "jsonPath":".metadata.creationTimestamp", "description":"Time since the KvTable was created"}"#
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KvTableSpec {
-    /// Name of the `KvCluster`, in the same namespace, that the table is in; 1 to 40 characters. Has no default and can't be changed.
+    /// Name of the `KvCluster` that holds the table, in the same namespace. 1 to 40 characters.
+    /// Required and immutable.
     #[schemars(length(max = 40))]
     pub cluster_name: String,
 
-    /// Name of the table in the DynamoDB API: 3 to 255 of a-z, A-Z, 0-9, '_', '.' and '-'. Default: the name of the `KvTable`. Can't be
-    /// changed.
+    /// Name of the table in the DynamoDB API: 3 to 255 letters, digits, '_', '.' or '-'. Immutable.
+    /// Default: the name of the `KvTable`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 255))]
     pub table_name: Option<String>,
 
-    /// The primary key. Has no default and can't be changed: no table's can.
+    /// Primary key of the table. Required and immutable.
     pub keys: TableKeys,
 
-    /// How throughput is reckoned. Default: on demand for a table that is made; one that is adopted keeps what it has.
+    /// Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an
+    /// adopted table keeps its setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub billing: Option<TableBilling>,
 
-    /// Name of the attribute that holds the time, in seconds since 1970, at which an item expires; 1 to 255 characters. Default: none is set,
-    /// and one that is set otherwise stays.
+    /// Name of the attribute that holds an item's expiry time, in Unix seconds. 1 to 255
+    /// characters. Default: unset, which leaves the table's TTL setting unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 255))]
     pub time_to_live: Option<String>,
 
-    /// Whether nobody may delete the table until this is turned off. Default: off for a table that is made; one that is adopted keeps
-    /// what it has.
+    /// Whether requests to delete the table are rejected. Default: false for a new table; an
+    /// adopted table keeps its setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_protection: Option<bool>,
 
-    /// What becomes of the table when the `KvTable` is deleted: `Retain` leaves it, `Delete` deletes it with its data if the operator made it
-    /// for this very `KvTable`; an adopted one is always left. Default: Retain.
+    /// Effect of deleting the `KvTable`. `Retain` keeps the table. `Delete` deletes the table and
+    /// all its data if the operator created it for this `KvTable`. An adopted table is always kept.
+    /// Default: Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
 }
@@ -68,39 +74,41 @@ pub struct KvTableSpec {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TableKeys {
-    /// The partition key, by which items are spread. Has no default.
+    /// Partition key, which distributes items across partitions. Required.
     pub partition: TableKey,
-    /// The sort key, by which items of one partition key are ordered. Default: there is none.
+    /// Sort key, which orders the items that share a partition key. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sort: Option<TableKey>,
 }
 
-/// An attribute of a key.
+/// A key attribute.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TableKey {
-    /// Name of the attribute, 1 to 255 characters. Has no default.
+    /// Name of the attribute, 1 to 255 characters. Required.
     #[schemars(length(max = 255))]
     pub name: String,
-    /// Type of the attribute, which the API calls S, N or B: `String`, `Number` or `Binary`. Has no default.
+    /// Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API).
+    /// Required.
     #[serde(rename = "type")]
     pub type_: KeyType,
 }
 
-/// Type of an attribute of a key. In words: YAML 1.1, which kubectl reads, takes the API's `N` for `false`.
+/// Type of a key attribute. The names are spelled out because kubectl reads YAML 1.1, in which `N`
+/// means `false`.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum KeyType {
-    /// Text.
+    /// A string.
     #[default]
     String,
     /// A number.
     Number,
-    /// Bytes.
+    /// Binary data.
     Binary,
 }
 
 impl KeyType {
-    /// As the API writes it.
+    /// Returns the type's name in the DynamoDB API.
     pub const fn code(self) -> &'static str {
         match self {
             Self::String => "S",
@@ -110,81 +118,86 @@ impl KeyType {
     }
 }
 
-/// How throughput is reckoned.
+/// Billing mode and provisioned throughput.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TableBilling {
-    /// `PayPerRequest`: on demand. `Provisioned`: with the units below. Has no default.
+    /// `PayPerRequest` for on-demand capacity, or `Provisioned` with `readUnits` and `writeUnits`.
+    /// Required.
     pub mode: BillingMode,
-    /// Read units a second, 1 to 1000000000000; with `Provisioned` only, where it has no default.
+    /// Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`,
+    /// and not allowed otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_units: Option<i64>,
-    /// Write units a second, 1 to 1000000000000; with `Provisioned` only, where it has no default.
+    /// Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`,
+    /// and not allowed otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_units: Option<i64>,
 }
 
-/// Whether units are said beforehand.
+/// Billing mode of a table.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum BillingMode {
-    /// On demand.
+    /// On-demand capacity.
     #[default]
     PayPerRequest,
-    /// Units a second are set.
+    /// Provisioned capacity.
     Provisioned,
 }
 
-/// What becomes of a table whose `KvTable` is deleted.
+/// Effect of deleting a `KvTable` on its table.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 pub enum DeletionPolicy {
-    /// It stays.
+    /// The table is kept.
     #[default]
     Retain,
-    /// It goes with its data, if it was made for this `KvTable`.
+    /// The table and its data are deleted, if the table was created for this `KvTable`.
     Delete,
 }
 
-/// What is known of a table, as of the last look at it.
+/// Most recently observed state of the table.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct KvTableStatus {
-    /// The `metadata.generation` that this status was made for.
+    /// The `metadata.generation` that this status describes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// Name of the table in the DynamoDB API.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_name: Option<String>,
-    /// Status of the table as the DynamoDB API has it: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`; left out while there is none.
+    /// Status of the table in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`.
+    /// Omitted if the table does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_status: Option<String>,
-    /// Id of the table, never used for another one; left out while there is none.
+    /// ID of the table. IDs are never reused. Omitted if the table does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_id: Option<String>,
-    /// ARN of the table; left out while there is none.
+    /// ARN of the table. Omitted if the table does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_arn: Option<String>,
-    /// Where the table comes from: `Created` for this `KvTable`, or `Adopted`; left out until that is known.
+    /// Whether the table was `Created` for this `KvTable` or `Adopted`. Omitted until that is
+    /// known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<TableOrigin>,
     /// Global indexes that are being built on the table. Omitted while there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub index_builds: Vec<IndexBuildStatus>,
-    /// Ready and Drifted, as the Kubernetes API conventions have them.
+    /// Conditions of the table: Ready and Drifted.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
-/// Where a table comes from.
+/// Origin of a table.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum TableOrigin {
-    /// The operator made it for this `KvTable`.
+    /// The operator created the table for this `KvTable`.
     Created,
-    /// It was there.
+    /// The table already existed.
     Adopted,
 }
 
 impl KvTable {
-    /// Name of the table in the DynamoDB API.
+    /// Returns the name of the table in the DynamoDB API.
     #[must_use]
     pub fn table_name(&self) -> String {
         self.spec
@@ -193,7 +206,7 @@ impl KvTable {
             .unwrap_or_else(|| self.name_any())
     }
 
-    /// Whether the table goes with the `KvTable`.
+    /// Whether the deletion policy is `Delete`.
     #[must_use]
     pub fn is_deleting_table(&self) -> bool {
         self.spec.deletion_policy == Some(DeletionPolicy::Delete)

@@ -1,4 +1,5 @@
-//! What a `KvTable`'s spec must fulfil, in rows as those of [`super::rules`]. `tests/table_rules.rs` feeds CEL and checks with the same specs.
+//! The validation rules of a `KvTable`, in the same form as [`super::rules`].
+//! `tests/table_rules.rs` verifies that the CEL and Rust versions agree.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 
@@ -6,24 +7,25 @@ use super::condition::Reason;
 use super::rules::{self, Check, NAME_CHARS_MAX, Rule, Violation};
 use super::table::{BillingMode, KvTableSpec, TableBilling, TableKey};
 
-/// The longest name of an attribute.
+/// The maximum length of an attribute name.
 const ATTRIBUTE_CHARS_MAX: usize = 255;
-/// Units a second that the API takes.
+/// The maximum capacity units per second that the API accepts.
 const UNITS_MAX: i64 = 1_000_000_000_000;
 
-/// All rows. Order is that of complaints.
+/// All rules, in the order in which violations are reported.
 pub const RULES: &[Rule<KvTableSpec>] = &[
     Rule {
         field: "clusterName",
         cel: "size(self.clusterName) <= 40 && self.clusterName.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')",
-        message: "must be the name of a KvCluster: at most 40 of a-z, 0-9 and '-', a letter first, no '-' last",
+        message: "must be the name of a KvCluster: at most 40 lowercase letters, digits or '-', \
+            starting with a letter and not ending with '-'",
         got: None,
         check: Check::Spec(|spec| is_cluster_name(&spec.cluster_name)),
     },
     Rule {
         field: "tableName",
         cel: "!has(self.tableName) || self.tableName.matches('^[a-zA-Z0-9_.-]{3,255}$')",
-        message: "must be 3 to 255 of a-z, A-Z, 0-9, '_', '.' and '-'",
+        message: "must be 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-'",
         got: None,
         check: Check::Spec(|spec| spec.table_name.as_deref().is_none_or(is_table_name)),
     },
@@ -31,14 +33,14 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         field: "keys",
         cel: "size(self.keys.partition.name) >= 1 && size(self.keys.partition.name) <= 255 && \
               (!has(self.keys.sort) || (size(self.keys.sort.name) >= 1 && size(self.keys.sort.name) <= 255))",
-        message: "must have names of 1 to 255 characters",
+        message: "attribute names must be 1 to 255 characters long",
         got: None,
         check: Check::Spec(|spec| keys(spec).all(|key| is_attribute(&key.name))),
     },
     Rule {
         field: "keys",
         cel: "!has(self.keys.sort) || self.keys.sort.name != self.keys.partition.name",
-        message: "must have another attribute for sort than for partition",
+        message: "the sort key and the partition key must be different attributes",
         got: None,
         check: Check::Spec(|spec| {
             let sort = spec.keys.sort.as_ref();
@@ -49,7 +51,7 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         field: "billing",
         cel: "!has(self.billing) || self.billing.mode != 'Provisioned' || \
               (has(self.billing.readUnits) && has(self.billing.writeUnits))",
-        message: "must have readUnits and writeUnits when mode is Provisioned",
+        message: "readUnits and writeUnits are required when mode is Provisioned",
         got: None,
         check: Check::Spec(|spec| {
             spec.billing.is_none_or(|billing| {
@@ -61,7 +63,7 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         field: "billing",
         cel: "!has(self.billing) || self.billing.mode != 'PayPerRequest' || \
               (!has(self.billing.readUnits) && !has(self.billing.writeUnits))",
-        message: "must have neither readUnits nor writeUnits when mode is PayPerRequest",
+        message: "readUnits and writeUnits must be omitted when mode is PayPerRequest",
         got: None,
         check: Check::Spec(|spec| {
             spec.billing.is_none_or(|billing| {
@@ -74,7 +76,7 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         cel: "!has(self.billing) || \
               ((!has(self.billing.readUnits) || (self.billing.readUnits >= 1 && self.billing.readUnits <= 1000000000000)) && \
               (!has(self.billing.writeUnits) || (self.billing.writeUnits >= 1 && self.billing.writeUnits <= 1000000000000)))",
-        message: "must have 1 to 1000000000000 units",
+        message: "readUnits and writeUnits must be between 1 and 1000000000000",
         got: None,
         check: Check::Spec(|spec| {
             spec.billing
@@ -84,21 +86,21 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
     Rule {
         field: "timeToLive",
         cel: "!has(self.timeToLive) || (size(self.timeToLive) >= 1 && size(self.timeToLive) <= 255)",
-        message: "must be the name of an attribute, 1 to 255 characters",
+        message: "must be an attribute name of 1 to 255 characters",
         got: None,
         check: Check::Spec(|spec| spec.time_to_live.as_deref().is_none_or(is_attribute)),
     },
     Rule {
         field: "clusterName",
         cel: "self.clusterName == oldSelf.clusterName",
-        message: "must stay as it was: a table can't move to another cluster; make another KvTable",
+        message: "is immutable: a table cannot move to another cluster; create a new KvTable",
         got: None,
         check: Check::Change(|new, old| new.cluster_name == old.cluster_name),
     },
     Rule {
         field: "tableName",
         cel: "(has(self.tableName) ? self.tableName : '') == (has(oldSelf.tableName) ? oldSelf.tableName : '')",
-        message: "must stay as it was: a table can't get another name; make another KvTable",
+        message: "is immutable: a table cannot be renamed; create a new KvTable",
         got: None,
         check: Check::Change(|new, old| {
             let name = |spec: &KvTableSpec| spec.table_name.clone().unwrap_or_default();
@@ -108,22 +110,24 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
     Rule {
         field: "keys",
         cel: "self.keys == oldSelf.keys",
-        message: "must stay as they were: a table can't get other keys; make another KvTable and copy the data",
+        message: "is immutable: a table's keys cannot change; create a new KvTable and copy the \
+            data",
         got: None,
         check: Check::Change(|new, old| new.keys == old.keys),
     },
 ];
 
-/// Every rule that `new` breaks, by itself or as a change from `old`.
+/// Returns the violations of `new`, including those of the change from `old`.
 #[must_use]
 pub fn violations(new: &KvTableSpec, old: Option<&KvTableSpec>) -> Vec<Violation> {
     rules::broken(RULES, new, old)
 }
 
 const NAME_MESSAGE: &str =
-    "must have at least 3 characters where spec.tableName is left out, as names of tables have";
+    "must have at least 3 characters when it is used as the table name; use a longer name or set \
+     spec.tableName";
 
-/// The rule on `metadata.name`; it stands at the root of the object.
+/// Returns the rule for `metadata.name`, which belongs at the root of the schema.
 #[must_use]
 pub fn name_rule() -> ValidationRule {
     ValidationRule {
@@ -133,7 +137,7 @@ pub fn name_rule() -> ValidationRule {
     }
 }
 
-/// What is wrong with the name of a `KvTable`. The API server sees to what names of all objects must be.
+/// Validates the name of a `KvTable`. The API server enforces the general rules for object names.
 #[must_use]
 pub fn name_violation(name: &str, spec: &KvTableSpec) -> Option<Violation> {
     let is_short = spec.table_name.is_none() && name.chars().count() < 3;

@@ -1,4 +1,4 @@
-//! What the operator counts, in Prometheus' text format.
+//! The operator's metrics and their Prometheus text encoding.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use crate::metrics::Queue;
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
 
-/// All metrics of a process.
+/// All metrics of the operator process.
 #[derive(Clone, Debug)]
 pub struct Metrics(Arc<Inner>);
 
@@ -28,7 +28,7 @@ pub struct Metrics(Arc<Inner>);
 struct Inner {
     registry: Registry,
     reconciles: Family<Vec<(&'static str, &'static str)>, Counter>,
-    /// Not shown: they count among the failed.
+    /// Not exported. Panics also count as failed reconciles.
     panics: AtomicU64,
     seconds: Histogram,
     queue: Queue,
@@ -37,9 +37,9 @@ struct Inner {
     api_calls: Family<Vec<(&'static str, &'static str)>, Counter>,
     status_writes: Counter,
     clusters: Gauge,
-    /// At most one a type of condition of a cluster that is there.
+    /// At most one series per existing cluster and condition type.
     conditions: Family<Vec<(&'static str, String)>, Gauge>,
-    /// At most one a cluster that is there.
+    /// At most one series per existing cluster.
     volumes_grow: Family<Vec<(&'static str, String)>, Gauge>,
     table_reconciles: Family<Vec<(&'static str, &'static str)>, Counter>,
     tables: Gauge,
@@ -50,7 +50,7 @@ impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("ringkv_operator");
         let (reconciles, api_calls) = (Family::default(), Family::default());
-        // From 1 ms to 16 s.
+        // The buckets range from 1 ms to 16 s.
         let seconds = Histogram::new([0.001, 0.004, 0.016, 0.064, 0.25, 1.0, 4.0, 16.0]);
         let (queue_depth, queue_seconds) = (
             Gauge::default(),
@@ -58,67 +58,69 @@ impl Default for Metrics {
         );
         registry.register(
             "queue_depth",
-            "KvClusters that a round is due for and has not begun",
+            "Number of KvClusters waiting for a reconcile that is due",
             Clone::clone(&queue_depth),
         );
         registry.register(
             "queue_seconds",
-            "For how long rounds were due when they began",
+            "Time that KvClusters waited in the queue before a reconcile, in seconds",
             Clone::clone(&queue_seconds),
         );
         let (status_writes, clusters, is_leader) =
             (Counter::default(), Gauge::default(), Gauge::default());
         registry.register(
             "reconciles",
-            "Rounds of reconciliation by outcome: done, failed",
+            "Number of KvCluster reconciles, by outcome (done or failed)",
             Clone::clone(&reconciles),
         );
         registry.register(
             "reconcile_seconds",
-            "How long rounds take",
+            "Duration of KvCluster reconciles, in seconds",
             Clone::clone(&seconds),
         );
         registry.register(
             "api_calls",
-            "Requests to the API server by verb, kind and outcome",
+            "Number of requests to the Kubernetes API server, by verb, kind and outcome",
             Clone::clone(&api_calls),
         );
         registry.register(
             "status_writes",
-            "Changes of a status that were written",
+            "Number of status updates written to KvClusters and KvTables",
             Clone::clone(&status_writes),
         );
         registry.register(
             "clusters",
-            "KvClusters that are looked after",
+            "Number of KvClusters that this operator manages",
             Clone::clone(&clusters),
         );
         let conditions = Family::default();
         registry.register(
             "cluster_condition",
-            "Conditions of KvClusters by namespace, name and type: 1 True, 0 False",
+            "Status of each KvCluster condition, by namespace, name and type (1 if True, 0 if \
+             False)",
             Clone::clone(&conditions),
         );
         let volumes_grow = Family::default();
         registry.register(
             "cluster_volumes_grow",
-            "Whether all volumes of KvClusters grow by themselves when disks fill, by namespace and name: 1 yes, 0 no",
+            "Whether all volumes of a KvCluster can grow automatically, by namespace and name (1 \
+             or 0)",
             Clone::clone(&volumes_grow),
         );
         let (table_reconciles, tables) = (Family::default(), Gauge::default());
         registry.register(
             "table_reconciles",
-            "Looks at KvTables by outcome: done, failed",
+            "Number of KvTable reconciles, by outcome (done or failed)",
             Clone::clone(&table_reconciles),
         );
         registry.register(
             "tables",
-            "KvTables that are looked after",
+            "Number of KvTables that this operator manages",
             Clone::clone(&tables),
         );
         registry.register(
             "is_leader",
-            "1 while this process does the work, 0 while it stands by",
+            "Whether this process is the leader (1) or a standby (0)",
             Clone::clone(&is_leader),
         );
         Self(Arc::new(Inner {
@@ -142,54 +144,55 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// What waits for a round.
+    /// Returns the tracker of the reconcile queue.
     #[must_use]
     pub fn queue(&self) -> &Queue {
         &self.0.queue
     }
 
-    /// Counts the beginning of a cluster's round.
-    pub fn begun(&self, cluster: &ObjectRef<KvCluster>) {
+    /// Records the start of a cluster's reconcile.
+    pub fn reconcile_started(&self, cluster: &ObjectRef<KvCluster>) {
         let waited = self.0.queue.take(cluster, Instant::now());
         self.0.queue_seconds.observe(waited.as_secs_f64());
     }
 
-    /// Counts a round.
+    /// Records the outcome and the duration of a cluster's reconcile.
     pub fn reconciled(&self, outcome: &'static str, took: Duration) {
         let labels: Labels<1> = [("outcome", outcome)];
         self.0.reconciles.get_or_create(&labels.to_vec()).inc();
         self.0.seconds.observe(took.as_secs_f64());
     }
 
-    /// Counts a round that ended by a bug, as a failed one.
+    /// Records a reconcile that panicked, as a failed one.
     pub fn panicked(&self, took: Duration) {
         self.0.panics.fetch_add(1, Ordering::Relaxed);
         self.reconciled("failed", took);
     }
 
-    /// How many rounds ended by a bug; tests want none.
+    /// Returns the number of reconciles that panicked, for tests.
     #[must_use]
     pub fn panics(&self) -> u64 {
         self.0.panics.load(Ordering::Relaxed)
     }
 
-    /// Counts a request.
+    /// Counts a request to the API server.
     pub fn api_call(&self, verb: &'static str, kind: &'static str, outcome: &'static str) {
         let labels: Labels<3> = [("verb", verb), ("kind", kind), ("outcome", outcome)];
         self.0.api_calls.get_or_create(&labels.to_vec()).inc();
     }
 
-    /// Counts a change of a status.
+    /// Counts a status write.
     pub fn status_written(&self) {
         self.0.status_writes.inc();
     }
 
-    /// Notes that so many clusters have come, or gone where it is less than 0. Each namespace that is watched has its own.
-    pub fn add_clusters(&self, more: i64) {
-        self.0.clusters.inc_by(more);
+    /// Adjusts the number of managed clusters. It takes a delta because each watched namespace has
+    /// its own controller.
+    pub fn add_clusters(&self, delta: i64) {
+        self.0.clusters.inc_by(delta);
     }
 
-    /// Notes the conditions of a cluster.
+    /// Records the conditions of a cluster.
     pub fn set_conditions(&self, namespace: &str, name: &str, conditions: &[Condition]) {
         for type_ in ConditionType::OF_CLUSTERS {
             let mut labels = cluster_labels(namespace, name);
@@ -204,21 +207,21 @@ impl Metrics {
         }
     }
 
-    /// Notes whether all volumes of a cluster grow by themselves when disks fill.
-    pub fn set_growing(&self, namespace: &str, name: &str, is_growing: bool) {
+    /// Records whether all volumes of a cluster can grow automatically.
+    pub fn set_volumes_grow(&self, namespace: &str, name: &str, is_growing: bool) {
         let labels = cluster_labels(namespace, name);
         let gauge = self.0.volumes_grow.get_or_create(&labels);
         gauge.set(i64::from(is_growing));
     }
 
-    /// Tells of a cluster no more.
+    /// Removes the series of a deleted cluster.
     pub fn forget_cluster(&self, namespace: &str, name: &str) {
         self.set_conditions(namespace, name, &[]);
         let labels = cluster_labels(namespace, name);
         self.0.volumes_grow.remove(&labels);
     }
 
-    /// Counts a look at a `KvTable`.
+    /// Counts a reconcile of a `KvTable`.
     pub fn table_reconciled(&self, outcome: &'static str) {
         let labels: Labels<1> = [("outcome", outcome)];
         self.0
@@ -227,23 +230,23 @@ impl Metrics {
             .inc();
     }
 
-    /// The same of `KvTable`s.
-    pub fn add_tables(&self, more: i64) {
-        self.0.tables.inc_by(more);
+    /// Adjusts the number of managed tables by a delta.
+    pub fn add_tables(&self, delta: i64) {
+        self.0.tables.inc_by(delta);
     }
 
-    /// Notes whether this process does the work.
+    /// Records whether this process is the leader.
     pub fn set_leader(&self, is_leader: bool) {
         self.0.is_leader.set(i64::from(is_leader));
     }
 
-    /// All of it as text.
+    /// Encodes all metrics in the Prometheus text format.
     #[must_use]
     pub fn text(&self) -> String {
         let depth = i64::try_from(self.0.queue.depth(Instant::now())).unwrap_or(i64::MAX);
         self.0.queue_depth.set(depth);
         let mut text = String::new();
-        // Writing into a string can't fail.
+        // Writing to a string cannot fail.
         let _ = encode(&mut text, &self.0.registry);
         text
     }
@@ -261,7 +264,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_counted_is_told() {
+    fn encodes_recorded_values() {
         let metrics = Metrics::default();
         metrics.reconciled("done", Duration::from_millis(5));
         metrics.api_call("apply", "Service", "ok");
@@ -280,9 +283,9 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_told_of_as_long_as_it_is_there() {
+    fn exports_a_cluster_until_it_is_deleted() {
         let metrics = Metrics::default();
-        metrics.set_growing("there", "rides", true);
+        metrics.set_volumes_grow("there", "rides", true);
         let grow = "ringkv_operator_cluster_volumes_grow{namespace=\"there\",name=\"rides\"} 1";
         assert!(metrics.text().contains(grow), "{}", metrics.text());
         let ready = |holds| {
@@ -304,8 +307,8 @@ mod tests {
             let text = metrics.text();
             assert!(text.contains(&line(value)), "{text}");
         }
-        assert!(!metrics.text().contains("Degraded"), "nobody has said so");
+        assert!(!metrics.text().contains("Degraded"), "the condition was never set");
         metrics.forget_cluster("there", "rides");
-        assert!(!metrics.text().contains("rides"), "it is gone");
+        assert!(!metrics.text().contains("rides"), "the cluster was deleted");
     }
 }

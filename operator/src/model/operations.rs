@@ -16,6 +16,6 @@ pub struct OperationRequests {
     /// Nodes to drain and keep empty.
     pub drain: BTreeSet<u64>,
     /// The ID of a lost cluster to replace with a new, empty one.
-    #[serde(rename = "giveUp", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub reinitialize: Option<String>,
 }

@@ -212,12 +212,12 @@ mod tests {
             };
             assert_eq!((group.name.as_str(), group.count), ("default", 5));
             assert_eq!((group.weight, &group.zone), (1, &None));
-            let copies = Settings {
+            let expected = Settings {
                 replication_factor: 3,
                 repair_after_ms: 600_000,
                 ..Settings::default()
             };
-            assert_eq!(settings, copies);
+            assert_eq!(settings, expected);
             assert_eq!(
                 (drain_seconds, repair_after.as_secs(), soak.as_secs()),
                 (10, 600, 600)
@@ -288,7 +288,7 @@ mod tests {
                 "d9a953634ad5c167ae9f9168ea69ecea",
                 "879b6eeb7d25bf899a5cc2ff12ac2aac"
             ],
-            "pods of before would count as outdated, and all be restarted"
+            "a changed revision would restart all existing pods"
         );
     }
 }

@@ -71,7 +71,7 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
                     revision,
                 });
             }
-            Disk::Empty if members::may_be_founder(world.inventory, node.id) => {
+            Disk::Empty if members::may_be_initial_member(world.inventory, node.id) => {
                 plan.identity_lost.push(node.id);
             }
             Disk::Empty | Disk::Unknown => {}
@@ -81,7 +81,7 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
 
 /// Plans the `Bootstrap` call once all initial members run and none belongs to a cluster.
 pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
-    let members = members::founders(world.cluster, world.inventory);
+    let members = members::for_bootstrap(world.cluster, world.inventory);
     let is_fresh = |member: &DesiredMember| {
         let node = world.view.nodes.get(&member.id);
         node.is_some_and(|node| {
@@ -90,13 +90,13 @@ pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
     };
     let lowest = members.iter().map(|member| member.id).min();
     // A surplus node, prepared for an earlier spec, may already belong to a cluster.
-    let is_whole = world
+    let none_has_joined = world
         .view
         .nodes
         .values()
         .all(|node| !node.identity.joined && !node.identity.bootstrapped);
     if let Some(on) = lowest
-        && is_whole
+        && none_has_joined
         && members.iter().all(is_fresh)
     {
         let mark = (!is_formed).then(|| Step::MarkFormed {

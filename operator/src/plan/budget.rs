@@ -6,7 +6,7 @@ use super::World;
 use crate::model::{NodeObject, Phase};
 
 /// Whether the restart lock is held for the current incarnation of a node.
-fn is_to_end(known: &GetClusterReply, now_ms: u64) -> bool {
+fn is_restart_locked(known: &GetClusterReply, now_ms: u64) -> bool {
     known.permit.as_ref().is_some_and(|permit| {
         let mut nodes = known.nodes.iter();
         permit.expires_ms > now_ms
@@ -49,39 +49,39 @@ impl Budget {
         let members = known.map_or(&[][..], |known| &known.nodes);
         let member = |id| members.iter().find(|member| member.id == id);
         let nodes = world.inventory.nodes.values();
-        let there = nodes.filter(|object| counts(object, member(object.id.0)));
-        let there = match there.count() {
+        let pods = nodes.filter(|object| counts(object, member(object.id.0)));
+        let pods = match pods.count() {
             0 => i32::try_from(world.cluster.nodes),
             count => i32::try_from(count),
         };
         let may_stop = world.cluster.allow_unavailable.then_some(world.now_ms);
-        Self::of_nodes(there.unwrap_or(i32::MAX), known, may_stop)
+        Self::of_nodes(pods.unwrap_or(i32::MAX), known, may_stop)
     }
 
-    /// Computes the budget for `there` pods from the metadata leader's report, if there is one.
+    /// Computes the budget for `pods` pods from the metadata leader's report, if there is one.
     ///
     /// `may_stop` is the current Unix time in milliseconds if the spec allows unavailability. The
     /// budget then allows an eviction while the restart lock is held, and always with fewer than
     /// three replicas.
-    fn of_nodes(there: i32, known: Option<&GetClusterReply>, may_stop: Option<u64>) -> Self {
+    fn of_nodes(pods: i32, known: Option<&GetClusterReply>, may_stop: Option<u64>) -> Self {
         let can_spare = known.is_some_and(|known| {
             known.is_informed
                 && known.weakened == 0
                 && known.without_quorum == 0
                 && known.replication_factor >= 3
         });
-        let copies = known.map_or(0, |known| known.replication_factor);
-        let is_let_go = may_stop
+        let factor = known.map_or(0, |known| known.replication_factor);
+        let is_restarting = may_stop
             .zip(known)
-            .is_some_and(|(now_ms, known)| is_to_end(known, now_ms));
-        let is_never_spared = (1..3).contains(&copies);
+            .is_some_and(|(now_ms, known)| is_restart_locked(known, now_ms));
+        let is_never_spared = (1..3).contains(&factor);
         Self {
-            min_available: if can_spare || is_let_go || (is_never_spared && may_stop.is_some()) {
-                there - 1
+            min_available: if can_spare || is_restarting || (is_never_spared && may_stop.is_some()) {
+                pods - 1
             } else {
-                there
+                pods
             },
-            is_tight: is_let_go || (!can_spare && copies >= 3),
+            is_tight: is_restarting || (!can_spare && factor >= 3),
         }
     }
 }
@@ -169,13 +169,13 @@ mod tests {
         assert_eq!(
             Budget::of_nodes(3, None, Some(0)),
             budget(3, false),
-            "nobody says so"
+            "no report from the metadata leader"
         );
         let mut known = fine;
-        for copies in [1, 2] {
-            known.replication_factor = copies;
+        for factor in [1, 2] {
+            known.replication_factor = factor;
             let allowed = Budget::of_nodes(3, Some(&known), Some(0));
-            assert_eq!(allowed, budget(2, false), "a worker can be drained");
+            assert_eq!(allowed, budget(2, false), "a Kubernetes node can be drained");
         }
         (known.replication_factor, known.weakened) = (3, 1);
         known.nodes = vec![Node {
@@ -184,7 +184,7 @@ mod tests {
             ..Node::default()
         }];
         let weak = |known: &GetClusterReply| Budget::of_nodes(3, Some(known), Some(0));
-        assert_eq!(weak(&known), budget(3, true), "nobody is restarted");
+        assert_eq!(weak(&known), budget(3, true), "no restart is in progress");
         let permit = |incarnation, expires_ms| Permit {
             node_id: 1,
             incarnation,

@@ -16,25 +16,25 @@ use crate::model::volume::{Claim, Growth};
 
 /// The disk usage that a node reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fill {
+pub struct DiskUsage {
     /// The size of the file system, in bytes.
     pub total: u64,
     /// The free space, in bytes.
     pub free: u64,
     /// Whether the node rejects writes for lack of space.
-    pub refuses_writes: bool,
+    pub rejects_writes: bool,
 }
 
 /// The desired size of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Aim {
+pub struct TargetSize {
     /// The size to request.
     pub bytes: u64,
     /// Whether the volume should grow but has reached the limit.
     pub is_at_limit: bool,
 }
 
-impl Fill {
+impl DiskUsage {
     /// Reads a node's status. Returns `None` if the node could not measure its disk.
     #[must_use]
     pub const fn of(status: &GetNodeStatusReply) -> Option<Self> {
@@ -44,41 +44,41 @@ impl Fill {
         Some(Self {
             total: status.disk_total_bytes,
             free: status.disk_free_bytes,
-            refuses_writes: status.writes_refused,
+            rejects_writes: status.writes_refused,
         })
     }
 
     fn is_full(&self, at_percent: u64) -> bool {
         let used = u128::from(self.total.saturating_sub(self.free));
-        self.refuses_writes || used * 100 >= u128::from(self.total) * u128::from(at_percent)
+        self.rejects_writes || used * 100 >= u128::from(self.total) * u128::from(at_percent)
     }
 }
 
-/// Computes the desired size. `size` is the size in the spec, in bytes. `fill` must have been
+/// Computes the desired size. `size` is the size in the spec, in bytes. `usage` must have been
 /// requested after `claim` was observed.
 #[must_use]
-pub fn aim(size: u64, growth: Option<&Growth>, claim: Claim, fill: Option<Fill>) -> Aim {
-    let stay = Aim {
+pub fn target_size(size: u64, growth: Option<&Growth>, claim: Claim, usage: Option<DiskUsage>) -> TargetSize {
+    let unchanged = TargetSize {
         bytes: size.max(claim.request),
         is_at_limit: false,
     };
     let is_settled = size <= claim.request && claim.capacity >= claim.request;
-    let (Some(growth), Some(fill), true) = (growth, fill, is_settled) else {
-        return stay;
+    let (Some(growth), Some(usage), true) = (growth, usage, is_settled) else {
+        return unchanged;
     };
-    if !fill.is_full(growth.at_percent) {
-        return stay;
+    if !usage.is_full(growth.at_percent) {
+        return unchanged;
     }
     // A provisioner may round up, so the step starts from the larger of the two sizes.
-    let there = claim.request.max(claim.capacity);
-    if there >= growth.limit {
-        return Aim {
+    let current = claim.request.max(claim.capacity);
+    if current >= growth.limit {
+        return TargetSize {
             is_at_limit: true,
-            ..stay
+            ..unchanged
         };
     }
-    Aim {
-        bytes: growth.after(there),
+    TargetSize {
+        bytes: growth.after(current),
         is_at_limit: false,
     }
 }
@@ -108,11 +108,11 @@ mod tests {
     }
 
     /// Returns a disk of `total` bytes that is `percent` full.
-    fn fill(total: u64, percent: u64) -> Option<Fill> {
-        Some(Fill {
+    fn usage(total: u64, percent: u64) -> Option<DiskUsage> {
+        Some(DiskUsage {
             total,
             free: total - total / 100 * percent,
-            refuses_writes: false,
+            rejects_writes: false,
         })
     }
 
@@ -129,20 +129,20 @@ mod tests {
             (&growth(8 * GIBIBYTE, Step::Percent(25)), 70, 8, false),
             (&growth(GIBIBYTE, Step::Percent(25)), 81, 8, true),
         ] {
-            let found = aim(
+            let found = target_size(
                 GIBIBYTE,
                 Some(growth),
                 eight,
-                fill(8 * GIBIBYTE - 100 * MEBIBYTE, percent),
+                usage(8 * GIBIBYTE - 100 * MEBIBYTE, percent),
             );
-            let expected = Aim {
+            let expected = TargetSize {
                 bytes: wanted * GIBIBYTE,
                 is_at_limit,
             };
             assert_eq!(found, expected, "{growth:?} at {percent} %");
         }
         assert_eq!(
-            aim(GIBIBYTE, None, eight, fill(8 * GIBIBYTE, 99)).bytes,
+            target_size(GIBIBYTE, None, eight, usage(8 * GIBIBYTE, 99)).bytes,
             8 * GIBIBYTE
         );
     }
@@ -158,13 +158,13 @@ mod tests {
             request: 7 * GIBIBYTE,
             ..settled(8 * GIBIBYTE)
         };
-        let to_come = Claim {
+        let unbound = Claim {
             capacity: 0,
             ..settled(5 * GIBIBYTE)
         };
         for (claim, expected) in [
             (settled(5 * GIBIBYTE), true),
-            (to_come, true),
+            (unbound, true),
             (hangs, false),
             (settled(8 * GIBIBYTE), false),
             (rounded_up, false),
@@ -175,13 +175,13 @@ mod tests {
 
     #[test]
     fn grows_below_the_threshold_if_writes_are_rejected() {
-        let small = Some(Fill {
+        let small = Some(DiskUsage {
             total: 900 * MEBIBYTE,
             free: 250 * MEBIBYTE,
-            refuses_writes: true,
+            rejects_writes: true,
         });
         let growth = growth(4 * GIBIBYTE, Step::Percent(25));
-        let found = aim(GIBIBYTE, Some(&growth), settled(GIBIBYTE), small);
+        let found = target_size(GIBIBYTE, Some(&growth), settled(GIBIBYTE), small);
         assert_eq!(found.bytes, 1280 * MEBIBYTE);
     }
 
@@ -190,7 +190,7 @@ mod tests {
         let growth = growth(2 * GIBIBYTE, Step::Percent(25));
         let grown = settled(3 * GIBIBYTE);
         for size in [1, 3, 5] {
-            let found = aim(size * GIBIBYTE, Some(&growth), grown, None);
+            let found = target_size(size * GIBIBYTE, Some(&growth), grown, None);
             assert_eq!(found.bytes, size.max(3) * GIBIBYTE);
         }
     }
@@ -202,9 +202,9 @@ mod tests {
             request: 10 * GIBIBYTE,
             capacity: 8 * GIBIBYTE,
         };
-        let full = fill(8 * GIBIBYTE, 99);
+        let full = usage(8 * GIBIBYTE, 99);
         assert_eq!(
-            aim(GIBIBYTE, Some(&growth), growing, full).bytes,
+            target_size(GIBIBYTE, Some(&growth), growing, full).bytes,
             10 * GIBIBYTE
         );
         let unbound = Claim {
@@ -212,17 +212,17 @@ mod tests {
             capacity: 0,
         };
         assert_eq!(
-            aim(GIBIBYTE, Some(&growth), unbound, full).bytes,
+            target_size(GIBIBYTE, Some(&growth), unbound, full).bytes,
             10 * GIBIBYTE
         );
         let settled = settled(10 * GIBIBYTE);
         assert_eq!(
-            aim(GIBIBYTE, Some(&growth), settled, None).bytes,
+            target_size(GIBIBYTE, Some(&growth), settled, None).bytes,
             10 * GIBIBYTE
         );
         // A larger size in the spec is applied first, without an automatic step.
         assert_eq!(
-            aim(11 * GIBIBYTE, Some(&growth), settled, full).bytes,
+            target_size(11 * GIBIBYTE, Some(&growth), settled, full).bytes,
             11 * GIBIBYTE
         );
     }
@@ -236,26 +236,26 @@ mod tests {
             let (mut claim, mut past) = (settled(8 * GIBIBYTE), Vec::new());
             let (mut used, mut grown) = (6 * GIBIBYTE, 0);
             let mut seen_before = None;
-            for round in 0..200_u64 {
+            for tick in 0..200_u64 {
                 past.push(claim);
                 let seen = past[past.len() - 1 - lag.min(past.len() - 1)];
-                let disk = Fill {
+                let disk = DiskUsage {
                     total: claim.capacity,
                     free: claim.capacity - used,
-                    refuses_writes: false,
+                    rejects_writes: false,
                 };
-                let fill = seen_before
+                let usage = seen_before
                     .filter(|&(of, _)| of == seen)
-                    .map(|(_, fill)| fill);
-                let aimed = aim(GIBIBYTE, Some(&growth), seen, fill).bytes;
+                    .map(|(_, usage)| usage);
+                let target = target_size(GIBIBYTE, Some(&growth), seen, usage).bytes;
                 // The API server rejects a write that is based on a stale claim.
-                if aimed > seen.request && seen == claim {
+                if target > seen.request && seen == claim {
                     assert!(used * 5 >= claim.capacity * 4, "grown without need");
-                    (claim.request, grown) = (aimed, grown + 1);
-                } else if round % 5 == 0 {
+                    (claim.request, grown) = (target, grown + 1);
+                } else if tick % 5 == 0 {
                     claim.capacity = claim.request;
                 }
-                seen_before = Some((seen, disk)).filter(|_| round % 7 != 0);
+                seen_before = Some((seen, disk)).filter(|_| tick % 7 != 0);
                 used = (used + GIBIBYTE / 16)
                     .min(12 * GIBIBYTE)
                     .min(claim.capacity);

@@ -1,14 +1,16 @@
-//! A cluster that is made: who comes, who goes, what holds for all.
+//! Plans the membership and the settings of a bootstrapped cluster.
 //!
 //! ```text
-//! come: reserved ─Prepare─► object ─Describe─► described ─Start─► registered, Up ─ChangeRing─► has tokens
-//! go:   has tokens ─(places taken)─ Drain ─ChangeRing─► no tokens ─(no replicas)─ Stop ─► Absent ─Remove─► Removed ─Forget─► gone
+//! join:  reserved ─Prepare─► prepared ─Describe─► described ─Start─► Up ─ChangeRing─► has tokens
+//! leave: has tokens ─(new nodes have joined)─ Drain ─ChangeRing─► no tokens
+//!          ─(no replicas)─ Stop ─► Absent ─Remove─► Removed ─Forget─► deleted
 //! ```
 //!
-//! Who is empty ends before it is removed: while it is a member it can hand on what its clients still ask for.
+//! An empty node is stopped before it is removed, because it can forward its clients' remaining
+//! requests only while it is a member.
 //!
-//! Every arrow is taken by what is seen at its left side alone. Who comes bears data before who goes is drained, so that
-//! there are never fewer safe copies than before.
+//! Each transition depends only on the observed state to its left. New nodes receive tokens before
+//! leaving nodes are drained, so the number of healthy replicas never decreases.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,70 +21,70 @@ use kv_ring::{NodeId, Ring};
 
 use super::members;
 use super::membership::{ExistingMember, MembershipPlan, Vacancy, diff};
-use super::tokens::{self, Wishes};
+use super::tokens::{self, MembershipChanges};
 use super::{Activity, Plan, Step, World, restart, space};
 use crate::model::WEIGHT_DEFAULT;
 use crate::model::{DesiredMember, Disk, NodeObject, Phase};
 use crate::mutants::{Mutant, active};
 
-/// The most nodes whose weight changes at a time: each takes a plan of its own.
+/// The maximum number of nodes that are reweighted at once. Each needs its own token plan.
 const REWEIGHTS_MAX: usize = 8;
 
-/// Who has run for so long does not end again and again.
-const SETTLES_FOR: Duration = Duration::from_secs(600);
+/// The uptime after which a node is assumed not to be in a crash loop.
+const STABLE_AFTER: Duration = Duration::from_secs(600);
 
-/// How many nodes a reason names.
+/// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
 
-/// A node as the metadata and the platform have it.
+/// A node's record in the metadata and its object on the platform.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub member: &'a Node,
     pub object: Option<&'a NodeObject>,
 }
 
-/// What the stages of a plan share.
-pub(super) struct Scene<'a> {
+/// The state that the stages of the planner share.
+pub(super) struct PlanContext<'a> {
     pub world: &'a World<'a>,
     pub known: &'a GetClusterReply,
-    /// Nodes that are not removed and have a place: by the platform or by the metadata.
+    /// The nodes that are neither removed nor merely reserved.
     pub nodes: BTreeMap<NodeId, Entry<'a>>,
     pub membership: MembershipPlan,
-    /// Nodes that are gone for good.
+    /// The nodes that have failed permanently.
     pub lost: BTreeSet<NodeId>,
 }
 
-/// Plans the life of a cluster from its metadata.
+/// Plans the next steps for a cluster whose metadata is available.
 pub fn plan_members(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan) {
-    let scene = Scene::of(world, known);
-    let is_missed = |id: &&NodeId| scene.nodes[id].member.missed;
-    let (missed, lost): (Vec<&NodeId>, Vec<&NodeId>) = scene.lost.iter().partition(is_missed);
+    let context = PlanContext::of(world, known);
+    let is_missed = |id: &&NodeId| context.nodes[id].member.missed;
+    let (missed, lost): (Vec<&NodeId>, Vec<&NodeId>) = context.lost.iter().partition(is_missed);
     plan.lost = lost.into_iter().copied().collect();
     plan.missed = missed.into_iter().copied().collect();
-    let is_doomed = |(id, entry): &(&NodeId, &Entry<'_>)| {
-        world.inventory.doomed.contains(*id) && !scene.is_done(**id, entry)
+    let has_deleted_volume = |(id, entry): &(&NodeId, &Entry<'_>)| {
+        world.inventory.doomed.contains(*id) && !context.is_done(**id, entry)
     };
-    let doomed = scene.nodes.iter().filter(is_doomed);
+    let doomed = context.nodes.iter().filter(has_deleted_volume);
     plan.doomed = doomed.map(|(&id, _)| id).collect();
-    scene.bury(plan);
-    scene.start(plan);
-    scene.configure(plan);
-    scene.join(plan);
+    context.clean_up_removed(plan);
+    context.start(plan);
+    context.configure(plan);
+    context.join(plan);
     match tokens::ring(known) {
         Ok(ring) => {
-            scene.change_ring(&ring, plan);
-            scene.decommission(&ring, plan);
+            context.change_ring(&ring, plan);
+            context.decommission(&ring, plan);
         }
         Err(error) => plan
             .waiting
-            .push(format!("the metadata hold a ring that can't be: {error}")),
+            .push(format!("the token ring in the cluster metadata is invalid: {error}")),
     }
-    restart::restart(&scene, plan);
-    scene.report(plan);
+    restart::restart(&context, plan);
+    context.report(plan);
 }
 
-impl<'a> Scene<'a> {
-    /// Who is there and who should be.
+impl<'a> PlanContext<'a> {
+    /// Compares the existing nodes with the desired ones.
     pub fn of(world: &'a World<'a>, known: &'a GetClusterReply) -> Self {
         let objects = &world.inventory.nodes;
         let entries = known
@@ -98,7 +100,7 @@ impl<'a> Scene<'a> {
                 },
             )
         });
-        // A reserved id without an object or a place is free to be used.
+        // A reserved ID without an object or an address is still available.
         let nodes: BTreeMap<NodeId, Entry<'_>> =
             entries.filter(|(_, entry)| !entry.is_free()).collect();
         let lost: BTreeSet<NodeId> = nodes
@@ -115,7 +117,7 @@ impl<'a> Scene<'a> {
                     .map(|object| object.group.clone())
                     .unwrap_or_default(),
                 zone: entry.zone().to_owned(),
-                must_go: lost.contains(&id) || is_unwanted(world, id),
+                must_go: lost.contains(&id) || needs_replacement(world, id),
                 is_draining: entry.is_draining() || world.operations.drain.contains(&id.0),
                 is_new: entry.member.incarnation == 0,
             })
@@ -137,7 +139,7 @@ impl<'a> Scene<'a> {
             .map_or(WEIGHT_DEFAULT, |group| group.weight)
     }
 
-    fn is_held(&self, id: NodeId) -> bool {
+    fn has_drain_request(&self, id: NodeId) -> bool {
         self.world.operations.drain.contains(&id.0)
     }
 
@@ -148,9 +150,10 @@ impl<'a> Scene<'a> {
         )
     }
 
-    /// Removed nodes: their processes end, then what is left of them is put aside. One whose machine is gone with it waits for that to come back, or
-    /// to be given up: the cluster is as it should be without.
-    fn bury(&self, plan: &mut Plan) {
+    /// Stops the processes of removed nodes and then deletes their objects. A node on an
+    /// unreachable machine is skipped until the machine returns or is deleted, because the cluster
+    /// does not depend on it.
+    fn clean_up_removed(&self, plan: &mut Plan) {
         for member in self
             .known
             .nodes
@@ -174,7 +177,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Starts what is down and may come up again. Who goes is needed until it is empty.
+    /// Starts stopped nodes that are allowed to run. A leaving node is needed until it is empty.
     fn start(&self, plan: &mut Plan) {
         for (&id, entry) in &self.nodes {
             if self.is_done(id, entry) {
@@ -186,20 +189,21 @@ impl<'a> Scene<'a> {
                 }
                 continue;
             };
-            // Who answers runs, whatever the platform has heard of it.
-            let answers = self.world.view.nodes.get(&id);
-            let answers = answers.is_some_and(|node| !node.is_late);
+            // A node that responds is running, even if the platform reports otherwise.
+            let responds = self.world.view.nodes.get(&id);
+            let responds = responds.is_some_and(|node| !node.is_late);
             let is_marked_failed = entry.member.lost && !entry.member.missed;
-            if object.phase != Phase::Absent || is_marked_failed || answers {
+            if object.phase != Phase::Absent || is_marked_failed || responds {
                 continue;
             }
             let is_described = !entry.member.peer_address.is_empty();
             match object.disk {
-                // What somebody has deleted is not put back: another takes its place.
+                // A deleted volume is not recreated. The node is replaced instead.
                 Disk::Empty if self.world.inventory.doomed.contains(&id) => {}
                 Disk::Empty if entry.member.incarnation > 0 => plan.identity_lost.push(id),
                 Disk::Empty | Disk::Used if is_described => {
-                    // It gets what the group of its object has. Where another is to have it, that restarts it.
+                    // The node starts with the revision of its current group. A change of group
+                    // restarts it later.
                     let group = self.world.cluster.group(&object.group);
                     let revision = group
                         .map(|group| group.revision.clone())
@@ -211,7 +215,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Settings. More copies are asked for only once there are nodes for them.
+    /// Updates the settings. The replication factor is raised only once there are enough nodes.
     fn configure(&self, plan: &mut Plan) {
         let Some(is) = &self.known.settings else {
             return;
@@ -233,7 +237,7 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// New nodes up to where they serve.
+    /// Reserves, prepares and describes new nodes.
     fn join(&self, plan: &mut Plan) {
         let fill = |(Vacancy { group, zone }, member): (&Vacancy, &Node)| DesiredMember {
             id: NodeId(member.id),
@@ -241,10 +245,10 @@ impl<'a> Scene<'a> {
             zone: zone.clone(),
             group: group.clone(),
         };
-        let mut members: Vec<DesiredMember> = self.to_make().map(fill).collect();
+        let mut members: Vec<DesiredMember> = self.nodes_to_create().map(fill).collect();
         let taken = members.len();
         for (&id, group) in &self.membership.keep {
-            // A node that another group took over.
+            // Another group has adopted this node.
             if let Some(object) = self.nodes[&id]
                 .object
                 .filter(|object| object.group != *group)
@@ -268,7 +272,8 @@ impl<'a> Scene<'a> {
                 members,
             });
         }
-        // Made for a larger number before the cluster was: with an id of its own each leaves as any other node does.
+        // These objects were prepared for a larger spec before the bootstrap. Once they have IDs,
+        // they leave like any other node.
         let strays = self.world.inventory.nodes.values().filter(|object| {
             self.known
                 .nodes
@@ -293,8 +298,8 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Places that are to be filled, with the ids that were reserved for them.
-    fn to_make(&self) -> impl Iterator<Item = (&Vacancy, &Node)> {
+    /// Pairs the vacancies with the IDs that were reserved for them.
+    fn nodes_to_create(&self) -> impl Iterator<Item = (&Vacancy, &Node)> {
         let free = self.known.nodes.iter().filter(|member| {
             let object = self.world.inventory.nodes.get(&NodeId(member.id));
             member.state != "Removed" && Entry { member, object }.is_free()
@@ -302,9 +307,9 @@ impl<'a> Scene<'a> {
         self.membership.join.iter().zip(free)
     }
 
-    /// Those of them that nothing can be made for.
-    fn unmakeable(&self) -> impl Iterator<Item = NodeId> {
-        let ids = self.to_make().map(|(_, member)| NodeId(member.id));
+    /// Returns the reserved nodes whose objects the platform has rejected.
+    fn uncreatable_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let ids = self.nodes_to_create().map(|(_, member)| NodeId(member.id));
         ids.filter(|id| self.world.inventory.refused.contains(id))
     }
 
@@ -338,53 +343,53 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// Who serves and stays but has no tokens yet.
+    /// Returns the serving nodes that stay and have no tokens yet, with their weights.
     fn ready_for_tokens(&self) -> Vec<(NodeId, u32)> {
         let staying = self.membership.keep.iter().filter(|&(&id, _)| {
             let entry = &self.nodes[&id];
             entry.member.tokens.is_empty()
                 && entry.serves()
                 && entry.member.incarnation > 0
-                && !self.is_held(id)
+                && !self.has_drain_request(id)
         });
         staying
             .map(|(&id, group)| (id, self.weight(group)))
             .collect()
     }
 
-    /// Whether somebody is still on the way to where it can bear data, who is not in trouble.
-    fn is_coming(&self) -> bool {
-        let is_well = |id: &NodeId| {
+    /// Whether any new node is still starting and has no known problem.
+    fn has_starting_nodes(&self) -> bool {
+        let is_healthy = |id: &NodeId| {
             let object = self.nodes[id].object;
             object.is_some_and(|object| object.trouble.is_none())
                 && !self.world.inventory.refused.contains(id)
         };
-        self.membership.join.len() > self.unmakeable().count() || self.to_come().any(is_well)
+        self.membership.join.len() > self.uncreatable_nodes().count() || self.starting_nodes().any(is_healthy)
     }
 
-    /// Who stays and does not serve yet, whatever keeps it.
-    fn to_come(&self) -> impl Iterator<Item = &NodeId> {
-        let is_to_come = |id: &&NodeId| {
+    /// Returns the new nodes that are not serving yet, for any reason.
+    fn starting_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        let is_starting = |id: &&NodeId| {
             let entry = &self.nodes[*id];
             entry.member.tokens.is_empty() && !entry.serves() && !entry.is_draining()
         };
-        self.membership.keep.keys().filter(is_to_come)
+        self.membership.keep.keys().filter(is_starting)
     }
 
     fn change_ring(&self, ring: &Ring, plan: &mut Plan) {
         let ready = self.ready_for_tokens();
         let is_leaving = |id: &NodeId| !self.nodes[id].member.tokens.is_empty();
         let drained = |id: &&NodeId| is_leaving(id) && self.nodes[*id].is_draining();
-        let held = self.nodes.keys().filter(|id| self.is_held(**id)).copied();
+        let held = self.nodes.keys().filter(|id| self.has_drain_request(**id)).copied();
         let leave: BTreeSet<NodeId> = self.membership.leave.iter().copied().chain(held).collect();
         let reweight = self.membership.keep.iter().filter(|&(id, group)| {
             let member = self.nodes[id].member;
             !member.tokens.is_empty() && member.weight != self.weight(group) && !leave.contains(id)
         });
-        let wishes = Wishes {
-            // All that come at once move less than one after another.
-            join: if self.is_coming() { Vec::new() } else { ready },
-            leave: if self.is_coming() {
+        let changes = MembershipChanges {
+            // Adding all new nodes at once moves less data than adding them one at a time.
+            join: if self.has_starting_nodes() { Vec::new() } else { ready },
+            leave: if self.has_starting_nodes() {
                 Vec::new()
             } else {
                 leave.iter().filter(drained).copied().collect()
@@ -401,18 +406,18 @@ impl<'a> Scene<'a> {
                 .take(REWEIGHTS_MAX)
                 .collect(),
         };
-        if wishes.join.is_empty() && wishes.leave.is_empty() && wishes.reweight.is_empty() {
+        if changes.join.is_empty() && changes.leave.is_empty() && changes.reweight.is_empty() {
             return;
         }
-        match tokens::change(ring, &wishes, self.known.replication_factor) {
+        match tokens::change(ring, &changes, self.known.replication_factor) {
             Ok(change) => plan.steps.extend(change.map(Step::ChangeRing)),
             Err(error) => plan
                 .waiting
-                .push(format!("tokens can't be planned: {error}")),
+                .push(format!("cannot plan the tokens: {error}")),
         }
     }
 
-    /// Whether a node goes and holds nothing any more.
+    /// Whether a leaving node is empty.
     fn is_done(&self, id: NodeId, entry: &Entry<'_>) -> bool {
         !self.membership.keep.contains_key(&id)
             && entry.is_draining()
@@ -420,10 +425,11 @@ impl<'a> Scene<'a> {
             && entry.member.replicas == 0
     }
 
-    /// Drains who goes or is to be empty, once the others can hold all; takes back what is not wanted any more; ends and removes who is empty.
+    /// Drains nodes that are leaving or have a drain request, once the others can hold their data.
+    /// Cancels drains that are no longer wanted. Stops and removes empty nodes.
     fn decommission(&self, ring: &Ring, plan: &mut Plan) {
-        // The same for all that go, and not cheap.
-        let lack = OnceCell::new();
+        // The space check is expensive, and its result is the same for all leaving nodes.
+        let space_problem = OnceCell::new();
         for (&id, entry) in &self.nodes {
             let is_leaving = !self.membership.keep.contains_key(&id);
             if is_leaving && active(Mutant::DeletesBeforeDrained) {
@@ -431,7 +437,7 @@ impl<'a> Scene<'a> {
                 plan.steps
                     .extend([Step::Stop(id), Step::Forget { id, deletes_disk }]);
             }
-            let should_drain = is_leaving || self.is_held(id);
+            let should_drain = is_leaving || self.has_drain_request(id);
             match (should_drain, entry.is_draining()) {
                 (false, true) if !entry.member.lost => {
                     plan.steps.push(Step::Drain {
@@ -440,7 +446,7 @@ impl<'a> Scene<'a> {
                         lost: false,
                     });
                 }
-                (true, false) => match self.keeps_from_draining(id, entry, ring, &lack) {
+                (true, false) => match self.drain_blocker(id, entry, ring, &space_problem) {
                     None => {
                         let lost = self.lost.contains(&id);
                         plan.steps.push(Step::Drain {
@@ -449,7 +455,7 @@ impl<'a> Scene<'a> {
                             lost,
                         });
                     }
-                    // What holds for all is said once.
+                    // A reason that applies to several nodes is reported once.
                     Some(why) if plan.waiting.contains(&why) => {}
                     Some(why) => plan.waiting.push(why),
                 },
@@ -460,11 +466,13 @@ impl<'a> Scene<'a> {
                         lost: true,
                     });
                 }
-                // Before the metadata leader has heard all leaders its counts say nothing.
+                // The replica counts are valid only once all leaders have reported to the metadata
+                // leader.
                 (true, true) if self.is_done(id, entry) && self.known.is_informed => {
                     let phase = entry.object.map(|object| object.phase);
                     plan.steps.extend(match phase {
-                        // Nobody asks one that was given up for anything.
+                        // A node that is marked failed receives no requests, so it need not stop
+                        // first.
                         _ if entry.member.lost => Some(Step::Remove(id)),
                         Some(Phase::Starting | Phase::Running) => Some(Step::Stop(id)),
                         Some(Phase::Terminating) => None,
@@ -474,15 +482,16 @@ impl<'a> Scene<'a> {
                 _ => {}
             }
         }
-        plan.lacks_room = lack.get().is_some_and(Option::is_some);
+        plan.lacks_space = space_problem.get().is_some_and(Option::is_some);
     }
 
-    fn keeps_from_draining(
+    /// Returns the reason why a node cannot be drained yet, if there is one.
+    fn drain_blocker(
         &self,
         id: NodeId,
         entry: &Entry<'_>,
         ring: &Ring,
-        lack: &OnceCell<Option<String>>,
+        space_problem: &OnceCell<Option<String>>,
     ) -> Option<String> {
         if !entry.holds_data() {
             return None;
@@ -491,98 +500,105 @@ impl<'a> Scene<'a> {
         let mut without = self.leaving();
         without.insert(id);
         let left = tokens::data_nodes(ring, &without);
-        let copies = self.known.replication_factor.max(1);
-        if left < usize::try_from(copies).unwrap_or(usize::MAX) {
+        let factor = self.known.replication_factor.max(1);
+        if left < usize::try_from(factor).unwrap_or(usize::MAX) {
             let why = format!(
-                "{name} can't be drained: {copies} copies need as many nodes, {left} would be left"
+                "cannot drain {name}: replication factor {factor} needs as many nodes, but only \
+                 {left} would remain; add nodes or lower spec.replicationFactor"
             );
-            let coming = self.membership.join.len() + self.ready_for_tokens().len();
-            return Some(if coming > 0 || self.is_coming() {
-                format!("{name} is drained once new nodes bear data")
+            let joining = self.membership.join.len() + self.ready_for_tokens().len();
+            return Some(if joining > 0 || self.has_starting_nodes() {
+                format!("{name} will be drained once the new nodes have joined")
             } else {
                 why
             });
         }
-        let waits = (self.is_coming() || !self.ready_for_tokens().is_empty()) && !self.is_held(id);
+        let waits = (self.has_starting_nodes() || !self.ready_for_tokens().is_empty()) && !self.has_drain_request(id);
         if waits {
-            return Some(format!("{name} is drained once new nodes bear data"));
+            return Some(format!("{name} will be drained once the new nodes have joined"));
         }
-        // What was on one that is lost is made anew as soon as may be.
+        // The replicas of a failed node are rebuilt as soon as possible.
         if self.lost.contains(&id) {
             return None;
         }
-        // Who was to take its place may never come: the others would hold more than anybody wanted.
-        let missing = self.to_come().copied().chain(self.unmakeable());
+        // The replacement may never start, and the remaining nodes would then hold more data than
+        // intended.
+        let missing = self.starting_nodes().copied().chain(self.uncreatable_nodes());
         let missing: BTreeSet<NodeId> = missing.collect();
-        if !missing.is_empty() && !self.is_held(id) {
+        if !missing.is_empty() && !self.has_drain_request(id) {
             let missing = self.names(&missing);
             return Some(format!(
-                "{name} is drained once {missing} can be started, or a person orders it (drain)"
+                "{name} will be drained once {missing} can be started; to drain it now, run the \
+                 `drain` command"
             ));
         }
-        self.down_and_needed(id)
-            .or_else(|| lack.get_or_init(|| self.lack_of_space(ring)).clone())
+        self.down_node_blocker(id)
+            .or_else(|| space_problem.get_or_init(|| self.lack_of_space(ring)).clone())
     }
 
-    /// Who bears nothing any more when all is done.
+    /// Returns the nodes that will hold no data once the plan is complete.
     fn leaving(&self) -> BTreeSet<NodeId> {
-        let held = self.nodes.keys().copied().filter(|id| self.is_held(*id));
+        let held = self.nodes.keys().copied().filter(|id| self.has_drain_request(*id));
         self.membership.leave.iter().copied().chain(held).collect()
     }
 
-    /// While one that stays is down nobody is drained: what both hold has a copy too few already, and nobody can move it there.
-    fn down_and_needed(&self, going: NodeId) -> Option<String> {
+    /// Blocks drains while a remaining node is down. The partitions that both nodes hold are
+    /// already under-replicated, and no replica can move to the node that is down.
+    fn down_node_blocker(&self, candidate: NodeId) -> Option<String> {
         let is_down = |id: &NodeId| {
             let entry = &self.nodes[id];
-            *id != going && entry.member.state == "Down" && entry.holds_data()
+            *id != candidate && entry.member.state == "Down" && entry.holds_data()
         };
         let staying = self.membership.keep.keys().copied();
         let down: BTreeSet<NodeId> = staying.filter(is_down).collect();
-        let name = self.name(going);
+        let name = self.name(candidate);
         if down.is_empty() {
-            // Nor while nobody knows what lies where.
-            let why = format!("{name} is drained once all partitions have told how they are");
+            // Drains also wait until the placement of all replicas is known.
+            let why = format!("{name} will be drained once all partitions have reported their state");
             return (!self.known.is_informed).then_some(why);
         }
         Some(format!(
-            "{name} is drained once {} is up again, which is given up after {} s (spec.repair.after)",
+            "{name} will be drained once {} is up again, or is marked failed after {} s \
+             (spec.repair.after)",
             self.names(&down),
             self.world.cluster.repair_after.as_secs()
         ))
     }
 
-    /// Who of those that stay has no room for what comes.
+    /// Returns a message if the remaining nodes lack space for the data of the leaving nodes, or
+    /// have not reported their free space.
     pub fn lack_of_space(&self, ring: &Ring) -> Option<String> {
         let leave = self.leaving();
         let held = self
             .nodes
             .iter()
             .map(|(&id, entry)| (id, entry.member.bytes));
-        let copies = self.known.replication_factor;
-        let arrivals = space::arrivals(ring, &leave, copies, &held.collect()).ok()?;
-        // An answer that is late says enough to wait by, and none at all says nothing to go by.
-        let said = |id: &NodeId| self.world.view.nodes.get(id)?.status.as_ref();
-        let silent: BTreeSet<NodeId> = arrivals
+        let factor = self.known.replication_factor;
+        let arrivals = space::arrivals(ring, &leave, factor, &held.collect()).ok()?;
+        // A late response is good enough for this estimate. Without any response, the drain waits.
+        let response = |id: &NodeId| self.world.view.nodes.get(id)?.status.as_ref();
+        let unreported: BTreeSet<NodeId> = arrivals
             .keys()
             .copied()
-            .filter(|id| said(id).is_none())
+            .filter(|id| response(id).is_none())
             .collect();
-        if !silent.is_empty() {
+        if !unreported.is_empty() {
             return Some(format!(
-                "{} must say first how much room there is for what {} gives away",
-                self.names(&silent),
+                "waiting for {} to report free disk space before draining {}",
+                self.names(&unreported),
                 self.names(&leave)
             ));
         }
         let limit = self.world.cluster.disk_limit_bytes;
-        let rooms = arrivals
+        let available = arrivals
             .keys()
-            .filter_map(|id| Some((*id, space::room(said(id)?, limit)?)));
-        let lacking = space::short(&arrivals, &rooms.collect());
-        let told = space::told(&lacking, |id| self.name(id));
+            .filter_map(|id| Some((*id, space::available_bytes(response(id)?, limit)?)));
+        let lacking = space::shortfalls(&arrivals, &available.collect());
+        let shortfalls = space::describe(&lacking, |id| self.name(id));
         (!lacking.is_empty()).then(|| {
             format!(
-                "too little space without {}: {told}; enlarge the disks (spec.storage), keep more nodes, or delete data",
+                "not enough disk space to drain {}: {shortfalls}; enlarge the volumes \
+                 (spec.storage), keep more nodes, or delete data",
                 self.names(&leave)
             )
         })
@@ -596,19 +612,19 @@ impl<'a> Scene<'a> {
         }
     }
 
-    /// What is being done, in words.
+    /// Records the activity in progress, and plans the activation of a newer version.
     fn report(&self, plan: &mut Plan) {
         let waits_for_tokens = |(id, _): &(&NodeId, &String)| {
-            self.nodes[*id].member.tokens.is_empty() && !self.is_held(**id)
+            self.nodes[*id].member.tokens.is_empty() && !self.has_drain_request(**id)
         };
-        let coming: Vec<NodeId> = self
+        let joining: Vec<NodeId> = self
             .membership
             .keep
             .iter()
             .filter(waits_for_tokens)
             .map(|(&id, _)| id)
             .collect();
-        plan.joining = coming.iter().map(|&id| self.name(id)).collect();
+        plan.joining = joining.iter().map(|&id| self.name(id)).collect();
         plan.leaving
             .extend(self.membership.leave.iter().map(|&id| self.name(id)));
         let is_replacing = !self.lost.is_empty()
@@ -616,9 +632,9 @@ impl<'a> Scene<'a> {
                 .membership
                 .leave
                 .iter()
-                .any(|&id| is_unwanted(self.world, id));
+                .any(|&id| needs_replacement(self.world, id));
         let held = self.nodes.iter().any(|(&id, entry)| {
-            self.is_held(id) && (!entry.is_draining() || entry.member.replicas > 0)
+            self.has_drain_request(id) && (!entry.is_draining() || entry.member.replicas > 0)
         });
         let is_scaling = !plan.joining.is_empty()
             || !plan.leaving.is_empty()
@@ -637,7 +653,7 @@ impl<'a> Scene<'a> {
             (Some((version, _)), Some(window)) => {
                 plan.is_outside_window = true;
                 plan.waiting.push(format!(
-                    "the use of version {version} waits for {window} (spec.maintenance)"
+                    "activation of version {version} is waiting for {window} (spec.maintenance)"
                 ));
             }
             (Some((version, _)), None) => self.raise(version, plan),
@@ -655,7 +671,8 @@ impl<'a> Scene<'a> {
         let crowded: BTreeSet<NodeId> = crowded.map(|(&id, _)| id).collect();
         if self.known.moves_left > 0 && !crowded.is_empty() {
             plan.waiting.push(format!(
-                "partitions that are to come to {} wait for room on the disk there; enlarge it (spec.storage), or delete data",
+                "replica moves to {} are waiting for disk space; enlarge the volumes \
+                 (spec.storage) or delete data",
                 self.names(&crowded)
             ));
         }
@@ -675,8 +692,9 @@ impl<'a> Scene<'a> {
         .find_map(|(holds, activity)| holds.then_some(activity));
     }
 
-    /// The version after the cluster's, if every node that stays can write it. Once all have said so, only a node's own word takes that back: silence
-    /// and answers that are late say nothing new.
+    /// Returns the next cluster version if every remaining node supports it. During the soak
+    /// period, only a node's own response can revoke its support. A missing response changes
+    /// nothing.
     fn newer_version(&self) -> Option<u32> {
         let next = self.known.cluster_version + 1;
         let soaking = self.world.soaking.map(|(version, _)| version);
@@ -688,8 +706,9 @@ impl<'a> Scene<'a> {
         (all && self.membership.join.is_empty() && !self.membership.keep.is_empty()).then_some(next)
     }
 
-    /// Has a version used that has soaked. No older build can come back from then on: so not while nodes are to be restarted, perhaps as one, nor after the
-    /// operator alone has gone back, nor while a node may be ending again and again.
+    /// Enables a version that has soaked. This rules out a downgrade, so it waits while a restart
+    /// is pending (it may be a rollback), while the operator's default image differs from the
+    /// running one, and while a node may be in a crash loop.
     fn raise(&self, version: u32, plan: &mut Plan) {
         if !restart::outdated(self).is_empty() {
             return;
@@ -699,35 +718,38 @@ impl<'a> Scene<'a> {
         let others: BTreeSet<NodeId> = others.copied().collect();
         if !others.is_empty() {
             plan.waiting.push(format!(
-                "the use of version {version} waits until {} runs the image that is the default now, be it newer or older: `restart` brings it",
+                "activation of version {version} is waiting for {} to run the current default \
+                 image, which may be newer or older; run the `restart` command",
                 self.names(&others)
             ));
             return;
         }
-        // How long the version has soaked is known. A soak that begins anew with each restart may fit in no maintenance window.
-        let settles_for = self.world.cluster.soak.min(SETTLES_FOR);
-        let has_settled = |id: &NodeId| {
-            let said = self.world.view.nodes.get(id).filter(|node| !node.is_late);
+        // The soak period has already elapsed. Requiring it again after each restart might never
+        // fit into a maintenance window.
+        let stable_after = self.world.cluster.soak.min(STABLE_AFTER);
+        let is_stable = |id: &NodeId| {
+            let response = self.world.view.nodes.get(id).filter(|node| !node.is_late);
             let runs_for = self.nodes[id].object.and_then(|object| object.runs_for);
-            said.is_some_and(|node| node.identity.cluster_version_max >= version)
-                && runs_for.is_none_or(|time| time >= settles_for)
+            response.is_some_and(|node| node.identity.cluster_version_max >= version)
+                && runs_for.is_none_or(|time| time >= stable_after)
         };
-        let others = self.membership.keep.keys().filter(|id| !has_settled(id));
+        let others = self.membership.keep.keys().filter(|id| !is_stable(id));
         let others: BTreeSet<NodeId> = others.copied().collect();
         if others.is_empty() {
             plan.steps.push(Step::RaiseVersion(version));
         } else {
             plan.waiting.push(format!(
-                "the use of version {version} waits until {} answers and has run for {} s",
+                "activation of version {version} is waiting for {} to respond and to have been \
+                 running for {} s",
                 self.names(&others),
-                settles_for.as_secs()
+                stable_after.as_secs()
             ));
         }
     }
 }
 
 impl Entry<'_> {
-    /// Reserved, and nothing has been made of it.
+    /// Whether the ID is reserved but still unused.
     fn is_free(&self) -> bool {
         self.object.is_none()
             && self.member.peer_address.is_empty()
@@ -745,33 +767,35 @@ impl Entry<'_> {
         self.member.state == "Draining"
     }
 
-    /// Whether it is up and stays so. One that was empty and is wanted again may just be ending; where the platform can't tell, the metadata
-    /// leader's word counts.
+    /// Whether the node is up and not stopping. A drained node whose drain was cancelled may
+    /// already be stopping. If the platform cannot tell, the metadata decides.
     fn serves(&self) -> bool {
         let stays = |object: &NodeObject| matches!(object.phase, Phase::Running | Phase::Unknown);
         self.member.state == "Up" && self.object.is_some_and(stays)
     }
 
-    /// Whether the ring places data there.
+    /// Whether the ring places data on this node.
     fn holds_data(&self) -> bool {
         !self.member.tokens.is_empty() && !self.is_draining()
     }
 }
 
-/// Whether another is to take a node's place though it serves: by a person's word, or since its disk would not outlive its process.
-fn is_unwanted(world: &World<'_>, id: NodeId) -> bool {
+/// Whether a node must be replaced even if it is serving: on request, or because its volume was
+/// deleted and disappears with its pod.
+fn needs_replacement(world: &World<'_>, id: NodeId) -> bool {
     world.operations.replace.contains(&id.0) || world.inventory.doomed.contains(&id)
 }
 
-/// Gone for good: given up already, down for too long by the metadata leader's clock, or down and there is nothing to wait for, by a person's word
-/// or its disk's.
+/// Whether a node has failed permanently. That is so if it is marked failed, if the metadata leader
+/// finds it down for too long, or if it is down and either its disk is gone or its replacement was
+/// requested.
 fn is_lost(world: &World<'_>, id: NodeId, member: &Node) -> bool {
     let is_down =
         member.state == "Down" || (member.state == "Draining" && member.down_since_ms > 0);
     let object = world.inventory.nodes.get(&id);
-    let is_doomed = world.inventory.doomed.contains(&id);
+    let has_deleted_volume = world.inventory.doomed.contains(&id);
     let has_no_disk =
-        |object: &NodeObject| object.is_retired || (is_doomed && object.disk == Disk::Empty);
+        |object: &NodeObject| object.is_retired || (has_deleted_volume && object.disk == Disk::Empty);
     let is_marked_failed =
         object.is_some_and(has_no_disk) || world.operations.replace.contains(&id.0);
     member.lost || member.overdue || (is_down && is_marked_failed)

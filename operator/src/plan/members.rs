@@ -22,7 +22,7 @@ pub fn initial(cluster: &Cluster) -> Vec<DesiredMember> {
 
 /// Whether a node may be an initial member. If the identity lists none, every prepared node may be.
 #[must_use]
-pub fn may_be_founder(inventory: &Inventory, id: NodeId) -> bool {
+pub fn may_be_initial_member(inventory: &Inventory, id: NodeId) -> bool {
     let identity = inventory.identity.as_ref();
     identity.is_none_or(|kept| kept.founders.is_empty() || kept.founders.contains(&id))
 }
@@ -30,7 +30,7 @@ pub fn may_be_founder(inventory: &Inventory, id: NodeId) -> bool {
 /// Returns the initial members. They follow the spec until the identity is marked as formed, and
 /// are fixed from then on.
 #[must_use]
-pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<DesiredMember> {
+pub fn for_bootstrap(cluster: &Cluster, inventory: &Inventory) -> Vec<DesiredMember> {
     let is_formed = inventory
         .identity
         .as_ref()
@@ -46,7 +46,7 @@ pub fn founders(cluster: &Cluster, inventory: &Inventory) -> Vec<DesiredMember> 
     };
     let prepared = inventory.nodes.values();
     prepared
-        .filter(|node| may_be_founder(inventory, node.id))
+        .filter(|node| may_be_initial_member(inventory, node.id))
         .map(member)
         .collect()
 }

@@ -1,14 +1,16 @@
-//! Who stays, who goes, and what places are to be filled. Pure, and the same for the same nodes in any order.
+//! Decides which nodes stay, which leave and which must be added. The result does not depend on the
+//! order of the nodes.
 //!
-//! ```text
-//! nodes ──► gone for good, or in a zone or group that is no more ──► leave
-//!   │
-//!   └─► of each group the surplus: of the fullest zone who never served, else the youngest ──► taken over by a group that lacks nodes, else leave
-//!         └─► what a group still lacks: places in the emptiest zones ──► join
-//!                └─► zones two apart, if the spec names them: one node is replaced in the emptier zone, by one that would leave if there is such a one
-//! ```
+//! 1. Nodes that must be replaced leave. Nodes whose zone or group was removed become spare.
+//! 2. The surplus of each group becomes spare. It is taken from the fullest zone: draining nodes
+//!    first, then nodes that never served, then the newest.
+//! 3. Groups that lack nodes adopt spare nodes. The other spare nodes leave.
+//! 4. Groups that still lack nodes get vacancies in the emptiest zones.
+//! 5. If the spec lists zones and two of them differ by two or more nodes, one node is replaced in
+//!    the emptier zone, by a spare node if there is one.
 //!
-//! Invariant: applied again to who stays plus the places filled, whether those who leave are still there or not, it changes nothing.
+//! Invariant: once the vacancies are filled, planning again changes nothing, whether or not the
+//! leaving nodes still exist.
 
 use std::collections::BTreeMap;
 
@@ -16,64 +18,64 @@ use kv_ring::NodeId;
 
 use crate::model::Cluster;
 
-/// A node that is there.
+/// An existing node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExistingMember {
-    /// Who.
+    /// The node ID.
     pub id: NodeId,
-    /// Its group, empty if not known.
+    /// The name of its group, or empty if unknown.
     pub group: String,
-    /// Its zone.
+    /// The zone in which the node runs.
     pub zone: String,
-    /// It must go, whatever else.
-    pub must_go: bool,
-    /// It gives its data away already: of two nodes of one zone it goes first.
+    /// Whether the node must leave regardless of the spec.
+    pub must_leave: bool,
+    /// Whether the node is already draining. Within a zone, such a node leaves first.
     pub is_draining: bool,
-    /// It never served, and perhaps never can.
+    /// Whether the node has never served. It may be unable to start.
     pub is_new: bool,
 }
 
 impl ExistingMember {
-    /// Of nodes that their zones can spare alike the greatest goes first, and is kept last.
+    /// Orders nodes whose zones are equally full. The greatest leaves first and is adopted last.
     const fn rank(&self) -> (bool, bool, NodeId) {
         (self.is_draining, self.is_new, self.id)
     }
 }
 
-/// A place to be filled.
+/// A node that must be added.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Vacancy {
-    /// Name of the group.
+    /// The name of its group.
     pub group: String,
-    /// The zone.
+    /// The zone in which it will run.
     pub zone: String,
 }
 
-/// Who should be there.
+/// The difference between the existing and the desired nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MembershipPlan {
-    /// Who stays, and in which group.
+    /// The nodes that stay, each with the name of its group.
     pub keep: BTreeMap<NodeId, String>,
-    /// Who goes.
+    /// The nodes that leave.
     pub leave: Vec<NodeId>,
-    /// What is to be filled.
+    /// The nodes to add.
     pub join: Vec<Vacancy>,
 }
 
-/// The work of one call.
+/// The intermediate state of [`diff`].
 struct Draft<'a> {
     cluster: &'a Cluster,
     nodes: BTreeMap<NodeId, &'a ExistingMember>,
-    /// Group by node that stays.
+    /// The group index of each node that stays.
     keep: BTreeMap<NodeId, usize>,
     spare: Vec<NodeId>,
     join: Vec<(usize, String)>,
-    /// Nodes that stay and come, by group and by zone.
+    /// The number of staying and joining nodes, by group and by zone.
     of_group: Vec<usize>,
     of_zone: BTreeMap<String, usize>,
 }
 
-/// Compares what is wanted with who is there.
+/// Compares the desired nodes with the existing ones.
 #[must_use]
 pub fn diff(cluster: &Cluster, have: &[ExistingMember]) -> MembershipPlan {
     let mut draft = Draft::new(cluster, have);
@@ -117,7 +119,7 @@ impl<'a> Draft<'a> {
             of_group: vec![0; cluster.groups.len()],
             of_zone: cluster.zones.iter().map(|zone| (zone.clone(), 0)).collect(),
         };
-        for node in have.iter().filter(|node| !node.must_go) {
+        for node in have.iter().filter(|node| !node.must_leave) {
             let group = cluster
                 .groups
                 .iter()
@@ -174,8 +176,8 @@ impl<'a> Draft<'a> {
         self.of_zone.get(zone).copied().unwrap_or(0)
     }
 
-    /// The node of a group that goes first: of the fullest zone, already draining, never serving, the youngest.
-    fn first_to_go(&self, group: usize) -> Option<NodeId> {
+    /// Returns the node of a group that leaves first: the highest-ranking one in the fullest zone.
+    fn first_to_leave(&self, group: usize) -> Option<NodeId> {
         let of_group = self.keep.iter().filter(|&(_, &of)| of == group);
         of_group
             .map(|(id, _)| self.nodes[id])
@@ -183,11 +185,11 @@ impl<'a> Draft<'a> {
             .map(|node| node.id)
     }
 
-    /// Takes the surplus out of each group.
+    /// Moves the surplus of each group to the spare nodes.
     fn trim(&mut self) {
         for group in 0..self.cluster.groups.len() {
             while self.of_group[group] > self.wanted(group) {
-                let Some(id) = self.first_to_go(group) else {
+                let Some(id) = self.first_to_leave(group) else {
                     break;
                 };
                 self.take(id);
@@ -196,10 +198,11 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Lets groups that lack nodes take over spare ones, those first that are bound to a zone.
+    /// Assigns spare nodes to groups that lack nodes. Groups that are pinned to a zone choose
+    /// first.
     fn adopt(&mut self) {
         self.spare.sort_unstable();
-        for group in self.bound_first() {
+        for group in self.pinned_first() {
             while self.lacks(group) > 0 {
                 let fitting = self
                     .spare
@@ -216,7 +219,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    fn bound_first(&self) -> Vec<usize> {
+    fn pinned_first(&self) -> Vec<usize> {
         let mut groups: Vec<usize> = (0..self.cluster.groups.len()).collect();
         groups.sort_by_key(|&group| (self.cluster.groups[group].zone.is_none(), group));
         groups
@@ -232,7 +235,7 @@ impl<'a> Draft<'a> {
     }
 
     fn fill(&mut self) {
-        for group in self.bound_first() {
+        for group in self.pinned_first() {
             for _ in 0..self.lacks(group) {
                 let bound = self.cluster.groups[group].zone.clone();
                 let Some(zone) = bound.or_else(|| self.emptiest_zone()) else {
@@ -243,16 +246,17 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether the last of a zone is to go while copies want more zones than are left. The metadata leader does not let it.
+    /// Whether the last node of a zone would leave although there would be fewer zones than
+    /// replicas. The metadata leader rejects such a drain.
     fn lacks_zones(&self) -> bool {
         let left = self.of_zone.values().filter(|&&nodes| nodes > 0).count();
-        let copies = usize::try_from(self.cluster.replication_factor()).unwrap_or(usize::MAX);
+        let factor = usize::try_from(self.cluster.replication_factor()).unwrap_or(usize::MAX);
         let is_left = |zone: &String| self.in_zone(zone) == 0 && self.cluster.zones.contains(zone);
-        left < copies && self.nodes.values().any(|node| is_left(&node.zone))
+        left < factor && self.nodes.values().any(|node| is_left(&node.zone))
     }
 
-    /// Replaces nodes of groups that may be anywhere while zones are two apart and more. Where the spec names none, who is there stays wherever it is
-    /// unless others could not leave.
+    /// Replaces nodes of unpinned groups while two zones differ by two or more nodes. If the spec
+    /// lists no zones, nodes are replaced only if other nodes could not leave otherwise.
     fn even_out(&mut self) {
         while self.cluster.names_zones || self.lacks_zones() {
             let movable = self
@@ -273,7 +277,8 @@ impl<'a> Draft<'a> {
                 return;
             }
             self.take(id);
-            // Who is there already and would leave is as good as a new one, and counted as one it would make the new one surplus.
+            // A spare node in that zone is preferred. If a new node were added instead, the next
+            // plan would count both and find a surplus.
             let there = self.spare.iter().map(|id| self.nodes[id]);
             let best = there
                 .filter(|node| node.zone == to)

@@ -95,11 +95,11 @@ pub fn plan(world: &World<'_>) -> Plan {
         ..Plan::default()
     };
     // Only a timely response from a joined node makes the metadata usable for planning.
-    let is_news = view.members().next().is_some();
+    let has_response = view.members().next().is_some();
     match view
         .cluster
         .as_ref()
-        .filter(|known| is_news && !known.nodes.is_empty())
+        .filter(|known| has_response && !known.nodes.is_empty())
     {
         Some(known) => lifecycle::plan_members(world, known, &mut plan),
         None if identity.is_formed

@@ -1,4 +1,4 @@
-//! What a spec would do, without doing it.
+//! Computes the effects of a spec without applying it.
 
 use std::collections::BTreeMap;
 
@@ -6,83 +6,83 @@ use kv_proto::admin::{Arc, GetClusterReply, GetProgressReply};
 use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token};
 
 use super::World;
-use super::lifecycle::Scene;
+use super::lifecycle::PlanContext;
 use super::members;
 use super::membership::Vacancy;
-use super::tokens::{self, Wishes};
+use super::tokens::{self, MembershipChanges};
 use crate::model::DesiredMember;
 use crate::model::WEIGHT_DEFAULT;
 
-/// What would happen.
+/// The expected effects of a spec.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Preview {
-    /// Nodes that come.
-    pub join: Vec<Come>,
-    /// Names of nodes that go.
+    /// The nodes that would be added.
+    pub join: Vec<JoiningNode>,
+    /// The names of the nodes that would leave.
     pub leave: Vec<String>,
-    /// Nodes that restart, one by one.
+    /// The names of the nodes that would restart, one at a time.
     pub restart: Vec<String>,
-    /// Which of these have to wait for a maintenance window, and until when.
+    /// The restarts that would wait for a maintenance window.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
-    /// Tokens that change their owner, come or go.
+    /// The number of tokens that would be added, removed or reassigned.
     pub tokens: usize,
-    /// Copies of each item, before and after.
-    pub copies: (u32, u32),
-    /// Replicas of partitions that move.
+    /// The replication factor before and after the change.
+    pub replication_factor: (u32, u32),
+    /// The number of partition replicas that would move.
     pub partitions: u64,
-    /// Their bytes.
+    /// The total size of those replicas.
     pub bytes: u64,
-    /// Seconds that moving them takes, if that can be told.
+    /// The estimated duration of the moves, if known.
     pub eta_seconds: Option<u64>,
-    /// What forbids it, or what it has to wait for.
+    /// The reasons why the change would be rejected or delayed.
     pub forbidden: Vec<String>,
 }
 
-/// Restarts that don't begin before a maintenance window opens.
+/// Restarts that wait for a maintenance window.
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Waiting {
-    /// Names of the nodes.
+    /// The names of the nodes.
     pub restart: Vec<String>,
-    /// When the window opens, RFC 3339 in UTC.
+    /// The opening time of the window, as RFC 3339 in UTC.
     pub until: String,
 }
 
-/// A node that comes.
+/// A node that would be added.
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Come {
-    /// Its name, if nobody else takes it.
+pub struct JoiningNode {
+    /// The expected name. It changes if another node is added first.
     pub name: String,
-    /// Its zone.
+    /// The zone in which the node would run.
     pub zone: String,
-    /// Its group.
+    /// The name of its group.
     pub group: String,
 }
 
-/// Bytes a second and node that are assumed where nothing is known.
+/// The assumed bandwidth per node, in bytes per second, if no limit is set.
 const RATE_ASSUMED: f64 = 50e6;
 
-/// Compares what the world is with what its `cluster` asks for.
+/// Compares the observed state with the spec in `world.cluster`.
 #[must_use]
 pub fn preview(
     world: &World<'_>,
     known: &GetClusterReply,
     progress: Option<&GetProgressReply>,
 ) -> Preview {
-    let scene = Scene::of(world, known);
-    let copies = (known.replication_factor, world.cluster.replication_factor());
+    let context = PlanContext::of(world, known);
+    let replication_factor = (known.replication_factor, world.cluster.replication_factor());
     let mut preview = Preview {
-        copies,
+        replication_factor,
         ..Preview::default()
     };
     let highest = known.nodes.iter().map(|node| node.id).max().unwrap_or(0);
     let mut members: Vec<DesiredMember> = Vec::new();
-    for (id, Vacancy { group, zone }) in (highest + 1..).zip(&scene.membership.join) {
+    for (id, Vacancy { group, zone }) in (highest + 1..).zip(&context.membership.join) {
         let name = members::name(world.cluster, id);
-        preview.join.push(Come {
+        preview.join.push(JoiningNode {
             name: name.clone(),
             zone: zone.clone(),
             group: group.clone(),
@@ -94,45 +94,45 @@ pub fn preview(
             group: group.clone(),
         });
     }
-    preview.leave = scene
+    preview.leave = context
         .membership
         .leave
         .iter()
-        .map(|&id| scene.name(id))
+        .map(|&id| context.name(id))
         .collect();
-    let outdated = super::restart::outdated(&scene);
-    preview.restart = outdated.iter().map(|&id| scene.name(id)).collect();
-    preview.waiting = waiting(&scene, &outdated);
-    match rings(&scene, &members) {
+    let outdated = super::restart::outdated(&context);
+    preview.restart = outdated.iter().map(|&id| context.name(id)).collect();
+    preview.waiting = waiting(&context, &outdated);
+    match rings(&context, &members) {
         Ok((before, after)) => {
-            weigh(&mut preview, &before, &after, known, progress);
-            // Who comes has a disk that nobody has measured.
-            if members.is_empty() && !scene.membership.leave.is_empty() {
-                preview.forbidden.extend(scene.lack_of_space(&before));
+            estimate_moves(&mut preview, &before, &after, known, progress);
+            // The free space of new nodes is unknown, so space is checked only if none are added.
+            if members.is_empty() && !context.membership.leave.is_empty() {
+                preview.forbidden.extend(context.lack_of_space(&before));
             }
         }
         Err(error) => preview
             .forbidden
-            .push(format!("tokens can't be planned: {error}")),
+            .push(format!("cannot plan the tokens: {error}")),
     }
     preview
 }
 
-/// Who of those that restart has to wait for a window, if any has to.
-fn waiting(scene: &Scene<'_>, outdated: &[NodeId]) -> Option<Waiting> {
-    let until = scene.world.next_window()?.to_string();
+/// Returns the restarts that must wait for a maintenance window, if there are any.
+fn waiting(context: &PlanContext<'_>, outdated: &[NodeId]) -> Option<Waiting> {
+    let until = context.world.next_window()?.to_string();
     let held = outdated
         .iter()
-        .filter(|&&id| super::restart::waits_for_window(scene, id));
-    let restart: Vec<String> = held.map(|&id| scene.name(id)).collect();
+        .filter(|&&id| super::restart::waits_for_window(context, id));
+    let restart: Vec<String> = held.map(|&id| context.name(id)).collect();
     (!restart.is_empty()).then_some(Waiting { restart, until })
 }
 
-/// The ring now and the ring that the spec leads to.
-fn rings(scene: &Scene<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), kv_ring::Error> {
-    let before = tokens::ring(scene.known)?;
+/// Returns the current ring and the ring that the spec would produce.
+fn rings(context: &PlanContext<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), kv_ring::Error> {
+    let before = tokens::ring(context.known)?;
     let weight = |group: &str| {
-        scene
+        context
             .world
             .cluster
             .group(group)
@@ -148,12 +148,12 @@ fn rings(scene: &Scene<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), k
         };
         ring = ring.with_member(spec.member(MemberState::Up, Vec::new()))?;
     }
-    // Who is on its way and not described yet.
-    for (&id, group) in &scene.membership.keep {
+    // Add the joining nodes that have not been described yet.
+    for (&id, group) in &context.membership.keep {
         if ring.member(id).is_none() {
             let spec = NodeSpec {
                 id,
-                zone: scene.nodes[&id].zone().into(),
+                zone: context.nodes[&id].zone().into(),
                 host: format!("host-{id}").into(),
                 weight: weight(group),
             };
@@ -164,7 +164,7 @@ fn rings(scene: &Scene<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), k
         ring.member(*id)
             .is_some_and(|member| !member.tokens.is_empty())
     };
-    let empty = scene
+    let empty = context
         .membership
         .keep
         .iter()
@@ -173,13 +173,13 @@ fn rings(scene: &Scene<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), k
     let new = members
         .iter()
         .map(|member| (member.id, weight(&member.group)));
-    let changed = scene.membership.keep.iter().filter(|(id, group)| {
+    let changed = context.membership.keep.iter().filter(|(id, group)| {
         ring.member(**id)
             .is_some_and(|member| holds_data(id) && member.weight != weight(group))
     });
-    let wishes = Wishes {
+    let changes = MembershipChanges {
         join: empty.chain(new).collect(),
-        leave: scene
+        leave: context
             .membership
             .leave
             .iter()
@@ -189,14 +189,14 @@ fn rings(scene: &Scene<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), k
         replace: Vec::new(),
         reweight: changed.map(|(&id, group)| (id, weight(group))).collect(),
     };
-    let after = match tokens::change(&ring, &wishes, scene.world.cluster.replication_factor())? {
+    let after = match tokens::change(&ring, &changes, context.world.cluster.replication_factor())? {
         Some(change) => tokens::after(&ring, &change)?,
         None => ring,
     };
     Ok((before, after))
 }
 
-fn weigh(
+fn estimate_moves(
     preview: &mut Preview,
     before: &Ring,
     after: &Ring,
@@ -215,8 +215,8 @@ fn weigh(
         .filter(|(token, owner)| old.get(token) != Some(owner))
         .count();
     preview.tokens = changed + old.keys().filter(|token| !new.contains_key(token)).count();
-    let (from, to) = preview.copies;
-    let count = |copies: u32| usize::try_from(copies).unwrap_or(1);
+    let (from, to) = preview.replication_factor;
+    let count = |replication_factor: u32| usize::try_from(replication_factor).unwrap_or(1);
     let arcs: Vec<(Token, &Arc)> = progress
         .iter()
         .flat_map(|progress| &progress.arcs)
@@ -228,7 +228,7 @@ fn weigh(
         u64::try_from(wanted.iter().filter(|id| !holders.contains(id)).count()).unwrap_or(0)
     };
     if arcs.is_empty() {
-        // Nobody says what lies where: as if data were spread evenly.
+        // Without sizes per arc, assume that data is spread evenly.
         let all: u64 = known.nodes.iter().map(|node| node.bytes).sum();
         let replicas: u64 = known.nodes.iter().map(|node| node.replicas).sum();
         let grown = (f64::from(to) - f64::from(from)).max(0.0);
@@ -264,12 +264,13 @@ fn weigh(
     let left = u64::try_from(nodes).unwrap_or(0);
     if u64::from(to) > left {
         preview.forbidden.push(format!(
-            "{to} copies need as many nodes, {left} would bear data"
+            "replication factor {to} needs as many nodes, but only {left} would hold data; add \
+             nodes or lower spec.replicationFactor"
         ));
     }
     if known.without_quorum > 0 {
         preview.forbidden.push(format!(
-            "{} partitions have no quorum: what they hold can't move until that is mended",
+            "{} partitions have no quorum and cannot move; start the nodes that hold them",
             known.without_quorum
         ));
     }

@@ -7,7 +7,7 @@ use kv_ring::NodeId;
 
 use super::World;
 use super::budget::Budget;
-use super::growth::{self, Fill};
+use super::growth::{self, DiskUsage};
 use crate::model::{ResourceStep, Resources, volume};
 
 /// The plan for the supporting resources. It is empty on a platform that has none.
@@ -58,15 +58,15 @@ fn plan_volumes(world: &World<'_>, resources: &Resources, plan: &mut ResourcePla
     let workload = &world.cluster.workload;
     let size = volume::bytes(&workload.size);
     for (&id, &claim) in &resources.claims {
-        let aim = |fill| growth::aim(size, workload.growth.as_ref(), claim, fill);
+        let target_size = |usage| growth::target_size(size, workload.growth.as_ref(), claim, usage);
         let node = world.view.nodes.get(&id);
-        let fill = node.and_then(|node| Fill::of(node.status.as_ref()?));
-        if aim(fill).is_at_limit {
+        let usage = node.and_then(|node| DiskUsage::of(node.status.as_ref()?));
+        if target_size(usage).is_at_limit {
             plan.volumes_at_limit.push(id);
         }
         // A late response may predate the last growth, so it never causes another one.
         let is_late = node.is_some_and(|node| node.is_late);
-        let bytes = aim(fill.filter(|_| !is_late)).bytes;
+        let bytes = target_size(usage.filter(|_| !is_late)).bytes;
         plan.steps.push(ResourceStep::ApplyVolume { id, bytes });
     }
 }

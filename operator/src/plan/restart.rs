@@ -1,212 +1,225 @@
-//! Restarts, one by one, each by the cluster's one permit.
+//! Rolling restarts. The cluster's restart lock lets one node restart at a time.
 //!
 //! ```text
-//! outdated ─► AskPermit ─given─► the process ends in order ─► Start with the new revision ─► registered anew, caught up: the permit ends
-//!                │                                                                                                        │
-//!                └─ not given: a group would lose its quorum, or the one before is not caught up as its peers see it ◄────┘
+//! outdated ─► request the lock ─granted─► stop ─► start with the new revision ─► caught up
+//!                ▲   │                                                              │
+//!                │   └─ denied: a group would lose its quorum, or the lock is held  │
+//!                └─────────────── next node, once the lock is released ◄────────────┘
 //! ```
 //!
-//! The permit lives in the metadata: who dies in between finds it there. The metadata leader takes it back once the node's peers see it caught up, which is later
-//! than the node calls itself ready. Only that of a node that has left is given back from here. A process that is down anyway is just started with what
-//! is wanted now, so that a corrected spec takes hold at once.
+//! The lock is stored in the metadata, so it survives a restart of the operator. The metadata
+//! leader releases it once the node's peers see that it has caught up, which is later than the node
+//! reports ready. The operator releases only the lock of a node that has left. A node that is
+//! already down starts with the current revision, so a corrected spec takes effect at once.
 //!
-//! Outside of maintenance windows only who was ordered by a person asks for the permit, and who has it already.
+//! Outside maintenance windows, the lock is requested only for restarts that an administrator
+//! requested or that already hold it.
 //!
-//! A process that runs and is silent may serve others still, or begin to serve: it is left alone, and told of. A person who orders its restart has
-//! it ended all the same, whoever else is down, as soon as the cluster gives the permit.
+//! A running node that does not respond may still serve others, or may be starting. It is reported
+//! but not restarted. If an administrator requests its restart, it is restarted as soon as the lock
+//! is granted, even if other nodes are down.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_ring::NodeId;
 
-use super::lifecycle::Scene;
+use super::lifecycle::PlanContext;
 use super::{Activity, Plan, Step};
 use crate::model::{NodeObject, Phase};
 
-/// A node that was up and has been missed for so long hangs.
-const SILENT_MS: u64 = 30_000;
-/// One that was not up before it was missed may read its log for so long before it says anything.
-const BEGINS_FOR: Duration = Duration::from_secs(300);
+/// How long a running node must be down before it counts as unresponsive.
+const UNRESPONSIVE_AFTER_MS: u64 = 30_000;
+/// How long a starting node may replay its log before it must respond.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Plans the next restart.
-pub(super) fn restart(scene: &Scene<'_>, plan: &mut Plan) {
-    if let Some(permit) = &scene.known.permit {
+pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
+    if let Some(permit) = &context.known.permit {
         let id = NodeId(permit.node_id);
-        if permit.node_id != 0 && !scene.nodes.contains_key(&id) {
+        if permit.node_id != 0 && !context.nodes.contains_key(&id) {
             plan.steps.push(Step::ReturnPermit {
                 id,
                 incarnation: permit.incarnation,
             });
         }
-        if permit.node_id != 0 && permit.expires_ms > scene.world.now_ms {
+        if permit.node_id != 0 && permit.expires_ms > context.world.now_ms {
             plan.activity = Some(Activity::Restarting);
         }
     }
-    let outdated = in_time(scene, outdated(scene), plan);
+    let outdated = allowed_now(context, outdated(context), plan);
     let Some(&first) = outdated.first() else {
         return;
     };
     plan.activity = Some(Activity::Restarting);
-    // Nobody else is restarted while one is silent. The one that has the permit goes before others, so that it does not lapse.
-    let silent = outdated.iter().copied().filter(|&id| is_silent(scene, id));
-    let silent = silent.min_by_key(|&id| !is_requested(scene, id));
-    let permit = scene
+    // No other node restarts while one is unresponsive. Otherwise the holder of the lock goes
+    // first, so that the lock does not expire.
+    let unresponsive = outdated.iter().copied().filter(|&id| is_unresponsive(context, id));
+    let unresponsive = unresponsive.min_by_key(|&id| !is_requested(context, id));
+    let permit = context
         .known
         .permit
         .as_ref()
         .map(|permit| NodeId(permit.node_id));
     let permit = permit.filter(|id| outdated.contains(id));
-    let id = silent.or(permit).unwrap_or(first);
-    let others_are_up = scene
+    let id = unresponsive.or(permit).unwrap_or(first);
+    let others_are_up = context
         .membership
         .keep
         .keys()
-        .all(|&other| other == id || is_ready(scene, other) || finds_no_room(scene, other));
-    if silent.is_some() {
-        let name = scene.name(id);
-        plan.waiting.push(if is_requested(scene, id) {
+        .all(|&other| other == id || is_ready(context, other) || is_unschedulable(context, other));
+    if unresponsive.is_some() {
+        let name = context.name(id);
+        plan.waiting.push(if is_requested(context, id) {
             format!(
-                "{name} does not answer: its process is ended once every partition does without it, or at once with \
-                 spec.disruption.allowUnavailable; if that does not help, `replace` it"
+                "{name} does not respond and will be restarted once every partition has a quorum \
+                 without it, or immediately with spec.disruption.allowUnavailable; if that does \
+                 not help, run the `replace` command"
             )
         } else {
-            format!("{name} does not answer: `restart` ends its process, `replace` has another take its place")
+            format!(
+                "{name} does not respond; run the `restart` command to restart it, or `replace` to \
+                 replace it with a new node"
+            )
         });
     }
-    // One that was ended has time to come back for as long as its permit lasts.
-    let is_to_end = silent.is_some() && is_requested(scene, id) && !is_at_hand(scene, id);
-    if !is_to_end && !is_old_one_running(scene, id) {
+    // A node that was already restarted has until its lock expires to come back.
+    let is_forced = unresponsive.is_some() && is_requested(context, id) && !holds_lock(context, id);
+    if !is_forced && !is_old_incarnation_running(context, id) {
         return;
     }
-    // One that is silent is among those that others wait for: of two neither would end. The permit alone tells whether it is needed.
-    if is_to_end || others_are_up {
-        // Of the group that it is to be in: its object may still name the one before.
-        let group = scene.membership.keep.get(&id);
-        let group = group.and_then(|group| scene.world.cluster.group(group));
+    // An unresponsive node does not wait for the others, or two such nodes would block each other.
+    // The lock alone decides whether it can be spared.
+    if is_forced || others_are_up {
+        // Use the node's future group. Its object may still name the previous one.
+        let group = context.membership.keep.get(&id);
+        let group = group.and_then(|group| context.world.cluster.group(group));
         plan.steps.push(Step::Restart {
             id,
-            incarnation: scene.nodes[&id].member.incarnation,
+            incarnation: context.nodes[&id].member.incarnation,
             revision: group
                 .map(|group| group.revision.clone())
                 .unwrap_or_default(),
         });
     } else {
-        let name = scene.name(id);
+        let name = context.name(id);
         plan.waiting
-            .push(format!("{name} is restarted once all other nodes are up"));
+            .push(format!("{name} will be restarted once all other nodes are up"));
     }
 }
 
-/// Those of the outdated that may be restarted now. What the others wait for is told.
-fn in_time(scene: &Scene<'_>, outdated: Vec<NodeId>, plan: &mut Plan) -> Vec<NodeId> {
-    let Some(window) = scene.world.window() else {
+/// Returns the outdated nodes that may restart now, and reports those that wait for a window.
+fn allowed_now(context: &PlanContext<'_>, outdated: Vec<NodeId>, plan: &mut Plan) -> Vec<NodeId> {
+    let Some(window) = context.world.window() else {
         return outdated;
     };
     let (held, now): (Vec<NodeId>, Vec<NodeId>) = outdated
         .into_iter()
-        .partition(|&id| waits_for_window(scene, id));
+        .partition(|&id| waits_for_window(context, id));
     if !held.is_empty() {
         let held: BTreeSet<NodeId> = held.into_iter().collect();
         plan.is_outside_window = true;
         plan.waiting.push(format!(
-            "the restart of {} waits for {window} (spec.maintenance)",
-            scene.names(&held)
+            "restart of {} is waiting for {window} (spec.maintenance)",
+            context.names(&held)
         ));
     }
     now
 }
 
-/// Whether its restart begins within a window only: nobody ordered it, and it is not under way.
-pub(super) fn waits_for_window(scene: &Scene<'_>, id: NodeId) -> bool {
-    !is_requested(scene, id) && !is_at_hand(scene, id)
+/// Whether a restart needs a maintenance window: it was not requested and is not in progress.
+pub(super) fn waits_for_window(context: &PlanContext<'_>, id: NodeId) -> bool {
+    !is_requested(context, id) && !holds_lock(context, id)
 }
 
-/// Whether it has the permit for the end of the very incarnation that runs.
-fn is_at_hand(scene: &Scene<'_>, id: NodeId) -> bool {
-    let permit = scene.known.permit.as_ref();
+/// Whether the node's current incarnation holds the restart lock.
+fn holds_lock(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let permit = context.known.permit.as_ref();
     permit.is_some_and(|permit| {
         permit.node_id == id.0
-            && permit.expires_ms > scene.world.now_ms
-            && permit.incarnation == scene.nodes[&id].member.incarnation
+            && permit.expires_ms > context.world.now_ms
+            && permit.incarnation == context.nodes[&id].member.incarnation
     })
 }
 
-/// Who should run as something else, by id.
-pub(super) fn outdated(scene: &Scene<'_>) -> Vec<NodeId> {
-    scene
+/// Returns the nodes that need a restart, ordered by ID.
+pub(super) fn outdated(context: &PlanContext<'_>) -> Vec<NodeId> {
+    context
         .membership
         .keep
         .keys()
         .copied()
-        .filter(|&id| is_outdated(scene, id))
+        .filter(|&id| is_outdated(context, id))
         .collect()
 }
 
-/// Whether the very incarnation that is to end runs. One that was started just now has not registered yet, and must not be taken for it. One that
-/// another group has taken over is restarted once its object says so: it starts with what that group has.
-fn is_old_one_running(scene: &Scene<'_>, id: NodeId) -> bool {
-    let entry = &scene.nodes[&id];
-    let group = scene.membership.keep.get(&id);
+/// Whether the incarnation that must be restarted is the one that is running. A process that has
+/// just started has not registered yet, and must not be mistaken for it. A node that another group
+/// has adopted restarts only once its object names that group, because the object determines its
+/// revision.
+fn is_old_incarnation_running(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let entry = &context.nodes[&id];
+    let group = context.membership.keep.get(&id);
     let is_running = entry.object.is_some_and(|object| {
         object.phase == Phase::Running && group.is_none_or(|group| *group == object.group)
     });
-    let said = scene.world.view.nodes.get(&id).filter(|node| !node.is_late);
-    is_running && said.is_some_and(|node| node.identity.incarnation == entry.member.incarnation)
+    let response = context.world.view.nodes.get(&id).filter(|node| !node.is_late);
+    is_running && response.is_some_and(|node| node.identity.incarnation == entry.member.incarnation)
 }
 
-/// Whether a process runs that neither we nor its peers have heard for a while.
-fn is_silent(scene: &Scene<'_>, id: NodeId) -> bool {
-    let entry = &scene.nodes[&id];
+/// Whether a process is running but has not responded to the operator or its peers for a while.
+fn is_unresponsive(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let entry = &context.nodes[&id];
     let since = entry.member.down_since_ms;
-    // One that was up before it was missed has begun.
-    let missed_for = Duration::from_millis(scene.world.now_ms.saturating_sub(since));
-    let has_begun = |object: &NodeObject| {
+    // A process that was running before it went down has finished starting.
+    let down_for = Duration::from_millis(context.world.now_ms.saturating_sub(since));
+    let has_started = |object: &NodeObject| {
         object.phase == Phase::Running && { object.runs_for }
-            .is_none_or(|time| time >= BEGINS_FOR || time > missed_for)
+            .is_none_or(|time| time >= STARTUP_TIMEOUT || time > down_for)
     };
-    entry.object.is_some_and(has_begun)
-        && !scene.world.view.nodes.contains_key(&id)
+    entry.object.is_some_and(has_started)
+        && !context.world.view.nodes.contains_key(&id)
         && since > 0
-        && missed_for >= Duration::from_millis(SILENT_MS)
+        && down_for >= Duration::from_millis(UNRESPONSIVE_AFTER_MS)
 }
 
-/// Whether it never served, since there is no room for it: the others may make some by their restart.
-fn finds_no_room(scene: &Scene<'_>, id: NodeId) -> bool {
-    scene.nodes[&id].member.incarnation == 0 && scene.world.inventory.refused.contains(&id)
+/// Whether a new node cannot be scheduled. Restarting the others may free the resources that it
+/// needs.
+fn is_unschedulable(context: &PlanContext<'_>, id: NodeId) -> bool {
+    context.nodes[&id].member.incarnation == 0 && context.world.inventory.refused.contains(&id)
 }
 
-fn is_ready(scene: &Scene<'_>, id: NodeId) -> bool {
-    let node = scene.world.view.nodes.get(&id).filter(|node| !node.is_late);
+fn is_ready(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let node = context.world.view.nodes.get(&id).filter(|node| !node.is_late);
     node.is_some_and(|node| node.status.as_ref().is_some_and(|status| status.ready))
 }
 
-/// Runs as the incarnation that a person wants ended.
-fn is_requested(scene: &Scene<'_>, id: NodeId) -> bool {
-    let until = scene.world.operations.restart.get(&id.0);
-    let entry = scene.nodes.get(&id);
+/// Whether an administrator has requested the restart of the node's current incarnation.
+fn is_requested(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let until = context.world.operations.restart.get(&id.0);
+    let entry = context.nodes.get(&id);
     entry
         .zip(until)
         .is_some_and(|(entry, &until)| entry.member.incarnation <= until)
 }
 
-/// Runs with another revision than its group's, or as the incarnation that a person wants ended.
-fn is_outdated(scene: &Scene<'_>, id: NodeId) -> bool {
-    let Some(entry) = scene.nodes.get(&id) else {
+/// Whether a node's revision differs from its group's, or its restart was requested.
+fn is_outdated(context: &PlanContext<'_>, id: NodeId) -> bool {
+    let Some(entry) = context.nodes.get(&id) else {
         return false;
     };
-    let group = scene
+    let group = context
         .membership
         .keep
         .get(&id)
-        .and_then(|group| scene.world.cluster.group(group));
+        .and_then(|group| context.world.cluster.group(group));
     let started = entry
         .object
         .and_then(|object| object.started_revision.as_ref());
     let differs = group
         .zip(started)
         .is_some_and(|(group, started)| group.revision != *started);
-    entry.member.incarnation > 0 && (is_requested(scene, id) || differs)
+    entry.member.incarnation > 0 && (is_requested(context, id) || differs)
 }
 
 #[cfg(test)]
@@ -223,32 +236,32 @@ mod tests {
 
     const NOW_MS: u64 = 1_000_000;
 
-    /// A node that runs and is missed.
+    /// A node whose process is running but that the cluster considers down.
     #[derive(Clone, Copy)]
-    struct Missed {
+    struct DownNode {
         id: u64,
         since_ms: u64,
         runs_for: Duration,
     }
 
-    impl Missed {
-        /// One that hangs.
+    impl DownNode {
+        /// Returns a node that has been down long enough to count as unresponsive.
         fn of(id: u64) -> Self {
             Self {
                 id,
-                since_ms: NOW_MS - SILENT_MS,
-                runs_for: BEGINS_FOR,
+                since_ms: NOW_MS - UNRESPONSIVE_AFTER_MS,
+                runs_for: STARTUP_TIMEOUT,
             }
         }
     }
 
-    /// The restarts, and what is waited for, of three nodes that are to be restarted and of which these are missed.
+    /// Plans for three outdated nodes. Returns the restarted nodes and the waiting messages.
     fn planned(
-        missed: &[Missed],
+        down: &[DownNode],
         operations: OperationRequests,
         permit: Option<Permit>,
     ) -> (Vec<u64>, String) {
-        let missed = |id| missed.iter().find(|missed| missed.id == id);
+        let down = |id| down.iter().find(|down| down.id == id);
         let spec = KvClusterSpec {
             nodes: 3,
             restarted_at: Some("now".into()),
@@ -261,8 +274,8 @@ mod tests {
             name: format!("rides-{id}"),
             zone: zone.into(),
             weight: 1,
-            state: missed(id).map_or("Up", |_| "Down").into(),
-            down_since_ms: missed(id).map_or(0, |missed| missed.since_ms),
+            state: down(id).map_or("Up", |_| "Down").into(),
+            down_since_ms: down(id).map_or(0, |down| down.since_ms),
             incarnation: 1,
             ..Node::default()
         };
@@ -277,7 +290,7 @@ mod tests {
             phase: Phase::Running,
             disk: Disk::Used,
             pid: None,
-            runs_for: missed(id).map(|missed| missed.runs_for),
+            runs_for: down(id).map(|down| down.runs_for),
             trouble: None,
             is_retired: false,
         };
@@ -290,7 +303,7 @@ mod tests {
             nodes: nodes().map(|node| (NodeId(node.0), object(node))).collect(),
             ..Inventory::default()
         };
-        let answer = NodeView {
+        let response = NodeView {
             identity: GetIdentityReply {
                 joined: true,
                 incarnation: 1,
@@ -302,9 +315,9 @@ mod tests {
             }),
             is_late: false,
         };
-        let answering = (1..=3).filter(|&id| missed(id).is_none());
+        let responding = (1..=3).filter(|&id| down(id).is_none());
         let view = ClusterView {
-            nodes: answering.map(|id| (NodeId(id), answer.clone())).collect(),
+            nodes: responding.map(|id| (NodeId(id), response.clone())).collect(),
             cluster: Some(GetClusterReply {
                 nodes: nodes().map(member).collect(),
                 replication_factor: 3,
@@ -329,8 +342,8 @@ mod tests {
         (restarted.collect(), plan.waiting.join("; "))
     }
 
-    /// The order to end nodes as they run now.
-    fn prepared<const N: usize>(ids: [u64; N]) -> OperationRequests {
+    /// Returns restart requests for the current incarnations of these nodes.
+    fn requested<const N: usize>(ids: [u64; N]) -> OperationRequests {
         OperationRequests {
             restart: ids.map(|id| (id, 1)).into(),
             ..OperationRequests::default()
@@ -338,67 +351,67 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_hangs_is_told_of_and_ended_once_a_person_orders_it() {
-        let hangs = [Missed::of(2)];
+    fn restarts_an_unresponsive_node_only_on_request() {
+        let hangs = [DownNode::of(2)];
         let (restarted, waits) = planned(&hangs, OperationRequests::default(), None);
         assert_eq!(restarted, [0; 0]);
         assert!(
-            waits.contains("rides-2 does not answer: `restart` ends"),
+            waits.contains("rides-2 does not respond; run the `restart` command"),
             "{waits}"
         );
 
-        let (restarted, waits) = planned(&hangs, prepared([2]), None);
-        assert_eq!(restarted, [2], "before the first, which would wait for it");
+        let (restarted, waits) = planned(&hangs, requested([2]), None);
+        assert_eq!(restarted, [2], "rides-1 would wait for it, so it goes first");
         assert!(
-            waits.contains("rides-2 does not answer: its process is ended"),
+            waits.contains("rides-2 does not respond and will be restarted"),
             "{waits}"
         );
 
-        // It was told to end just now.
+        // The node has just been told to stop.
         let permit = |expires_ms| Permit {
             node_id: 2,
             incarnation: 1,
             expires_ms,
             ..Permit::default()
         };
-        let restarted = |permit| planned(&hangs, prepared([2]), Some(permit)).0;
+        let restarted = |permit| planned(&hangs, requested([2]), Some(permit)).0;
         assert_eq!(restarted(permit(NOW_MS + 1)), [0; 0]);
         assert_eq!(restarted(permit(NOW_MS)), [2]);
     }
 
     #[test]
-    fn a_process_that_begins_is_not_ended_for_the_silence_before_it() {
-        let hangs = Missed::of(2);
-        let begins = Missed {
+    fn does_not_restart_a_node_that_is_still_starting() {
+        let hangs = DownNode::of(2);
+        let begins = DownNode {
             since_ms: 1,
-            runs_for: BEGINS_FOR - Duration::from_secs(1),
+            runs_for: STARTUP_TIMEOUT - Duration::from_secs(1),
             ..hangs
         };
-        let just_missed = Missed {
+        let just_down = DownNode {
             since_ms: hangs.since_ms + 1,
             ..hangs
         };
-        for missed in [begins, just_missed] {
-            let (restarted, waits) = planned(&[missed], prepared([2]), None);
+        for down in [begins, just_down] {
+            let (restarted, waits) = planned(&[down], requested([2]), None);
             assert_eq!(restarted, [0; 0]);
             assert!(
-                waits.contains("rides-1 is restarted once all other nodes are up"),
+                waits.contains("rides-1 will be restarted once all other nodes are up"),
                 "{waits}"
             );
         }
-        let was_up = Missed {
-            runs_for: Duration::from_millis(SILENT_MS + 1),
+        let was_up = DownNode {
+            runs_for: Duration::from_millis(UNRESPONSIVE_AFTER_MS + 1),
             ..hangs
         };
-        assert_eq!(planned(&[was_up], prepared([2]), None).0, [2]);
+        assert_eq!(planned(&[was_up], requested([2]), None).0, [2]);
     }
 
     #[test]
-    fn of_two_that_hang_the_one_that_is_ordered_is_ended() {
-        let hang = [2, 3].map(Missed::of);
+    fn prefers_the_requested_of_two_unresponsive_nodes() {
+        let hang = [2, 3].map(DownNode::of);
         let restarted = |operations| planned(&hang, operations, None).0;
-        assert_eq!(restarted(prepared([3])), [3]);
-        assert_eq!(restarted(prepared([2, 3])), [2], "the permit is for one");
+        assert_eq!(restarted(requested([3])), [3]);
+        assert_eq!(restarted(requested([2, 3])), [2], "the lock is for one node");
         assert_eq!(restarted(OperationRequests::default()), [0; 0]);
     }
 }

@@ -1,12 +1,15 @@
-//! Certificates that are renewed, and CAs that are turned, while everything serves.
+//! Renews certificates and rotates the CA without downtime.
 //!
 //! ```text
-//! {A} ─ wanted, or A is old ─► TrustNext ─ every node reports {A, B} ─► IssueByNext ─ every node reports one of B ─► DropOld ─► {B}
-//!                                   └──────────── Give: what a node does not report yet is put before it ───────────┘
+//! {A} ─ requested, or A is old ─► TrustNext ─ all nodes trust {A, B} ─► IssueByNext
+//!     ─ all nodes have a certificate from B ─► DropOld ─► {B}
 //! ```
 //!
-//! Invariant: a CA issues only once every node trusts it, and is dropped only once nobody shows a certificate of it, both by
-//! the nodes' own word on what they have loaded. So a node that does not say so blocks, until it is back or replaced.
+//! At every stage, `Distribute` sends the current certificates to nodes that do not report them.
+//!
+//! Invariant: a CA issues certificates only once every node trusts it, and is dropped only once no
+//! node presents a certificate from it. Both checks use what the nodes report to have loaded, so a
+//! node that does not report blocks the rotation until it returns or is replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,48 +19,48 @@ use super::{Activity, Plan, Step, World};
 use crate::model::tls::{Offered, Policy, Trust, is_due};
 use crate::model::{Certify, Phase};
 
-/// How many nodes a message names.
+/// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
 
-/// A node as far as certificates go.
+/// A node that holds a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Holder {
     name: String,
     state: State,
 }
 
-/// What is known of a node.
+/// The certificate state of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
-    /// It has just said what it has loaded.
+    /// The node has just reported its certificates.
     Reports(Report),
-    /// It answers, but not in time just now.
+    /// The node's current response is late.
     Late,
-    /// Its process runs, or is about to, and does not answer.
-    Silent,
-    /// Its process does not run, or nobody knows.
-    Away,
-    /// It is too old to say what it has loaded.
-    Mute,
+    /// The process is running or starting, but does not respond.
+    Unresponsive,
+    /// The process is not running, or its state is unknown.
+    Down,
+    /// The node's version is too old to report its certificates.
+    TooOld,
 }
 
-/// What a node says that it has loaded.
+/// The certificates that a node has loaded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Report {
-    /// Fingerprints of the CAs that it trusts.
+    /// The fingerprints of the trusted CAs.
     cas: BTreeSet<String>,
-    /// The one of them that vouches for its certificate.
+    /// The fingerprint of the CA that issued the node's certificate.
     issuer: String,
-    /// When that ends, Unix seconds.
+    /// The expiry time of the certificate, in Unix seconds.
     expires: i64,
 }
 
-/// What to do, and why no more.
+/// The next steps, and the reason why the rotation is waiting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Decision {
     steps: Vec<Certify>,
-    /// What is under way, in words.
-    told: Option<&'static str>,
+    /// A description of the current stage.
+    stage: Option<&'static str>,
     waiting: Option<String>,
 }
 
@@ -69,17 +72,17 @@ pub(super) fn rotate(world: &World<'_>, plan: &mut Plan) {
         return;
     };
     if let Some(Offered::Refused(why)) = &trust.offered {
-        plan.ca_refused = Some(why.clone());
+        plan.ca_rejected = Some(why.clone());
     }
     let now = i64::try_from(world.now_ms / 1_000).unwrap_or(i64::MAX);
     let Decision {
         steps,
-        told,
+        stage,
         waiting,
     } = decide(trust, &world.cluster.tls, &holders(world), now);
     plan.steps.extend(steps.into_iter().map(Step::Certify));
-    plan.certificates = told;
-    if told.is_some() {
+    plan.certificates = stage;
+    if stage.is_some() {
         let certificates = Activity::Certificates;
         let first = plan
             .activity
@@ -89,33 +92,34 @@ pub(super) fn rotate(world: &World<'_>, plan: &mut Plan) {
     }
 }
 
-/// Nodes that have certificates and may use them again.
+/// Returns the nodes that have certificates and may use them again.
 fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
     let members = world.view.cluster.iter().flat_map(|known| &known.nodes);
-    // Who is missed is taken back, and is heard only if it trusts what the others have by now.
+    // A failed node that a quorum needs is readmitted if it returns, so it must trust the current
+    // CA.
     let (gone, members): (Vec<_>, Vec<_>) =
         members.partition(|member| member.state == "Removed" || (member.lost && !member.missed));
     let gone: BTreeSet<u64> = gone.into_iter().map(|member| member.id).collect();
-    // That the platform does not show a node does not mean that it does not run.
+    // A node may be running even if the platform does not show it.
     let unseen = members.into_iter().filter(|member| {
         member.incarnation > 0 && !world.inventory.nodes.contains_key(&NodeId(member.id))
     });
     let unseen = unseen.map(|member| {
         let name = member.name.clone();
-        let state = State::Away;
+        let state = State::Down;
         (NodeId(member.id), Holder { name, state })
     });
     let staying = world.inventory.nodes.iter();
     staying
         .filter(|(id, _)| !gone.contains(&id.0))
         .map(|(&id, object)| {
-            let answer = world.view.nodes.get(&id);
-            let state = match (answer, object.phase) {
+            let response = world.view.nodes.get(&id);
+            let state = match (response, object.phase) {
                 (Some(node), _) if node.is_late => State::Late,
                 (Some(node), _) => node.status.as_ref().map_or(State::Late, |status| {
                     let cas: BTreeSet<String> = status.ca_fingerprints.iter().cloned().collect();
                     if cas.is_empty() {
-                        return State::Mute;
+                        return State::TooOld;
                     }
                     State::Reports(Report {
                         cas,
@@ -123,9 +127,9 @@ fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
                         expires: status.certificate_expires_unix_seconds,
                     })
                 }),
-                // What it takes to start is among what it is given: somebody may have deleted that.
-                (None, Phase::Running | Phase::Starting) => State::Silent,
-                (None, _) => State::Away,
+                // The node's certificates may have been deleted, and it cannot start without them.
+                (None, Phase::Running | Phase::Starting) => State::Unresponsive,
+                (None, _) => State::Down,
             };
             let name = object.name.clone();
             (id, Holder { name, state })
@@ -134,7 +138,7 @@ fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
         .collect()
 }
 
-/// The next step of all that there are to take.
+/// Decides the next steps.
 fn decide(
     trust: &Trust,
     policy: &Policy,
@@ -148,10 +152,10 @@ fn decide(
     let issuing = trust.next.as_ref().filter(|_| trust.is_issuing);
     let issuer = &issuing.unwrap_or(&trust.current).fingerprint;
 
-    let is_young = |expires| !is_due(expires, policy.certificate_duration, now);
+    let is_fresh = |expires| !is_due(expires, policy.certificate_duration, now);
     let has_own = |report: &Report| report.issuer == *issuer && report.cas.contains(&report.issuer);
     let is_right =
-        |report: &Report| report.cas == trusted && has_own(report) && is_young(report.expires);
+        |report: &Report| report.cas == trusted && has_own(report) && is_fresh(report.expires);
     let behind = |of: fn(&State) -> bool, is_fine: &dyn Fn(&Report) -> bool| -> BTreeSet<NodeId> {
         let is_behind = |holder: &Holder| match &holder.state {
             State::Reports(report) => !is_fine(report),
@@ -163,46 +167,47 @@ fn decide(
 
     let mut decision = Decision::default();
     let reported_wrong = behind(|_| false, &is_right);
-    // Whom nobody hears may be silent because what it has is too old. That alone is no rotation to tell of.
-    let give = behind(|state| *state == State::Silent, &is_right);
-    if trust.operator_issuer != *issuer || !is_young(trust.operator_expires) {
+    // A node may be unresponsive because its certificates are outdated. Sending it new ones is not
+    // reported as a rotation.
+    let recipients = behind(|state| *state == State::Unresponsive, &is_right);
+    if trust.operator_issuer != *issuer || !is_fresh(trust.operator_expires) {
         decision.steps.push(Certify::RenewOperator);
     }
-    if !give.is_empty() {
-        decision.steps.push(Certify::Give(give));
+    if !recipients.is_empty() {
+        decision.steps.push(Certify::Give(recipients));
     }
 
     let trust_all = |report: &Report| trusted.is_subset(&report.cas);
-    let (step, told, behind) = match &trust.next {
-        None if wants_another(trust, policy, now) => (
+    let (step, stage, behind) = match &trust.next {
+        None if needs_new_ca(trust, policy, now) => (
             Some(Certify::TrustNext),
-            "the next CA is made",
+            "creating the new CA",
             BTreeSet::new(),
         ),
         None if reported_wrong.is_empty() => return decision,
         None if !behind(|_| false, &|report| report.cas == trusted).is_empty() => {
-            (None, "nodes drop the old CA", BTreeSet::new())
+            (None, "removing the old CA from the nodes", BTreeSet::new())
         }
-        None => (None, "certificates are renewed", BTreeSet::new()),
+        None => (None, "renewing certificates", BTreeSet::new()),
         Some(_) if !trust.is_issuing => (
             Some(Certify::IssueByNext),
-            "nodes take to the next CA",
+            "distributing the new CA to the nodes",
             behind(|_| true, &trust_all),
         ),
         Some(_) => (
             Some(Certify::DropOld).filter(|_| trust.operator_issuer == *issuer),
-            "nodes get certificates of the next CA",
+            "issuing certificates from the new CA",
             behind(|_| true, &|report| trust_all(report) && has_own(report)),
         ),
     };
-    decision.told = Some(told);
+    decision.stage = Some(stage);
     decision.steps.extend(step.filter(|_| behind.is_empty()));
     decision.waiting = waiting(&behind, holders);
     decision
 }
 
-/// Whether another CA is to take the place of the one there is. When one of a Secret does, is for who writes that Secret to say.
-fn wants_another(trust: &Trust, policy: &Policy, now: i64) -> bool {
+/// Whether the current CA must be replaced. A supplied CA is replaced only when its Secret changes.
+fn needs_new_ca(trust: &Trust, policy: &Policy, now: i64) -> bool {
     match &trust.offered {
         Some(Offered::Fit(fingerprint)) => *fingerprint != trust.current.fingerprint,
         Some(Offered::Refused(_)) => false,
@@ -213,7 +218,7 @@ fn wants_another(trust: &Trust, policy: &Policy, now: i64) -> bool {
     }
 }
 
-/// What a rotation waits for that may take a person to mend.
+/// Describes the nodes that block the rotation and may need an administrator's attention.
 fn waiting(behind: &BTreeSet<NodeId>, holders: &BTreeMap<NodeId, Holder>) -> Option<String> {
     let of = |state: &State| -> Vec<&str> {
         let found = behind.iter().filter_map(|id| holders.get(id));
@@ -222,18 +227,19 @@ fn waiting(behind: &BTreeSet<NodeId>, holders: &BTreeMap<NodeId, Holder>) -> Opt
             .map(|holder| holder.name.as_str())
             .collect()
     };
-    let down: Vec<&str> = [of(&State::Away), of(&State::Silent)].concat();
+    let down: Vec<&str> = [of(&State::Down), of(&State::Unresponsive)].concat();
     if !down.is_empty() {
         return Some(format!(
-            "the CA is turned once {} is back or replaced",
+            "CA rotation is waiting for {} to come back or be replaced",
             named(&down)
         ));
     }
-    let mute = of(&State::Mute);
-    (!mute.is_empty()).then(|| {
+    let too_old = of(&State::TooOld);
+    (!too_old.is_empty()).then(|| {
         format!(
-            "the CA is turned once {} runs a version that tells what it has loaded",
-            named(&mute)
+            "CA rotation is waiting for {} to be upgraded to a version that reports its \
+             certificates",
+            named(&too_old)
         )
     })
 }

@@ -1,39 +1,41 @@
-//! Whether the nodes that stay have room for what those that go hold. Pure.
+//! Estimates whether the remaining nodes have space for the data of the leaving nodes.
 //!
-//! What lies where is taken from the bytes that the leaders report by node, spread evenly over the positions that the node has on the
-//! ring. That is an estimate, and enough to refuse what can't work: a node whose disk fills up all the same takes no more, and the move waits.
+//! The estimate spreads each node's reported bytes evenly over its part of the ring. That is enough
+//! to reject a drain that cannot succeed. If a disk fills up anyway, its node accepts no more
+//! replicas and the move waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_proto::admin::GetNodeStatusReply;
 use kv_ring::{Member, MemberState, NodeId, Ring, Token};
 
-use super::tokens::{self, Wishes};
+use super::tokens::{self, MembershipChanges};
 
-/// Free bytes below which a node takes no writes; of a larger disk [`RESERVE_PERCENT`].
+/// A node rejects writes below this much free space, or below [`RESERVE_PERCENT`] if that is more.
 const RESERVE_BYTES: u64 = 256 << 20;
 const RESERVE_PERCENT: u64 = 2;
-/// At so many positions the ring before is compared with the one after.
+/// The number of tokens at which the old and the new ring are compared.
 const SAMPLES: u32 = 4096;
-/// How many nodes a message names.
+/// The maximum number of nodes that a message names.
 const NAMED_MAX: usize = 3;
-/// A disk's fill is told in steps of this, percent.
+/// The granularity of the disk usage in the status, in percent.
 const PERCENT_STEP: u32 = 5;
 
-/// A node that would get more than it has room for.
+/// A node that would receive more data than it has space for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Short {
-    /// The node.
+pub struct Shortfall {
+    /// The node ID.
     pub id: NodeId,
-    /// Bytes that it would get.
+    /// The bytes that the node would receive.
     pub needs: u64,
-    /// Bytes that it has room for.
+    /// The bytes that are available on the node.
     pub has: u64,
 }
 
-/// Bytes that a node can take before it refuses writes; none if it has not measured. `limit` is how large its disk may become by itself.
+/// Returns the bytes that a node can store before it rejects writes, or `None` if it has not
+/// measured its disk. `limit` is the size to which its volume may grow automatically.
 #[must_use]
-pub fn room(status: &GetNodeStatusReply, limit: Option<u64>) -> Option<u64> {
+pub fn available_bytes(status: &GetNodeStatusReply, limit: Option<u64>) -> Option<u64> {
     let (total, free) = (status.disk_total_bytes, status.disk_free_bytes);
     if total == 0 {
         return None;
@@ -43,17 +45,18 @@ pub fn room(status: &GetNodeStatusReply, limit: Option<u64>) -> Option<u64> {
     Some(free.saturating_add(growth).saturating_sub(reserve))
 }
 
-/// Bytes that each node gets when these leave the ring, by what every node holds now.
+/// Estimates the bytes that each node receives if the nodes in `leave` leave the ring. `held` has
+/// the bytes that each node stores now.
 ///
 /// # Errors
-/// What `kv-ring` refuses.
+/// `kv-ring` rejected the ring or the change.
 pub fn arrivals(
     ring: &Ring,
     leave: &BTreeSet<NodeId>,
     replicas: u32,
     held: &BTreeMap<NodeId, u64>,
 ) -> Result<BTreeMap<NodeId, u64>, kv_ring::Error> {
-    // Who drains already has no place any more, but what it holds is still there.
+    // A draining node is excluded from placement, but still holds its data.
     let there = |member: &Member| Member {
         state: if leave.contains(&member.id) {
             MemberState::Up
@@ -63,21 +66,21 @@ pub fn arrivals(
         ..member.clone()
     };
     let before = Ring::new(ring.epoch(), ring.members().iter().map(there).collect())?;
-    let wishes = Wishes {
+    let changes = MembershipChanges {
         leave: leave.iter().copied().collect(),
-        ..Wishes::default()
+        ..MembershipChanges::default()
     };
-    let after = match tokens::change(&before, &wishes, replicas)? {
+    let after = match tokens::change(&before, &changes, replicas)? {
         Some(change) => tokens::after(&before, &change)?,
         None => return Ok(BTreeMap::new()),
     };
-    let copies = usize::try_from(replicas.max(1)).unwrap_or(usize::MAX);
-    let mut positions: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let factor = usize::try_from(replicas.max(1)).unwrap_or(usize::MAX);
+    let mut samples: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut moves: BTreeMap<(NodeId, NodeId), u64> = BTreeMap::new();
     for at in Token::evenly_spaced(SAMPLES) {
-        let (from, to) = (before.placement(at, copies), after.placement(at, copies));
+        let (from, to) = (before.placement(at, factor), after.placement(at, factor));
         for &id in &from {
-            *positions.entry(id).or_default() += 1;
+            *samples.entry(id).or_default() += 1;
         }
         let gone = from.iter().filter(|id| !to.contains(id));
         let new = to.iter().filter(|id| !from.contains(id));
@@ -88,7 +91,7 @@ pub fn arrivals(
     let mut arrivals: BTreeMap<NodeId, u64> = BTreeMap::new();
     for ((gone, new), count) in moves {
         let (all, held) = (
-            positions.get(&gone).copied().unwrap_or(1),
+            samples.get(&gone).copied().unwrap_or(1),
             held.get(&gone).copied().unwrap_or(0),
         );
         let part = u128::from(held) * u128::from(count) / u128::from(all.max(1));
@@ -97,27 +100,28 @@ pub fn arrivals(
     Ok(arrivals)
 }
 
-/// Who would get more than it has room for, the worst first. Of whom nothing is known is not among them.
+/// Returns the nodes that lack space, largest shortfall first. Nodes with unknown free space are
+/// omitted.
 #[must_use]
-pub fn short(arrivals: &BTreeMap<NodeId, u64>, rooms: &BTreeMap<NodeId, u64>) -> Vec<Short> {
+pub fn shortfalls(arrivals: &BTreeMap<NodeId, u64>, available: &BTreeMap<NodeId, u64>) -> Vec<Shortfall> {
     let lacking = arrivals.iter().filter_map(|(&id, &needs)| {
-        let has = *rooms.get(&id)?;
-        (needs > has).then_some(Short { id, needs, has })
+        let has = *available.get(&id)?;
+        (needs > has).then_some(Shortfall { id, needs, has })
     });
-    let mut lacking: Vec<Short> = lacking.collect();
-    lacking.sort_by_key(|short| (std::cmp::Reverse(short.needs - short.has), short.id));
+    let mut lacking: Vec<Shortfall> = lacking.collect();
+    lacking.sort_by_key(|shortfall| (std::cmp::Reverse(shortfall.needs - shortfall.has), shortfall.id));
     lacking
 }
 
-/// For people: who lacks how much.
+/// Describes the shortfalls, for a message.
 #[must_use]
-pub fn told(lacking: &[Short], name: impl Fn(NodeId) -> String) -> String {
-    let one = |short: &Short| {
+pub fn describe(lacking: &[Shortfall], name: impl Fn(NodeId) -> String) -> String {
+    let one = |shortfall: &Shortfall| {
         format!(
-            "{} would get {} MiB and has room for {} MiB",
-            name(short.id),
-            rounded(short.needs.div_ceil(1 << 20), true),
-            rounded(short.has >> 20, false)
+            "{} would receive {} MiB but has {} MiB available",
+            name(shortfall.id),
+            rounded(shortfall.needs.div_ceil(1 << 20), true),
+            rounded(shortfall.has >> 20, false)
         )
     };
     let mut parts: Vec<String> = lacking.iter().take(NAMED_MAX).map(one).collect();
@@ -126,12 +130,12 @@ pub fn told(lacking: &[Short], name: impl Fn(NodeId) -> String) -> String {
         .checked_sub(NAMED_MAX)
         .filter(|&more| more > 0)
     {
-        parts.push(format!("{more} more nodes lack room"));
+        parts.push(format!("{more} more nodes lack space"));
     }
     parts.join(", ")
 }
 
-/// Two digits: free space always changes a little, and a status is written on change only.
+/// Rounds to two significant digits, so that small changes in free space cause no status writes.
 fn rounded(number: u64, up: bool) -> u64 {
     let mut unit = 1_u64;
     while number / unit >= 100 {
@@ -144,7 +148,8 @@ fn rounded(number: u64, up: bool) -> u64 {
     }
 }
 
-/// How full a disk is, for the status: in steps, and as it was told before while it is less than a step away.
+/// Returns the rounded disk usage for the status. The previous value is kept until the usage
+/// differs from it by a full step.
 #[must_use]
 pub fn used_percent(status: &GetNodeStatusReply, before: Option<u32>) -> Option<u32> {
     let (total, free) = (status.disk_total_bytes, status.disk_free_bytes);
@@ -191,15 +196,15 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_holds_goes_to_where_its_zone_has_another() {
+    fn data_moves_within_the_zone() {
         let ring = ring(&["a", "b", "c", "a"]);
         let held = (1..=4).map(|id| (NodeId(id), 1000 * MEBIBYTE)).collect();
         let leave = BTreeSet::from([NodeId(4)]);
         let found = arrivals(&ring, &leave, 3, &held).expect("planned");
         let to_first = found.get(&NodeId(1)).copied().unwrap_or(0);
         assert!(to_first.abs_diff(1000 * MEBIBYTE) < MEBIBYTE, "{found:?}");
-        assert_eq!(found.len(), 1, "b and c hold all already: {found:?}");
-        // One that has begun to drain still holds it all.
+        assert_eq!(found.len(), 1, "zones b and c already hold all data: {found:?}");
+        // A draining node still holds all its data.
         let mut draining = ring.member(NodeId(4)).expect("there").clone();
         draining.state = MemberState::Draining;
         let ring = ring.with_member(draining).expect("a ring");
@@ -207,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn who_lacks_room_is_named_with_what_it_needs_and_has() {
+    fn describes_shortfalls_largest_first() {
         let id = NodeId;
         let arrivals = BTreeMap::from([
             (id(1), 1000 * MEBIBYTE),
@@ -215,27 +220,28 @@ mod tests {
             (id(3), 700 * MEBIBYTE),
             (id(4), 2),
         ]);
-        let rooms = BTreeMap::from([
+        let available = BTreeMap::from([
             (id(1), 1000 * MEBIBYTE),
             (id(2), 123 * MEBIBYTE),
             (id(3), 1),
         ]);
-        let lacking = short(&arrivals, &rooms);
+        let lacking = shortfalls(&arrivals, &available);
         assert_eq!(
-            lacking.iter().map(|short| short.id.0).collect::<Vec<_>>(),
+            lacking.iter().map(|shortfall| shortfall.id.0).collect::<Vec<_>>(),
             [3, 2]
         );
-        let told = told(&lacking, |id| format!("rides-{}", id.0));
+        let message = describe(&lacking, |id| format!("rides-{}", id.0));
         assert_eq!(
-            told,
-            "rides-3 would get 700 MiB and has room for 0 MiB, rides-2 would get 500 MiB and has room for 120 MiB"
+            message,
+            "rides-3 would receive 700 MiB but has 0 MiB available, rides-2 would receive 500 MiB \
+             but has 120 MiB available"
         );
     }
 
     #[test]
-    fn the_reserve_is_no_room_and_growth_to_come_is() {
+    fn available_space_excludes_the_reserve_and_includes_growth() {
         let mebibytes =
-            |status, limit: Option<u64>| room(&status, limit.map(|limit| limit * MEBIBYTE));
+            |status, limit: Option<u64>| available_bytes(&status, limit.map(|limit| limit * MEBIBYTE));
         assert_eq!(mebibytes(disk(0, 0), None), None);
         assert_eq!(mebibytes(disk(1000, 200), None), Some(0));
         assert_eq!(mebibytes(disk(1000, 300), None), Some(44 * MEBIBYTE));
@@ -247,17 +253,17 @@ mod tests {
     }
 
     #[test]
-    fn a_fill_is_told_in_steps_and_does_not_waver() {
-        let told = |used: u64, before| used_percent(&disk(1000, 1000 - used), before);
+    fn disk_usage_is_rounded_with_hysteresis() {
+        let reported = |used: u64, before| used_percent(&disk(1000, 1000 - used), before);
         assert_eq!(
-            [told(0, None), told(419, None), told(430, None)],
+            [reported(0, None), reported(419, None), reported(430, None)],
             [Some(0), Some(40), Some(45)]
         );
         assert_eq!(
             [
-                told(449, Some(45)),
-                told(410, Some(45)),
-                told(400, Some(45))
+                reported(449, Some(45)),
+                reported(410, Some(45)),
+                reported(400, Some(45))
             ],
             [Some(45), Some(45), Some(40)]
         );

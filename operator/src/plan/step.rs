@@ -168,7 +168,7 @@ pub struct Plan {
     pub waiting: Vec<String>,
     /// Whether a drain waits because other nodes lack space or have not reported it. `waiting`
     /// names them.
-    pub lacks_room: bool,
+    pub lacks_space: bool,
     /// Whether a change waits for a maintenance window. `waiting` names the change and the time.
     pub is_outside_window: bool,
     /// A version that all nodes support but that is not enabled yet.
@@ -176,7 +176,7 @@ pub struct Plan {
     /// The stage of the certificate rotation, if one is in progress.
     pub certificates: Option<&'static str>,
     /// The reason why the supplied CA is unusable.
-    pub ca_refused: Option<String>,
+    pub ca_rejected: Option<String>,
 }
 
 impl Plan {
@@ -184,7 +184,7 @@ impl Plan {
     /// starts of stopped nodes, and deliveries of certificates unless the rotation is the reported
     /// activity.
     #[must_use]
-    pub fn only_tries_again(&self) -> bool {
+    pub fn only_retries(&self) -> bool {
         self.steps.iter().all(|step| match step {
             Step::Start { .. } => true,
             Step::Certify(Certify::Give(_)) => self.activity != Some(Activity::Certificates),

@@ -1,112 +1,115 @@
-//! A table: from what is declared and what nodes describe to the next step. Pure.
+//! Plans the next step for a `KvTable` from its declaration and the observed table.
 //!
 //! ```text
-//!                 ┌ none ───────────────► Create, with the tag of this KvTable
+//!                 ┌ not found ──────────► Create, with the owner tag
 //!  DescribeTable ─┤ CREATING, DELETING ─► Wait
-//!                 │ other keys ─────────► Drifted: never touched
-//!                 └ same keys ──────────► Change one setting that differs, then the next; Done
+//!                 │ different keys ─────► Drifted: the table is never changed
+//!                 └ same keys ──────────► Change, one setting at a time ─► Done
 //! ```
-//! A table is *owned* if it carries the tag, whose value is the `KvTable`'s UID: the DynamoDB API makes table and tag in one step, so a lost
-//! reply leaves no doubt. Any other table of equal keys is *adopted*: its declared settings are brought about, it is never deleted.
-//! What a `KvTable` does not declare is not looked at.
+//!
+//! A table is *owned* if its tag holds the UID of the `KvTable`. The DynamoDB API creates a table
+//! and its tags atomically, so ownership is clear even if the response is lost. Any other table
+//! with the same keys is *adopted*: its declared settings are applied, but it is never deleted.
+//! Undeclared settings are ignored.
 
 use crate::crd::{BillingMode, KvTable, TableBilling, TableKey, TableKeys, TableOrigin};
 use kube::ResourceExt;
 
-/// What is declared.
+/// The table that a `KvTable` declares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Declared {
-    /// Name of the table.
+    /// The name of the table.
     pub name: String,
-    /// Its primary key.
+    /// The primary key.
     pub keys: TableKeys,
-    /// Its billing, where it is declared.
+    /// The billing settings, if declared.
     pub billing: Option<TableBilling>,
-    /// The attribute by which items expire, where it is declared.
+    /// The TTL attribute, if declared.
     pub time_to_live: Option<String>,
-    /// Whether it is protected, where that is declared.
+    /// Deletion protection, if declared.
     pub deletion_protection: Option<bool>,
-    /// UID of the `KvTable`, the value of the tag.
+    /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
 }
 
-/// Status of a table, as the API has it.
+/// The status of a table in the DynamoDB API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
-    /// Not there yet.
+    /// The table is being created.
     Creating,
-    /// It serves.
+    /// The table is serving.
     Active,
-    /// It serves, and changes.
+    /// The table is serving while it is being updated.
     Updating,
-    /// It goes.
+    /// The table is being deleted.
     Deleting,
 }
 
-/// What nodes describe.
+/// A table as the nodes describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// Id of the table.
+pub struct ObservedTable {
+    /// The ID of the table.
     pub id: String,
-    /// Its ARN.
+    /// The ARN of the table.
     pub arn: String,
-    /// Its status.
+    /// The status of the table.
     pub state: State,
-    /// Its primary key.
+    /// The primary key.
     pub keys: TableKeys,
-    /// Its billing.
+    /// The billing settings.
     pub billing: TableBilling,
-    /// Whether it is protected.
+    /// Whether deletion protection is enabled.
     pub deletion_protection: bool,
-    /// UID of the `KvTable` that it was made for, as far as it is tagged; tables that are being made or deleted show no tags.
+    /// The value of the owner tag, if any. Tags are unavailable while a table is being created or
+    /// deleted.
     pub owner: Option<String>,
-    /// The attribute by which items expire; only looked at where one is declared.
+    /// The TTL attribute. It is observed only if one is declared.
     pub time_to_live: Option<String>,
 }
 
-/// A setting that is put right.
+/// A change of one setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// How throughput is reckoned.
+    /// Sets the billing mode and the provisioned throughput.
     Billing(TableBilling),
-    /// Whether the table is protected.
+    /// Enables or disables deletion protection.
     Protection(bool),
-    /// Items no longer expire by this attribute: the API takes another one only then.
+    /// Disables TTL on this attribute. The API requires that before TTL is enabled on another one.
     StopExpiry(String),
-    /// Items expire by this attribute.
+    /// Enables TTL on this attribute.
     StartExpiry(String),
 }
 
-/// What is to be done next.
+/// The next step for a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Make the table.
+    /// Create the table.
     Create,
-    /// Look again before long.
+    /// Reconcile again soon.
     Wait,
-    /// Nothing may be done: why.
+    /// Leave the table unchanged, for the given reason.
     Drifted(String),
-    /// Put a setting right.
+    /// Change a setting.
     Change(Change),
-    /// All is as declared.
+    /// The table matches its declaration.
     Done,
 }
 
-/// What is to be done with the table of a `KvTable` that goes and whose policy is `Delete`.
+/// The next step for a deleted `KvTable` whose deletion policy is `Delete`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum End {
-    /// Delete it.
+pub enum Finalization {
+    /// Delete the table.
     Delete,
-    /// Take its protection away first, as is declared by now.
+    /// Disable deletion protection first, as the spec now declares.
     Unprotect,
-    /// Look again before long.
+    /// Reconcile again soon.
     Wait,
-    /// The `KvTable` may go: there is no table of its own.
+    /// Remove the finalizer, because the `KvTable` owns no table.
     Release,
 }
 
 impl Declared {
-    /// What a `KvTable` declares.
+    /// Reads the declaration from a `KvTable`.
     #[must_use]
     pub fn of(object: &KvTable) -> Self {
         let spec = &object.spec;
@@ -120,15 +123,15 @@ impl Declared {
         }
     }
 
-    /// Whether a table was made for this very `KvTable`.
+    /// Whether the table was created for this `KvTable`.
     #[must_use]
-    pub fn is_owned(&self, found: &Found) -> bool {
+    pub fn is_owned(&self, found: &ObservedTable) -> bool {
         !self.owner.is_empty() && found.owner.as_ref() == Some(&self.owner)
     }
 
-    /// Where a table of equal keys comes from.
+    /// Returns the origin of a table that has the declared keys.
     #[must_use]
-    pub fn origin(&self, found: &Found) -> TableOrigin {
+    pub fn origin(&self, found: &ObservedTable) -> TableOrigin {
         if self.is_owned(found) {
             TableOrigin::Created
         } else {
@@ -136,9 +139,9 @@ impl Declared {
         }
     }
 
-    /// The next step.
+    /// Returns the next step.
     #[must_use]
-    pub fn step(&self, found: Option<&Found>) -> Step {
+    pub fn step(&self, found: Option<&ObservedTable>) -> Step {
         let Some(found) = found else {
             return Step::Create;
         };
@@ -147,10 +150,11 @@ impl Declared {
         }
         if found.keys != self.keys {
             return Step::Drifted(format!(
-                "table {} has {}, spec.keys declares {}: delete one of them, or declare another tableName",
+                "table {} has {}, but spec.keys declares {}; delete the table, or recreate the \
+                 KvTable with matching keys or another tableName",
                 self.name,
-                in_words(&found.keys),
-                in_words(&self.keys)
+                describe_keys(&found.keys),
+                describe_keys(&self.keys)
             ));
         }
         match (found.state, self.difference(found)) {
@@ -160,8 +164,8 @@ impl Declared {
         }
     }
 
-    /// The first declared setting that differs.
-    fn difference(&self, found: &Found) -> Option<Change> {
+    /// Returns the change for the first declared setting that differs.
+    fn difference(&self, found: &ObservedTable) -> Option<Change> {
         if let Some(wanted) = self.deletion_protection
             && wanted != found.deletion_protection
         {
@@ -173,33 +177,33 @@ impl Declared {
             return Some(Change::Billing(wanted));
         }
         match (&self.time_to_live, &found.time_to_live) {
-            (Some(wanted), Some(there)) if wanted != there => {
-                Some(Change::StopExpiry(there.clone()))
+            (Some(wanted), Some(existing)) if wanted != existing => {
+                Some(Change::StopExpiry(existing.clone()))
             }
             (Some(wanted), None) => Some(Change::StartExpiry(wanted.clone())),
             _ => None,
         }
     }
 
-    /// The next step when the `KvTable` goes.
+    /// Returns the next step after the `KvTable` was deleted.
     #[must_use]
-    pub fn end(&self, found: Option<&Found>) -> End {
+    pub fn finalize(&self, found: Option<&ObservedTable>) -> Finalization {
         let Some(found) = found else {
-            return End::Release;
+            return Finalization::Release;
         };
         match found.state {
-            // Whose it is shows when it is there.
-            State::Creating => End::Wait,
-            // Until it is gone, so that the next KvTable of the name starts from nothing.
-            State::Deleting if found.keys == self.keys => End::Wait,
+            // The owner tag is visible only once the table has been created.
+            State::Creating => Finalization::Wait,
+            // Wait for the deletion, so that a new `KvTable` of the same name finds no table.
+            State::Deleting if found.keys == self.keys => Finalization::Wait,
             State::Active | State::Updating if self.is_owned(found) => {
                 if found.deletion_protection && self.deletion_protection == Some(false) {
-                    End::Unprotect
+                    Finalization::Unprotect
                 } else {
-                    End::Delete
+                    Finalization::Delete
                 }
             }
-            State::Active | State::Updating | State::Deleting => End::Release,
+            State::Active | State::Updating | State::Deleting => Finalization::Release,
         }
     }
 }
@@ -220,15 +224,15 @@ impl std::fmt::Display for Change {
             Self::Protection(true) => f.write_str("deletion protection to on"),
             Self::Protection(false) => f.write_str("deletion protection to off"),
             Self::StopExpiry(attribute) => {
-                write!(f, "time to live by {attribute} to off")
+                write!(f, "the TTL on attribute {attribute} to off")
             }
-            Self::StartExpiry(attribute) => write!(f, "time to live to {attribute}"),
+            Self::StartExpiry(attribute) => write!(f, "the TTL attribute to {attribute}"),
         }
     }
 }
 
 impl State {
-    /// As the API says it.
+    /// Returns the name in the DynamoDB API.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -240,7 +244,7 @@ impl State {
     }
 }
 
-fn in_words(keys: &TableKeys) -> String {
+fn describe_keys(keys: &TableKeys) -> String {
     let key = |key: &TableKey| format!("{} ({})", key.name, key.type_.code());
     let partition = key(&keys.partition);
     match &keys.sort {
@@ -283,8 +287,8 @@ mod tests {
         }
     }
 
-    fn found(state: State, owner: Option<&str>) -> Found {
-        Found {
+    fn found(state: State, owner: Option<&str>) -> ObservedTable {
+        ObservedTable {
             id: "id-1".into(),
             arn: "arn".into(),
             state,
@@ -297,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_made_and_what_is_equal_is_taken() {
+    fn creates_a_missing_table_and_adopts_a_matching_one() {
         let wanted = declared();
         assert_eq!(wanted.step(None), Step::Create);
         for (owner, origin) in [
@@ -305,20 +309,20 @@ mod tests {
             (Some("uid-0"), TableOrigin::Adopted),
             (None, TableOrigin::Adopted),
         ] {
-            let there = found(State::Active, owner);
-            assert_eq!(wanted.step(Some(&there)), Step::Done);
-            assert_eq!(wanted.origin(&there), origin, "{owner:?}");
+            let existing = found(State::Active, owner);
+            assert_eq!(wanted.step(Some(&existing)), Step::Done);
+            assert_eq!(wanted.origin(&existing), origin, "{owner:?}");
         }
-        // Without an UID nothing is owned, whatever its tag says.
-        let nobody = Declared {
+        // A `KvTable` without a UID owns no table.
+        let without_uid = Declared {
             owner: String::new(),
             ..declared()
         };
-        assert!(!nobody.is_owned(&found(State::Active, Some(""))));
+        assert!(!without_uid.is_owned(&found(State::Active, Some(""))));
     }
 
     #[test]
-    fn other_keys_are_told_and_left_alone_whatever_else_differs() {
+    fn reports_different_keys_and_changes_nothing() {
         let wanted = Declared {
             billing: Some(provisioned(5, 5)),
             ..declared()
@@ -330,98 +334,98 @@ mod tests {
         ];
         for (partition, sort) in others {
             for state in [State::Creating, State::Active, State::Updating] {
-                let there = Found {
+                let existing = ObservedTable {
                     keys: TableKeys {
                         partition: partition.clone(),
                         sort: sort.clone(),
                     },
                     ..found(state, Some("uid-1"))
                 };
-                let Step::Drifted(why) = wanted.step(Some(&there)) else {
-                    panic!("{there:?} was not told");
+                let Step::Drifted(why) = wanted.step(Some(&existing)) else {
+                    panic!("no drift reported for {existing:?}");
                 };
                 assert!(why.contains("pk (S) and no sort key"), "{why}");
-                assert!(why.contains(&in_words(&there.keys)), "{why}");
+                assert!(why.contains(&describe_keys(&existing.keys)), "{why}");
             }
         }
     }
 
     #[test]
-    fn declared_settings_are_put_right_one_by_one_and_others_are_left() {
+    fn changes_declared_settings_one_at_a_time() {
         let wanted = Declared {
             billing: Some(provisioned(5, 6)),
             time_to_live: Some("until".into()),
             deletion_protection: Some(true),
             ..declared()
         };
-        let mut there = found(State::Active, None);
-        there.time_to_live = Some("old".into());
+        let mut existing = found(State::Active, None);
+        existing.time_to_live = Some("old".into());
         let mut done = Vec::new();
-        while let Step::Change(change) = wanted.step(Some(&there)) {
+        while let Step::Change(change) = wanted.step(Some(&existing)) {
             match &change {
-                Change::Billing(billing) => there.billing = *billing,
-                Change::Protection(on) => there.deletion_protection = *on,
-                Change::StopExpiry(_) => there.time_to_live = None,
-                Change::StartExpiry(name) => there.time_to_live = Some(name.clone()),
+                Change::Billing(billing) => existing.billing = *billing,
+                Change::Protection(on) => existing.deletion_protection = *on,
+                Change::StopExpiry(_) => existing.time_to_live = None,
+                Change::StartExpiry(name) => existing.time_to_live = Some(name.clone()),
             }
             done.push(change.to_string());
-            assert!(done.len() <= 4, "{done:?} has no end");
+            assert!(done.len() <= 4, "the changes do not converge: {done:?}");
         }
         assert_eq!(
             done,
             [
                 "deletion protection to on",
                 "billing to Provisioned with 5 read and 6 write units",
-                "time to live by old to off",
-                "time to live to until"
+                "the TTL on attribute old to off",
+                "the TTL attribute to until"
             ]
         );
-        assert_eq!(wanted.step(Some(&there)), Step::Done);
-        // What is not declared is not looked at.
-        assert_eq!(declared().step(Some(&there)), Step::Done);
+        assert_eq!(wanted.step(Some(&existing)), Step::Done);
+        // Undeclared settings are ignored.
+        assert_eq!(declared().step(Some(&existing)), Step::Done);
     }
 
     #[test]
-    fn nothing_is_changed_while_a_table_changes() {
+    fn waits_while_the_table_is_changing() {
         let wanted = Declared {
             deletion_protection: Some(true),
             ..declared()
         };
         for state in [State::Creating, State::Updating, State::Deleting] {
-            let there = found(state, Some("uid-1"));
-            assert_eq!(wanted.step(Some(&there)), Step::Wait, "{state:?}");
+            let existing = found(state, Some("uid-1"));
+            assert_eq!(wanted.step(Some(&existing)), Step::Wait, "{state:?}");
         }
         let serving = found(State::Updating, None);
         assert_eq!(declared().step(Some(&serving)), Step::Done);
-        let coming = found(State::Creating, None);
-        assert_eq!(declared().step(Some(&coming)), Step::Wait);
+        let creating = found(State::Creating, None);
+        assert_eq!(declared().step(Some(&creating)), Step::Wait);
     }
 
     #[test]
-    fn only_an_owned_table_goes_with_its_kvtable() {
+    fn deletes_only_an_owned_table() {
         let wanted = declared();
-        for (there, end) in [
-            (None, End::Release),
-            (Some(found(State::Creating, None)), End::Wait),
-            (Some(found(State::Deleting, None)), End::Wait),
-            (Some(found(State::Active, None)), End::Release),
-            (Some(found(State::Active, Some("uid-0"))), End::Release),
-            (Some(found(State::Active, Some("uid-1"))), End::Delete),
-            (Some(found(State::Updating, Some("uid-1"))), End::Delete),
+        for (existing, end) in [
+            (None, Finalization::Release),
+            (Some(found(State::Creating, None)), Finalization::Wait),
+            (Some(found(State::Deleting, None)), Finalization::Wait),
+            (Some(found(State::Active, None)), Finalization::Release),
+            (Some(found(State::Active, Some("uid-0"))), Finalization::Release),
+            (Some(found(State::Active, Some("uid-1"))), Finalization::Delete),
+            (Some(found(State::Updating, Some("uid-1"))), Finalization::Delete),
         ] {
-            assert_eq!(wanted.end(there.as_ref()), end, "{there:?}");
+            assert_eq!(wanted.finalize(existing.as_ref()), end, "{existing:?}");
         }
-        // One that is protected is only deleted once a person has said that it is not any more.
+        // A protected table is deleted only once the spec disables the protection.
         let mut safe = found(State::Active, Some("uid-1"));
         safe.deletion_protection = true;
-        assert_eq!(wanted.end(Some(&safe)), End::Delete, "the API refuses it");
+        assert_eq!(wanted.finalize(Some(&safe)), Finalization::Delete, "the API rejects it");
         let open = Declared {
             deletion_protection: Some(false),
             ..declared()
         };
-        assert_eq!(open.end(Some(&safe)), End::Unprotect);
+        assert_eq!(open.finalize(Some(&safe)), Finalization::Unprotect);
         let mut other = found(State::Deleting, None);
         other.keys.partition.name = "id".into();
-        assert_eq!(wanted.end(Some(&other)), End::Release);
+        assert_eq!(wanted.finalize(Some(&other)), Finalization::Release);
     }
 }

@@ -5,7 +5,7 @@ use kv_ring::NodeId;
 use kv_ring::{MemberState, NodeSpec, Ring};
 
 use super::membership::{ExistingMember, diff};
-use super::tokens::{Wishes, change};
+use super::tokens::{MembershipChanges, change};
 use super::*;
 use crate::crd::{KvCluster, KvClusterSpec, NodeGroup};
 use crate::model::WEIGHT_DEFAULT;
@@ -106,7 +106,7 @@ fn starts(plan: &Plan) -> Vec<u64> {
 }
 
 #[test]
-fn from_nothing_the_identity_is_kept_before_all_else() {
+fn stores_the_identity_first() {
     let plan = planned(&inventory(None, []), &view(&[]));
     assert_eq!(
         plan.steps[0],
@@ -121,7 +121,7 @@ fn from_nothing_the_identity_is_kept_before_all_else() {
 }
 
 #[test]
-fn a_cluster_is_made_only_when_all_nodes_answer_and_none_knows_one() {
+fn bootstraps_only_if_all_nodes_respond_and_none_has_joined() {
     let bootstrap = Step::Bootstrap { on: NodeId(1) };
     let steps = |formed, joined: &[bool]| {
         planned(
@@ -143,14 +143,14 @@ fn a_cluster_is_made_only_when_all_nodes_answer_and_none_knows_one() {
     assert_eq!(
         steps(true, &[false; 3]),
         [bootstrap],
-        "killed between the mark and the call"
+        "the operator crashed between MarkFormed and Bootstrap"
     );
     assert_eq!(steps(true, &[true, false, false]), []);
     assert_eq!(steps(true, &[true; 3]), []);
 }
 
 #[test]
-fn a_zone_is_corrected_until_the_cluster_is_made() {
+fn corrects_a_zone_only_before_the_bootstrap() {
     let prepared = |formed, phase| {
         let mut nodes = three(phase, Disk::Used);
         for (node, zone) in nodes.iter_mut().zip(["a", "b", "typo"]) {
@@ -165,12 +165,12 @@ fn a_zone_is_corrected_until_the_cluster_is_made() {
         members.collect::<Vec<_>>()
     };
     assert_eq!(prepared(false, Phase::Absent), [(3, "c".to_owned())]);
-    assert_eq!(prepared(false, Phase::Running), [], "it lies there");
+    assert_eq!(prepared(false, Phase::Running), [], "a running node keeps its zone");
     assert_eq!(prepared(true, Phase::Absent), []);
 }
 
 #[test]
-fn a_late_answer_is_not_acted_on() {
+fn ignores_late_responses() {
     let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     for late in 1..=3 {
         let mut view = view(&[false; 3]);
@@ -179,9 +179,9 @@ fn a_late_answer_is_not_acted_on() {
     }
 }
 
-/// Its steps are calls to members, and there would be nobody to call.
+/// The steps are calls to members, so at least one member must be reachable.
 #[test]
-fn a_cluster_is_changed_only_while_one_of_its_members_answers() {
+fn changes_the_cluster_only_if_a_member_responds() {
     let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     let mut view = view(&[true, false, false]);
     view.cluster = Some(GetClusterReply {
@@ -199,7 +199,7 @@ fn a_cluster_is_changed_only_while_one_of_its_members_answers() {
 }
 
 #[test]
-fn partitions_that_wait_for_room_are_told_of() {
+fn reports_moves_that_wait_for_disk_space() {
     let inventory = inventory(Some(true), three(Phase::Running, Disk::Used));
     let member = |id| Node {
         id,
@@ -209,7 +209,7 @@ fn partitions_that_wait_for_room_are_told_of() {
         crowded: id == 2,
         ..Node::default()
     };
-    let is_told = |moves_left| {
+    let is_reported = |moves_left| {
         let mut view = view(&[true; 3]);
         view.cluster = Some(GetClusterReply {
             nodes: [1, 2, 3].map(member).to_vec(),
@@ -217,13 +217,14 @@ fn partitions_that_wait_for_room_are_told_of() {
             ..GetClusterReply::default()
         });
         let waiting = planned(&inventory, &view).waiting;
-        let words = "partitions that are to come to rides-2 wait for room";
-        waiting.iter().any(|why| why.starts_with(words))
+        let expected = "replica moves to rides-2 are waiting for disk space";
+        waiting.iter().any(|why| why.starts_with(expected))
     };
-    assert_eq!([0, 4].map(is_told), [false, true]);
+    assert_eq!([0, 4].map(is_reported), [false, true]);
 }
 
-/// Three of the spec and a fourth that goes and is empty, as the metadata and the platform have it.
+/// Plans for three desired nodes and an empty, draining fourth one. Returns the steps for the
+/// fourth.
 fn fourth(phase: Phase, change: fn(&mut Node)) -> Vec<Step> {
     let member = |id: u64| Node {
         id,
@@ -260,7 +261,7 @@ fn fourth(phase: Phase, change: fn(&mut Node)) -> Vec<Step> {
 }
 
 #[test]
-fn who_is_empty_ends_before_it_is_removed() {
+fn stops_an_empty_node_before_removing_it() {
     let id = NodeId(4);
     assert_eq!(fourth(Phase::Running, |_| {}), [Step::Stop(id)]);
     assert_eq!(fourth(Phase::Terminating, |_| {}), []);
@@ -270,7 +271,7 @@ fn who_is_empty_ends_before_it_is_removed() {
 }
 
 #[test]
-fn who_was_given_up_is_started_only_while_data_are_nowhere_else() {
+fn starts_a_failed_node_only_if_a_quorum_needs_it() {
     let lost = |node: &mut Node| {
         (node.lost, node.replicas) = (true, 1);
         node.peer_address = "there".into();
@@ -286,9 +287,9 @@ fn who_was_given_up_is_started_only_while_data_are_nowhere_else() {
     ));
 }
 
-/// It waits for its peers, and hears of none with certificates of a CA that was turned meanwhile.
+/// The node waits for its peers, and cannot reach them if the CA was rotated while it was down.
 #[test]
-fn who_was_given_up_gets_certificates_only_while_data_are_nowhere_else() {
+fn sends_certificates_to_a_failed_node_only_if_a_quorum_needs_it() {
     let silent = NodeId(2);
     let is_given = |missed| {
         let objects = [1, 2].map(|id| object(id, Phase::Running, Disk::Used));
@@ -320,9 +321,9 @@ fn who_was_given_up_gets_certificates_only_while_data_are_nowhere_else() {
     assert_eq!([true, false].map(is_given), [true, false]);
 }
 
-/// Its pod may wait for a Secret that somebody has deleted.
+/// The pod may be waiting for a Secret that was deleted.
 #[test]
-fn who_is_about_to_start_is_given_what_it_takes() {
+fn sends_certificates_to_a_starting_node() {
     let member = |id, state: &str| Node {
         id,
         state: state.into(),
@@ -348,7 +349,7 @@ fn who_is_about_to_start_is_given_what_it_takes() {
 }
 
 #[test]
-fn dead_nodes_are_started_and_unknown_ones_are_not() {
+fn starts_stopped_nodes_but_not_unknown_ones() {
     let nodes = [
         object(1, Phase::Absent, Disk::Used),
         object(2, Phase::Unknown, Disk::Used),
@@ -361,7 +362,7 @@ fn dead_nodes_are_started_and_unknown_ones_are_not() {
 }
 
 #[test]
-fn an_empty_disk_of_a_formed_cluster_is_not_started() {
+fn does_not_start_a_member_with_an_empty_disk() {
     let nodes = [
         object(1, Phase::Absent, Disk::Used),
         object(2, Phase::Absent, Disk::Empty),
@@ -373,7 +374,7 @@ fn an_empty_disk_of_a_formed_cluster_is_not_started() {
 }
 
 #[test]
-fn when_every_disk_is_empty_nothing_happens() {
+fn blocks_if_all_disks_are_empty() {
     let lost = Some(Blocked::DataLost {
         cluster_id: "c".into(),
     });
@@ -387,13 +388,14 @@ fn when_every_disk_is_empty_nothing_happens() {
     );
     assert_eq!(
         fresh.blocked, None,
-        "before the cluster is made empty disks are as they should be"
+        "empty disks are expected before the bootstrap"
     );
 }
 
-/// Whatever the platform shows: nodes that run, tokens, members and volumes are left alone; what is down is started as it is wanted now.
+/// In every platform state, stopped nodes start with the current revision. Running nodes, tokens,
+/// members and volumes stay unchanged.
 #[test]
-fn without_a_quorum_what_is_down_is_started_as_wanted_now_and_nothing_else_is_touched() {
+fn only_starts_stopped_nodes_without_a_quorum() {
     use Phase::{Absent, Running, Starting, Terminating, Unknown};
     let wanted = of_spec(KvClusterSpec {
         nodes: 5,
@@ -434,7 +436,7 @@ fn without_a_quorum_what_is_down_is_started_as_wanted_now_and_nothing_else_is_to
 }
 
 #[test]
-fn data_without_an_identity_is_left_alone() {
+fn blocks_if_the_identity_is_missing() {
     let plan = planned(
         &inventory(None, three(Phase::Absent, Disk::Used)),
         &view(&[]),
@@ -446,7 +448,7 @@ fn data_without_an_identity_is_left_alone() {
 }
 
 #[test]
-fn seats_are_dealt_to_zones_in_turn() {
+fn assigns_zones_round_robin() {
     let zones: Vec<String> = members::initial(&cluster(5))
         .into_iter()
         .map(|member| member.zone)
@@ -455,7 +457,7 @@ fn seats_are_dealt_to_zones_in_turn() {
 }
 
 #[test]
-fn planned_tokens_are_the_same_each_time_and_never_shared() {
+fn initial_tokens_are_deterministic_and_unique() {
     let members = members::initial(&cluster(3));
     let plan = || tokens::initial(&members, |_| "localhost".into(), |_| 1, 3).expect("planned");
     assert_eq!(plan(), plan());
@@ -469,14 +471,14 @@ fn have(id: u64, group: &str, zone: &str) -> ExistingMember {
         id: NodeId(id),
         group: group.into(),
         zone: zone.into(),
-        must_go: false,
+        must_leave: false,
         is_draining: false,
         is_new: false,
     }
 }
 
 #[test]
-fn the_youngest_of_the_fullest_zone_goes_first() {
+fn newest_node_of_the_fullest_zone_leaves_first() {
     let nodes = ["a", "b", "c", "a", "c"]
         .into_iter()
         .zip(1..)
@@ -494,19 +496,19 @@ fn the_youngest_of_the_fullest_zone_goes_first() {
 }
 
 #[test]
-fn who_never_served_goes_before_who_does() {
+fn node_that_never_served_leaves_first() {
     let nodes = ["a", "b", "c", "a", "b"].into_iter().zip(1..);
     let mut nodes: Vec<ExistingMember> =
         nodes.map(|(zone, id)| have(id, "default", zone)).collect();
     nodes[3].is_new = true;
     assert_eq!(diff(&cluster(4), &nodes).leave, [NodeId(4)]);
-    // But not before who gives its data away already.
+    // A node that is already draining leaves even earlier.
     nodes[4].is_draining = true;
     assert_eq!(diff(&cluster(4), &nodes).leave, [NodeId(5)]);
 }
 
 #[test]
-fn a_group_takes_over_nodes_before_new_ones_come() {
+fn group_adopts_nodes_before_adding_new_ones() {
     let group = |name: &str, count| NodeGroup {
         name: name.into(),
         count,
@@ -530,7 +532,7 @@ fn a_group_takes_over_nodes_before_new_ones_come() {
 }
 
 #[test]
-fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
+fn nodes_stay_if_the_zones_field_is_removed() {
     use crate::platform::kubernetes;
     let cluster = |nodes, defaults| {
         let spec = KvClusterSpec {
@@ -539,7 +541,7 @@ fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
         };
         validate(&KvCluster::new("rides", spec), defaults).expect("valid")
     };
-    // On a laptop two of them are among those where new nodes come.
+    // Two of these zones are default zones on the local platform.
     let zones = ["b", "c", "d"].into_iter().cycle();
     let nodes = (1..=6)
         .zip(zones)
@@ -555,11 +557,11 @@ fn who_is_there_stays_once_a_spec_names_no_zones_any_more() {
 }
 
 #[test]
-fn the_last_of_a_zone_leaves_once_another_is_there_though_fewer_nodes_are_wanted() {
+fn replaces_the_last_node_of_a_zone_even_when_scaling_in() {
     let nodes = ["a", "b", "c", "a", "b"].into_iter().zip(1..);
     let mut nodes: Vec<ExistingMember> =
         nodes.map(|(zone, id)| have(id, "default", zone)).collect();
-    nodes[2].must_go = true;
+    nodes[2].must_leave = true;
     let membership = diff(&cluster(4), &nodes);
     let zones: Vec<&str> = membership
         .join
@@ -601,15 +603,15 @@ fn planned_ring(with_data: u64, all: u64) -> Ring {
 }
 
 #[test]
-fn who_replaces_a_node_takes_its_tokens_as_they_are() {
+fn replacement_takes_over_the_tokens() {
     let before = planned_ring(6, 9);
     // Node 9 is in the zone of node 3.
-    let wishes = Wishes {
+    let changes = MembershipChanges {
         join: vec![(NodeId(9), 1)],
         replace: vec![NodeId(3)],
-        ..Wishes::default()
+        ..MembershipChanges::default()
     };
-    let change = change(&before, &wishes, 3)
+    let change = change(&before, &changes, 3)
         .expect("planned")
         .expect("a change");
     assert_eq!(change.expected_epoch, 7);
@@ -623,19 +625,19 @@ fn who_replaces_a_node_takes_its_tokens_as_they_are() {
 }
 
 #[test]
-fn joins_leaves_and_weights_become_one_change_of_one_epoch() {
+fn combines_joins_leaves_and_weights_in_one_epoch() {
     let before = planned_ring(6, 8);
-    let wishes = Wishes {
+    let changes = MembershipChanges {
         join: vec![(NodeId(7), 1), (NodeId(8), 2)],
         leave: vec![NodeId(6)],
         reweight: vec![(NodeId(1), 3)],
-        ..Wishes::default()
+        ..MembershipChanges::default()
     };
-    let planned = change(&before, &wishes, 3)
+    let planned = change(&before, &changes, 3)
         .expect("planned")
         .expect("a change");
     assert_eq!(
-        change(&before, &wishes, 3).expect("planned").as_ref(),
+        change(&before, &changes, 3).expect("planned").as_ref(),
         Some(&planned),
         "deterministic"
     );
@@ -644,11 +646,11 @@ fn joins_leaves_and_weights_become_one_change_of_one_epoch() {
     let holds_data = |id: u64| !after.member(NodeId(id)).expect("there").tokens.is_empty();
     assert_eq!([6, 7, 8].map(holds_data), [false, true, true]);
     assert_eq!(after.member(NodeId(1)).expect("there").weight, 3);
-    assert_eq!(change(&before, &Wishes::default(), 3), Ok(None));
+    assert_eq!(change(&before, &MembershipChanges::default(), 3), Ok(None));
 }
 
 #[test]
-fn ten_thousand_nodes_and_a_million_partitions_are_planned_in_seconds() {
+fn plans_ten_thousand_nodes_in_seconds() {
     let before = planned_ring(9_999, 10_000);
     let nodes: Vec<ExistingMember> = (1..=9_999_u64)
         .map(|id| have(id, "default", ["a", "b", "c"][(id % 3) as usize]))
@@ -658,11 +660,11 @@ fn ten_thousand_nodes_and_a_million_partitions_are_planned_in_seconds() {
     let start = std::time::Instant::now();
     let membership = diff(&cluster, &nodes);
     assert_eq!(membership.join.len(), 1);
-    let wishes = Wishes {
+    let changes = MembershipChanges {
         join: vec![(NodeId(10_000), 1)],
-        ..Wishes::default()
+        ..MembershipChanges::default()
     };
-    let planned = change(&before, &wishes, 3)
+    let planned = change(&before, &changes, 3)
         .expect("planned")
         .expect("a change");
     let after = tokens::after(&before, &planned).expect("a ring");

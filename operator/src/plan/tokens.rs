@@ -1,4 +1,4 @@
-//! Tokens, planned by `kv-ring`: of a new cluster, and the deltas of a cluster that changes.
+//! Plans tokens with `kv-ring`, for a new cluster and for membership changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,11 @@ use kv_ring::{Member, MemberState, NodeId, NodeSpec, Ring, RingDelta, Token};
 
 use crate::model::DesiredMember;
 
-/// Tokens by node. Deterministic: a second `Bootstrap` call says the same as the first.
+/// Returns the initial tokens of each node. The result is deterministic, so a repeated `Bootstrap`
+/// call is identical.
 ///
 /// # Errors
-/// What `kv-ring` refuses; never for a validated cluster.
+/// `kv-ring` rejected the nodes. This does not happen for a validated cluster.
 pub fn initial(
     members: &[DesiredMember],
     host: impl Fn(NodeId) -> String,
@@ -34,43 +35,43 @@ pub fn initial(
         .collect())
 }
 
-/// What a node has from now on.
+/// The new tokens and weight of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeTokens {
-    /// Who.
+    /// The node ID.
     pub id: NodeId,
-    /// All its tokens, ascending.
+    /// All tokens of the node, in ascending order.
     pub tokens: Vec<Token>,
-    /// Its weight.
+    /// The node's relative share of the data.
     pub weight: u32,
 }
 
-/// A change of the ring that was planned at an epoch.
+/// A planned change of the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingChange {
-    /// The epoch.
+    /// The ring epoch on which the plan is based.
     pub expected_epoch: u64,
-    /// The nodes that change, by id.
+    /// The nodes that change, ordered by ID.
     pub nodes: Vec<NodeTokens>,
 }
 
-/// What the ring should change for.
+/// The membership changes for which tokens are planned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
-    /// Nodes without tokens that should bear data, with their weights.
+pub struct MembershipChanges {
+    /// Nodes without tokens that should hold data, with their weights.
     pub join: Vec<(NodeId, u32)>,
-    /// Nodes that should bear none.
+    /// Nodes that should no longer hold data.
     pub leave: Vec<NodeId>,
-    /// Nodes that are to be replaced as soon as another can take their tokens over.
+    /// Nodes to replace as soon as a joining node can take over their tokens.
     pub replace: Vec<NodeId>,
-    /// Nodes with tokens whose weight changes.
+    /// Nodes with tokens whose weight changes, with their new weights.
     pub reweight: Vec<(NodeId, u32)>,
 }
 
-/// The ring as the metadata have it; reserved nodes that are not described yet have no place on it.
+/// Builds the ring from the metadata. Reserved nodes that have not been described are omitted.
 ///
 /// # Errors
-/// What `kv-ring` refuses; never of metadata that a data plane holds.
+/// `kv-ring` rejected the ring. This does not happen for valid metadata.
 pub fn ring(known: &GetClusterReply) -> Result<Ring, kv_ring::Error> {
     let members = known
         .nodes
@@ -102,23 +103,24 @@ fn member(node: &Node) -> Member {
     }
 }
 
-/// Plans one change for all wishes, or `None` if there is nothing to change. A node that comes in the place of one that goes, of the same
-/// zone and weight, takes its tokens over as they are: what moves then is what must.
+/// Plans a single ring change for all `changes`, or returns `None` if the ring stays the same. A
+/// joining node takes over the tokens of a leaving node with the same zone and weight, which
+/// minimizes the data that moves.
 ///
 /// # Errors
-/// What `kv-ring` refuses.
+/// `kv-ring` rejected the change.
 pub fn change(
     ring: &Ring,
-    wishes: &Wishes,
+    changes: &MembershipChanges,
     replicas: u32,
 ) -> Result<Option<RingChange>, kv_ring::Error> {
     let replicas = usize::try_from(replicas.max(1)).unwrap_or(usize::MAX);
-    let Wishes {
+    let MembershipChanges {
         join,
         leave,
         replace,
         reweight,
-    } = wishes;
+    } = changes;
     let mut next = ring.clone();
     let mut joining: Vec<(NodeId, u32)> = join.clone();
     let mut leaving: Vec<NodeId> = Vec::new();
@@ -130,12 +132,12 @@ pub fn change(
         else {
             continue;
         };
-        let is_heir = |&(heir, weight): &(NodeId, u32)| {
-            next.member(heir)
+        let is_successor = |&(successor, weight): &(NodeId, u32)| {
+            next.member(successor)
                 .is_some_and(|member| member.zone == old.zone && weight == old.weight)
         };
-        match joining.iter().position(is_heir) {
-            Some(index) => next = hand_over(&next, &old, joining.remove(index))?,
+        match joining.iter().position(is_successor) {
+            Some(index) => next = transfer_tokens(&next, &old, joining.remove(index))?,
             None if leave.contains(&id) => leaving.push(id),
             None => {}
         }
@@ -143,7 +145,7 @@ pub fn change(
     if !leaving.is_empty() {
         next = applied(&next, |ring| {
             match kv_ring::plan::leave(ring, &leaving, replicas) {
-                // The last ones keep theirs until others have some.
+                // The last nodes keep their tokens until other nodes have some.
                 Err(kv_ring::Error::NoNodes) => Ok(RingDelta {
                     base_epoch: ring.epoch(),
                     ..RingDelta::default()
@@ -186,15 +188,15 @@ fn applied(
     ring.apply(&plan(ring)?)
 }
 
-fn hand_over(
+fn transfer_tokens(
     ring: &Ring,
     old: &Member,
-    (heir, weight): (NodeId, u32),
+    (successor, weight): (NodeId, u32),
 ) -> Result<Ring, kv_ring::Error> {
     let members = ring.members().iter().cloned().map(|mut member| {
         if member.id == old.id {
             member.tokens.clear();
-        } else if member.id == heir {
+        } else if member.id == successor {
             member.tokens.clone_from(&old.tokens);
             member.weight = weight;
         }
@@ -235,10 +237,10 @@ fn difference(old: &Ring, new: &Ring) -> Option<RingChange> {
     })
 }
 
-/// The ring after a change.
+/// Returns the ring after a change.
 ///
 /// # Errors
-/// What `kv-ring` refuses.
+/// `kv-ring` rejected the resulting ring.
 pub fn after(ring: &Ring, change: &RingChange) -> Result<Ring, kv_ring::Error> {
     let changed: BTreeMap<NodeId, &NodeTokens> =
         change.nodes.iter().map(|node| (node.id, node)).collect();
@@ -252,7 +254,7 @@ pub fn after(ring: &Ring, change: &RingChange) -> Result<Ring, kv_ring::Error> {
     Ring::new(ring.epoch() + 1, members.collect())
 }
 
-/// Who bears data by the ring, leaving some out.
+/// Counts the nodes on which the ring places data, except those in `without`.
 #[must_use]
 pub fn data_nodes(ring: &Ring, without: &BTreeSet<NodeId>) -> usize {
     let holds_data = |member: &&Member| member.is_placeable() && !without.contains(&member.id);

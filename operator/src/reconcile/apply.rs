@@ -128,7 +128,7 @@ async fn run_all<P: Platform, D: DataPlane>(
                 why,
                 is_independent,
             } => {
-                tracing::debug!(?task, why, "a step failed; it is tried again");
+                tracing::debug!(?task, why, "step failed and will be retried");
                 applied.failures.push(why);
                 if !is_independent {
                     return applied;
@@ -165,10 +165,10 @@ async fn run<P: Platform, D: DataPlane>(
         }
         Task::Call(call) => match dataplane.call(addresses, call.clone()).await {
             // The ring has changed since it was observed. The next reconcile plans again.
-            Err(error) if error.is_refusal() && matches!(call, Call::ChangeRing(_)) => {
+            Err(error) if error.is_rejection() && matches!(call, Call::ChangeRing(_)) => {
                 TaskResult::Done
             }
-            Err(error) if error.is_refusal() => TaskResult::Wait(error.reason()),
+            Err(error) if error.is_rejection() => TaskResult::Wait(error.reason()),
             result => task_result(result, false),
         },
         Task::Restart {
@@ -176,7 +176,7 @@ async fn run<P: Platform, D: DataPlane>(
             request,
             revision,
             drain_seconds,
-            way_out,
+            advice,
         } => {
             let action = Action::Restart {
                 id: *id,
@@ -189,10 +189,10 @@ async fn run<P: Platform, D: DataPlane>(
             match dataplane.ask_permit(addresses, request.clone()).await {
                 Ok(reply) if reply.given => task_result(platform.apply(&action).await, true),
                 Ok(reply) => {
-                    let why = [Some(reply.why_not.as_str()), *way_out];
+                    let why = [Some(reply.why_not.as_str()), *advice];
                     let why: Vec<&str> = why.into_iter().flatten().collect();
                     TaskResult::Wait(format!(
-                        "node {id} can't be restarted yet: {}",
+                        "cannot restart node {id} yet: {}",
                         why.join("; ")
                     ))
                 }

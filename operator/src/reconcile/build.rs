@@ -17,7 +17,7 @@ use crate::plan::tokens::RingChange;
 use crate::plan::{Step, members, tokens};
 
 /// How long the restart lock is held, in addition to the node's drain time.
-const PERMIT: Duration = Duration::from_secs(120);
+const RESTART_LOCK_TTL: Duration = Duration::from_secs(120);
 
 /// A step with all the data that is needed to apply it.
 #[derive(Clone, Debug)]
@@ -44,7 +44,7 @@ pub enum Task {
         /// How long the node keeps serving after it is told to stop.
         drain_seconds: u32,
         /// Advice for the administrator if the lock can never be granted.
-        way_out: Option<&'static str>,
+        advice: Option<&'static str>,
     },
 }
 
@@ -52,7 +52,7 @@ pub enum Task {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Token placement failed for the initial members.
-    #[error("the nodes' tokens can't be planned")]
+    #[error("cannot plan the tokens of the initial nodes")]
     Tokens(#[from] kv_ring::Error),
 }
 
@@ -172,7 +172,7 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
 }
 
 fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) -> Task {
-    let ttl = PERMIT + Duration::from_secs(u64::from(cluster.drain_seconds));
+    let ttl = RESTART_LOCK_TTL + Duration::from_secs(u64::from(cluster.drain_seconds));
     let request = AskPermitRequest {
         node_id: id.0,
         incarnation,
@@ -187,8 +187,9 @@ fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) ->
         request,
         revision,
         drain_seconds: cluster.drain_seconds,
-        way_out: is_never_spared.then_some(
-            "with fewer than three copies partitions are away meanwhile: allow it (spec.disruption.allowUnavailable: true)",
+        advice: is_never_spared.then_some(
+            "with fewer than three replicas, a restart makes partitions unavailable; set \
+             spec.disruption.allowUnavailable: true to allow it",
         ),
     }
 }
@@ -230,8 +231,8 @@ fn change_ring(change: RingChange) -> ChangeRingRequest {
 /// Builds the `Bootstrap` request. It is deterministic, so a repeated call is identical.
 fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest, Error> {
     let inventory = observed.inventory();
-    let members = members::founders(cluster, inventory);
-    let copies = cluster
+    let members = members::for_bootstrap(cluster, inventory);
+    let factor = cluster
         .replication_factor()
         .min(u32::try_from(members.len()).unwrap_or(u32::MAX));
     let host = |id| {
@@ -246,7 +247,7 @@ fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest,
             .group(&member.group)
             .map_or(WEIGHT_DEFAULT, |group| group.weight)
     };
-    let mut tokens = tokens::initial(&members, host, weight, copies)?;
+    let mut tokens = tokens::initial(&members, host, weight, factor)?;
     let nodes = members.iter().filter_map(|member| {
         let object = inventory.nodes.get(&member.id)?;
         Some(Node {
@@ -270,7 +271,7 @@ fn bootstrap(cluster: &Cluster, observed: &Observed) -> Result<BootstrapRequest,
             .map(|identity| identity.cluster_id.clone())
             .unwrap_or_default(),
         nodes: nodes.collect(),
-        replication_factor: copies,
+        replication_factor: factor,
         partitions_per_table: 0,
     })
 }

@@ -40,9 +40,9 @@ pub async fn observe<P: Observe, D: ObserveNodes>(
     let mut targets = Targets::default();
     if let Some(identity) = &inventory.identity {
         targets.cluster_id.clone_from(&identity.cluster_id);
-        let may_answer =
+        let may_respond =
             |node: &&NodeObject| !matches!(node.phase, Phase::Absent | Phase::Starting);
-        let alive = inventory.nodes.values().filter(may_answer);
+        let alive = inventory.nodes.values().filter(may_respond);
         targets.addresses = alive
             .map(|node| (node.id, node.addresses.peer.clone()))
             .collect();

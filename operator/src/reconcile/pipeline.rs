@@ -76,7 +76,7 @@ pub async fn run<P: Platform, D: DataPlane>(
         is_stuck: !applied.failures().is_empty()
             || applied.rejected_write().is_some()
             || nodes.blocked.is_some()
-            || nodes.ca_refused.is_some()
+            || nodes.ca_rejected.is_some()
             || !resources.volumes_at_limit.is_empty(),
         is_budget_tight: resources.budget.is_some_and(|budget| budget.is_tight),
         // The rejected write may be the growth of a volume.

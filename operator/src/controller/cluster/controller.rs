@@ -70,10 +70,10 @@ pub async fn run<D: DataPlane + 'static>(controller: Controller<KvCluster>, cont
                 // The operator misses changes until the watch recovers, so this is a warning.
                 Err(error @ ControllerError::QueueError(_)) => tracing::warn!(
                     error = &error as &dyn std::error::Error,
-                    "a watch has failed; it is taken up again"
+                    "watch failed; restarting it"
                 ),
                 Err(error) => {
-                    tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
+                    tracing::debug!(error = &error as &dyn std::error::Error, "controller error");
                 }
             }
             std::future::ready(())
@@ -87,7 +87,7 @@ async fn reconcile<D: DataPlane>(
 ) -> Result<Action, Error> {
     let key = ObjectRef::from_obj(&*object);
     let metrics = &context.metrics;
-    metrics.begun(&key);
+    metrics.reconcile_started(&key);
     let (name, namespace) = (object.name_any(), object.namespace().unwrap_or_default());
     if object.metadata.deletion_timestamp.is_some() {
         context.forget(&name, &namespace);
@@ -118,7 +118,7 @@ async fn reconcile<D: DataPlane>(
     let outcome = if result.is_ok() { "done" } else { "failed" };
     metrics.reconciled(outcome, start.elapsed());
     metrics.set_conditions(&namespace, &name, reconciler.conditions());
-    metrics.set_growing(&namespace, &name, reconciler.volumes_grow());
+    metrics.set_volumes_grow(&namespace, &name, reconciler.volumes_grow());
     Ok(context.requeue(&object, result.map_err(Error::Failed)?))
 }
 
@@ -131,7 +131,7 @@ fn error_policy<D>(object: Arc<KvCluster>, error: &Error, context: Arc<Context<D
                 cluster,
                 namespace,
                 error = error as &dyn std::error::Error,
-                "a round failed; it is tried again"
+                "reconcile failed; retrying"
             );
             requeue::backoff(error.class(), *count)
         }
@@ -139,7 +139,7 @@ fn error_policy<D>(object: Arc<KvCluster>, error: &Error, context: Arc<Context<D
             tracing::error!(
                 cluster,
                 namespace,
-                "a round ended by a bug, which was printed before; the next one begins anew"
+                "reconcile panicked (see the panic above); resetting state and requeueing"
             );
             AFTER_PANIC
         }

@@ -30,9 +30,9 @@ pub async fn publish(
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "an event can't be written"
+                "failed to publish an event"
             ),
-            Err(_) => tracing::warn!("an event took more than 10 s to write"),
+            Err(_) => tracing::warn!("publishing an event timed out after 10 s"),
         }
     }
 }
@@ -89,13 +89,15 @@ fn warnings(object: &KvCluster) -> Vec<Event> {
     {
         warnings.push(warning(
             "OpenToAll",
-            "spec.auth.mode is None: whoever reaches the Service may read and write everything; leave spec.auth out to have access keys made",
+            "spec.auth.mode is None, so any client that can reach the Service can read and write \
+             all data; remove spec.auth to generate access keys",
         ));
     }
     if spec.zones.is_none() && spec.nodes > 1 {
         warnings.push(warning(
             "OneZone",
-            "spec.zones names no zones: copies may all lie in one; name the zones of the workers (topology.kubernetes.io/zone)",
+            "spec.zones is not set, so all replicas may be in one zone; list the zones of your \
+             Kubernetes nodes (label topology.kubernetes.io/zone)",
         ));
     }
     warnings

@@ -140,7 +140,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
                     let status = status::failed(&latest, &error, now);
                     if let Err(error) = self.write_status(context, object, &status).await {
                         let error = &error as &dyn std::error::Error;
-                        tracing::debug!(error, "that is not told");
+                        tracing::debug!(error, "failed to report the error in the status");
                     }
                 }
                 return Err(error);
@@ -189,7 +189,7 @@ fn operations(object: &KvCluster) -> OperationRequests {
         tracing::warn!(
             cluster = object.name_any(),
             %error,
-            "the annotation {} can't be read",
+            "ignoring the invalid annotation {}; fix or remove it",
             names::OPERATIONS
         );
         OperationRequests::default()

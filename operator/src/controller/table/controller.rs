@@ -49,7 +49,7 @@ pub async fn run(controller: Controller<KvTable>, context: Context) {
         .for_each(|result| {
             if let Err(error) = result {
                 // A broken watch restarts by itself, and a deleted object needs no action.
-                tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
+                tracing::debug!(error = &error as &dyn std::error::Error, "controller error");
             }
             std::future::ready(())
         })
@@ -99,7 +99,7 @@ fn error_policy(object: Arc<KvTable>, failure: &Failure, _: Arc<Context>) -> Act
         table = object.name_any(),
         namespace = object.namespace().unwrap_or_default(),
         error = &failure.error as &dyn std::error::Error,
-        "a look at a table failed; it is tried again"
+        "table reconcile failed; retrying"
     );
     Action::requeue(failure.backoff)
 }

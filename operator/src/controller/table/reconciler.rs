@@ -17,7 +17,7 @@ use crate::controller::connections::ClusterConnection;
 use crate::controller::status::StatusWriter;
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
-use crate::plan::table::{Change, Declared, End, Found, Step};
+use crate::plan::table::{Change, Declared, Finalization, ObservedTable, Step};
 use crate::platform::kubernetes::api::{TIMEOUT, call};
 use crate::platform::kubernetes::error::{Class, class};
 use crate::platform::kubernetes::{self, ACCOUNT, names};
@@ -77,7 +77,7 @@ impl TableReconciler {
     pub fn failed(&mut self, error: &Error) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let is_lasting = match error {
-            Error::Table(error) => error.is_refusal(),
+            Error::Table(error) => error.is_rejection(),
             Error::Kubernetes(error) => error.class() == Class::Refused,
         };
         if is_lasting {
@@ -104,7 +104,7 @@ impl TableReconciler {
             };
         }
         if object.metadata.deletion_timestamp.is_some() {
-            return self.end(context, object).await;
+            return self.finalize(context, object).await;
         }
         // The finalizer is set first, so that a table that is to be deleted cannot outlive its
         // object.
@@ -169,20 +169,20 @@ impl TableReconciler {
         error: &tables::Error,
         changes: &[Change],
     ) -> Result<(), Error> {
-        let reason = if error.is_refusal() {
-            Reason::Refused
+        let (reason, advice) = if error.is_rejection() {
+            (Reason::RequestRejected, "check the spec of the KvTable")
         } else if self.failures < FAILURES_TOLERATED && self.is_settled(object) {
             return Ok(());
         } else {
-            Reason::NodesNotAnswering
+            (Reason::NodesNotAnswering, "check the status of the KvCluster")
         };
-        let seen = Seen::Nothing(reason, error.to_string());
+        let seen = Seen::Nothing(reason, format!("{error}; {advice}"));
         self.write(context, object, seen, changes).await
     }
 
     /// Finalizes a deleted `KvTable`. Its table is deleted if the policy says so and the object
     /// owns it.
-    async fn end(
+    async fn finalize(
         &mut self,
         context: &Context,
         object: &KvTable,
@@ -223,14 +223,14 @@ impl TableReconciler {
         };
         match delete(object, &target).await {
             Ok(None) => Ok(Some(WAITING)),
-            Ok(Some(End::Release)) => {
+            Ok(Some(Finalization::Release)) => {
                 set_finalizer(context, object, false).await?;
                 Ok(None)
             }
             Ok(Some(step)) => {
                 let table = object.table_name();
-                if step == End::Delete {
-                    let note = format!("deleted table {table}, as spec.deletionPolicy says");
+                if step == Finalization::Delete {
+                    let note = format!("deleted table {table} because spec.deletionPolicy is Delete");
                     let event = status::event(EventType::Normal, "TableDeleted", note);
                     publish(context, object, vec![event]).await;
                 }
@@ -277,12 +277,12 @@ fn rejection(object: &KvTable, older_duplicate: Option<&KvTable>) -> Option<(Rea
     let broken = table_rules::violations(&object.spec, None);
     let name = table_rules::name_violation(&object.name_any(), &object.spec);
     if let Some(broken) = broken.into_iter().chain(name).next() {
-        let why = format!("{} {}", broken.path, broken.message);
+        let why = format!("{}: {}", broken.path, broken.message);
         return Some((Reason::InvalidSpec, why));
     }
     let older_duplicate = older_duplicate?;
     let why = format!(
-        "KvTable {} declares table {} too and is older: delete one of them",
+        "the older KvTable {} also declares table {}; delete one of the two KvTables",
         older_duplicate.name_any(),
         object.table_name()
     );
@@ -302,7 +302,7 @@ async fn target(
     let name = &object.spec.cluster_name;
     let cluster = cluster.ok_or_else(|| Unreachable {
         reason: Reason::ClusterMissing,
-        why: format!("there is no KvCluster {name} in this namespace"),
+        why: format!("KvCluster {name} does not exist in this namespace; create it or delete this KvTable"),
         is_brief: false,
     })?;
     if cluster.metadata.deletion_timestamp.is_some() {
@@ -320,14 +320,14 @@ async fn target(
     let status = cluster
         .status
         .as_ref()
-        .ok_or_else(|| not_ready("it was not looked at yet", false))?;
+        .ok_or_else(|| not_ready("it has not been reconciled yet", false))?;
     match condition::find(&status.conditions, ConditionType::Ready) {
         Some(ready) if ready.status == "True" => {}
         Some(ready) => {
             let is_brief = ready.reason == Reason::NodesNotUp.to_string();
             return Err(not_ready(&ready.message, is_brief));
         }
-        None => return Err(not_ready("it was not looked at yet", false)),
+        None => return Err(not_ready("it has not been reconciled yet", false)),
     }
     let namespace = object.namespace().unwrap_or_default();
     let up = status
@@ -343,7 +343,7 @@ async fn target(
     let connection = context.connections.to(&cluster_of(object));
     // After the operator starts, the cluster's first reconcile supplies the certificate.
     let connection =
-        connection.ok_or_else(|| not_ready("its certificates are not known yet", true))?;
+        connection.ok_or_else(|| not_ready("its certificates are not loaded yet", true))?;
     Ok(Target {
         connection,
         addresses,
@@ -378,8 +378,8 @@ async fn converge(
             (Step::Change(change), Some(found)) if changes.len() < CHANGES_MAX => {
                 match tables.change(&declared.name, &change).await {
                     Ok(()) => changes.push(change),
-                    Err(error) if error.is_refusal() => {
-                        let why = format!("can't set {change}: {error}");
+                    Err(error) if error.is_rejection() => {
+                        let why = format!("cannot set {change}: {error}");
                         let seen = Seen::Table(found, Some(Difference::Setting(why)));
                         return Ok(Some((seen, BACKOFF_MAX)));
                     }
@@ -392,7 +392,7 @@ async fn converge(
     }
 }
 
-fn settled(step: Step, found: Found) -> (Seen, Duration) {
+fn settled(step: Step, found: ObservedTable) -> (Seen, Duration) {
     match step {
         Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
         Step::Done => (Seen::Table(found, None), STEADY),
@@ -403,7 +403,7 @@ fn settled(step: Step, found: Found) -> (Seen, Duration) {
 }
 
 /// Takes the next step of deleting an owned table. Returns `None` if the connections are in use.
-async fn delete(object: &KvTable, target: &Target) -> Result<Option<End>, tables::Error> {
+async fn delete(object: &KvTable, target: &Target) -> Result<Option<Finalization>, tables::Error> {
     let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
         return Ok(None);
     };
@@ -416,14 +416,14 @@ async fn delete(object: &KvTable, target: &Target) -> Result<Option<End>, tables
     };
     let declared = Declared::of(object);
     let found = tables.observe(&declared).await?;
-    let end = declared.end(found.as_ref());
+    let end = declared.finalize(found.as_ref());
     match end {
-        End::Delete => tables.delete(&declared.name).await?,
-        End::Unprotect => {
+        Finalization::Delete => tables.delete(&declared.name).await?,
+        Finalization::Unprotect => {
             let change = Change::Protection(false);
             tables.change(&declared.name, &change).await?;
         }
-        End::Wait | End::Release => {}
+        Finalization::Wait | Finalization::Release => {}
     }
     Ok(Some(end))
 }
@@ -485,9 +485,9 @@ async fn publish(context: &Context, object: &KvTable, events: Vec<Event>) {
             Ok(Err(error)) => tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 class = class(&error).label(),
-                "an event can't be written"
+                "failed to publish an event"
             ),
-            Err(_) => tracing::warn!("an event took more than 10 s to write"),
+            Err(_) => tracing::warn!("publishing an event timed out after 10 s"),
         }
     }
 }

@@ -6,7 +6,7 @@ use kube::runtime::events::{Event, EventType};
 
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
 use crate::crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
-use crate::plan::table::{Change, Declared, Found, State};
+use crate::plan::table::{Change, Declared, ObservedTable, State};
 use crate::platform::kubernetes::ACCOUNT;
 
 /// The result of observing a table.
@@ -15,7 +15,7 @@ pub enum Seen {
     /// The table was not observed, for the given reason.
     Nothing(Reason, String),
     /// The table exists, and may differ from its declaration.
-    Table(Found, Option<Difference>),
+    Table(ObservedTable, Option<Difference>),
     /// The table does not exist, or its creation has only just been requested.
     Absent,
 }
@@ -53,7 +53,7 @@ pub fn status(
         Seen::Absent => {
             (status.table_status, status.table_id) = (None, None);
             (status.table_arn, status.origin) = (None, None);
-            let why = format!("table {} is being made", declared.name);
+            let why = format!("table {} is being created", declared.name);
             vec![ready(Reason::TableCreating, why)]
         }
         Seen::Table(found, difference) => {
@@ -87,7 +87,7 @@ pub fn index_builds(object: &KvTable, cluster: Option<&KvCluster>) -> Vec<IndexB
 
 fn of_table(
     declared: &Declared,
-    found: &Found,
+    found: &ObservedTable,
     difference: Option<Difference>,
 ) -> Vec<ConditionUpdate> {
     let name = &declared.name;
@@ -106,7 +106,7 @@ fn of_table(
         (State::Creating, _) => vec![ConditionUpdate::no(
             ready,
             Reason::TableCreating,
-            format!("table {name} is being made"),
+            format!("table {name} is being created"),
         )],
         // The table serves requests although a setting differs.
         (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
@@ -154,13 +154,13 @@ pub fn events(before: &KvTableStatus, after: &KvTableStatus, changes: &[Change])
             events.push(event(
                 EventType::Normal,
                 "TableCreated",
-                format!("made table {name}"),
+                format!("created table {name}"),
             ));
         }
         Some(TableOrigin::Adopted) => events.push(event(
             EventType::Normal,
             "TableAdopted",
-            format!("table {name} was there, with the same keys: adopted"),
+            format!("adopted existing table {name}, which has the declared keys"),
         )),
         None => {}
     }
@@ -211,7 +211,7 @@ fn is_trouble(reason: &str) -> bool {
         Reason::DeclaredTwice,
         Reason::InvalidSpec,
         Reason::NodesNotAnswering,
-        Reason::Refused,
+        Reason::RequestRejected,
     ]
     .iter()
     .any(|trouble| trouble.to_string() == reason)
@@ -241,8 +241,8 @@ mod tests {
         object
     }
 
-    fn found(state: State, owner: Option<&str>) -> Found {
-        Found {
+    fn found(state: State, owner: Option<&str>) -> ObservedTable {
+        ObservedTable {
             id: "id-1".into(),
             arn: "arn".into(),
             state,
@@ -304,8 +304,8 @@ mod tests {
         );
         let (second, events) = after(&first, Seen::Table(other.clone(), None));
         assert_eq!(events, ["TableAdopted", "AsDeclared"]);
-        let refused = Seen::Table(other, Some(Difference::Setting("why".into())));
-        let (third, events) = after(&second, refused);
+        let rejected = Seen::Table(other, Some(Difference::Setting("why".into())));
+        let (third, events) = after(&second, rejected);
         assert_eq!(events, ["SettingsDiffer"]);
         assert_eq!(
             reasons(&third)[0],

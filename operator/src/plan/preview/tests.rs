@@ -17,15 +17,15 @@ fn cluster(spec: &str) -> Cluster {
     validate(&KvCluster::new("rides", spec), local::DEFAULTS).expect("valid")
 }
 
-/// Three nodes that run as this spec asks, each for the first time.
-struct There {
+/// A cluster of three nodes that match a spec and have never restarted.
+struct Fixture {
     inventory: Inventory,
     known: GetClusterReply,
     operations: OperationRequests,
     now_ms: u64,
 }
 
-impl There {
+impl Fixture {
     fn of(spec: &str, now: &str) -> Self {
         let cluster = cluster(spec);
         let members = members::initial(&cluster);
@@ -98,45 +98,45 @@ impl There {
 
 const ALL: [&str; 3] = ["rides-1", "rides-2", "rides-3"];
 const BEFORE: &str = "nodes: 3";
-/// Changed in what takes a restart, with a window that opens at three.
+/// A spec that requires restarts and has a window at 03:00.
 const AFTER: &str =
     "{nodes: 3, restartedAt: now, maintenance: {windows: [{start: \"03:00\", duration: 1h}]}}";
 
 #[test]
-fn restarts_outside_of_windows_say_when_they_begin() {
-    let mut there = There::of(BEFORE, "2026-11-27T12:00:00Z");
-    let closed = there.preview(AFTER);
+fn reports_when_postponed_restarts_begin() {
+    let mut fixture = Fixture::of(BEFORE, "2026-11-27T12:00:00Z");
+    let closed = fixture.preview(AFTER);
     assert_eq!(closed.restart, ALL);
     let waiting = closed.waiting.expect("no window is open");
     assert_eq!(waiting.restart, ALL);
     assert_eq!(waiting.until, "2026-11-28T03:00:00Z");
 
-    // What a person ordered and what is under way does not wait.
-    there.operations.restart.insert(2, 1);
-    there.known.permit = Some(Permit {
+    // Requested restarts and restarts in progress do not wait.
+    fixture.operations.restart.insert(2, 1);
+    fixture.known.permit = Some(Permit {
         node_id: 1,
         incarnation: 1,
-        expires_ms: there.now_ms + 1,
+        expires_ms: fixture.now_ms + 1,
         ..Permit::default()
     });
-    let closed = there.preview(AFTER);
+    let closed = fixture.preview(AFTER);
     assert_eq!(closed.restart, ALL);
     assert_eq!(closed.waiting.expect("one waits").restart, ["rides-3"]);
 }
 
 #[test]
-fn nothing_waits_within_a_window_nor_without_any_nor_where_nothing_restarts() {
-    let open = There::of(BEFORE, "2026-11-27T03:59:59Z");
-    let told = open.preview(AFTER);
-    assert_eq!((told.restart.len(), told.waiting), (3, None));
-    let closed = There::of(BEFORE, "2026-11-27T12:00:00Z");
-    let told = closed.preview("{nodes: 3, restartedAt: now}");
-    assert_eq!((told.restart.len(), told.waiting), (3, None));
-    // Scaling does not wait, and a window itself restarts nobody.
-    let told =
+fn reports_no_wait_unless_a_restart_needs_a_window() {
+    let open = Fixture::of(BEFORE, "2026-11-27T03:59:59Z");
+    let found = open.preview(AFTER);
+    assert_eq!((found.restart.len(), found.waiting), (3, None));
+    let closed = Fixture::of(BEFORE, "2026-11-27T12:00:00Z");
+    let found = closed.preview("{nodes: 3, restartedAt: now}");
+    assert_eq!((found.restart.len(), found.waiting), (3, None));
+    // Scaling does not wait, and adding a window restarts no nodes.
+    let found =
         closed.preview("{nodes: 4, maintenance: {windows: [{start: \"03:00\", duration: 1h}]}}");
     assert_eq!(
-        (told.join.len(), told.restart.len(), told.waiting),
+        (found.join.len(), found.restart.len(), found.waiting),
         (1, 0, None)
     );
 }

@@ -4,24 +4,24 @@ use super::*;
 use crate::model::tls::Ca;
 
 const DAY: i64 = 86_400;
-/// Well within the lives of all that is made at 0.
+/// A time at which nothing that was issued at 0 is due for renewal.
 const NOW: i64 = DAY;
 
-fn ca(number: u32, made: i64) -> Ca {
+fn ca(number: u32, created: i64) -> Ca {
     Ca {
         fingerprint: format!("ca-{number}"),
-        expires: made + 3_650 * DAY,
+        expires: created + 3_650 * DAY,
     }
 }
 
-fn wish(text: &str) -> Policy {
+fn rotation_request(text: &str) -> Policy {
     Policy {
         rotated_at: Some(text.into()),
         ..Policy::default()
     }
 }
 
-/// What the files of one node say, and what it has loaded of them.
+/// The certificates that a node was given, and those that it has loaded.
 #[derive(Clone, Debug)]
 struct Node {
     given: Report,
@@ -29,12 +29,12 @@ struct Node {
     state: Option<State>,
 }
 
-/// A cluster whose CAs and nodes do what they are told, as far as they are not kept from it.
+/// A model of a cluster's CAs and nodes.
 #[derive(Clone, Debug)]
 struct Cluster {
     trust: Trust,
     nodes: Vec<Node>,
-    made: u32,
+    created: u32,
     now: i64,
 }
 
@@ -59,7 +59,7 @@ impl Cluster {
                 ..Trust::default()
             },
             nodes: vec![node; nodes],
-            made: 1,
+            created: 1,
             now: NOW,
         }
     }
@@ -85,7 +85,7 @@ impl Cluster {
         issuing.unwrap_or(&self.trust.current).fingerprint.clone()
     }
 
-    /// What a node should have.
+    /// Returns the certificates that a node should have.
     fn wanted(&self) -> Report {
         let all = [Some(&self.trust.current), self.trust.next.as_ref()];
         let cas = { all.into_iter().flatten() }.map(|ca| ca.fingerprint.clone());
@@ -100,13 +100,13 @@ impl Cluster {
         match step {
             Certify::TrustNext => {
                 assert!(self.trust.next.is_none(), "one at a time");
-                self.made += 1;
-                self.trust.next = Some(ca(self.made, self.now));
+                self.created += 1;
+                self.trust.next = Some(ca(self.created, self.now));
                 self.trust.rotated_for.clone_from(&policy.rotated_at);
             }
             Certify::IssueByNext => self.trust.is_issuing = true,
             Certify::DropOld => {
-                assert!(self.trust.is_issuing, "a CA that issues is left");
+                assert!(self.trust.is_issuing, "an issuing CA must remain");
                 self.trust.current = self.trust.next.take().expect("another one");
                 self.trust.is_issuing = false;
             }
@@ -127,7 +127,7 @@ impl Cluster {
         }
     }
 
-    /// Whoever shows a certificate is trusted by all others.
+    /// Checks that every certificate in use is trusted by all nodes and by the operator.
     fn check(&self) {
         let shown = self.nodes.iter().map(|node| &node.loaded.issuer);
         for issuer in shown.chain([&self.trust.operator_issuer]) {
@@ -139,7 +139,8 @@ impl Cluster {
         }
     }
 
-    /// A round that dies after some of its steps; then some nodes load what they were given.
+    /// Runs a reconcile that crashes after `steps` steps. The nodes in the bit mask `loading` then
+    /// load their certificates.
     fn reconcile(&mut self, policy: &Policy, steps: usize, loading: u8) {
         for step in self.decide(policy).steps.iter().take(steps) {
             self.take(step, policy);
@@ -163,14 +164,14 @@ impl Cluster {
 
 proptest! {
     #[test]
-    fn nobody_is_shut_out_whenever_the_operator_dies_and_however_nodes_lag(
+    fn keeps_mutual_trust_despite_crashes_and_lagging_nodes(
         reconciles in prop::collection::vec((0_usize..4, any::<u8>(), 0_u8..20, 0_i64..200), 0..60),
     ) {
         let mut cluster = Cluster::new(3);
         let mut policy = Policy::default();
-        for (steps, loading, wished, days) in reconciles {
-            if wished < 3 {
-                policy = wish(&format!("wish {wished}"));
+        for (steps, loading, request, days) in reconciles {
+            if request < 3 {
+                policy = rotation_request(&format!("wish {request}"));
             }
             cluster.now += days / 50 * 10 * DAY;
             cluster.reconcile(&policy, steps, loading);
@@ -184,17 +185,17 @@ proptest! {
 }
 
 #[test]
-fn a_ca_is_turned_in_three_steps_each_after_every_node_has_said_so() {
-    let (mut cluster, policy) = (Cluster::new(3), wish("now"));
+fn each_rotation_step_waits_for_all_nodes() {
+    let (mut cluster, policy) = (Cluster::new(3), rotation_request("now"));
     assert_eq!(cluster.decide(&policy).steps, [Certify::TrustNext]);
     cluster.reconcile(&policy, 1, 0);
     let all = Certify::Give([1, 2, 3].map(NodeId).into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&all));
-    // One lags.
+    // One node lags.
     cluster.reconcile(&policy, 1, 0b011);
     let third = Certify::Give([NodeId(3)].into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&third));
-    assert_eq!(cluster.decide(&policy).waiting, None, "it is on its way");
+    assert_eq!(cluster.decide(&policy).waiting, None, "a lagging node is not reported");
     cluster.reconcile(&policy, 1, 0b100);
     assert_eq!(cluster.decide(&policy).steps, [Certify::IssueByNext]);
     cluster.reconcile(&policy, 1, 0);
@@ -202,27 +203,28 @@ fn a_ca_is_turned_in_three_steps_each_after_every_node_has_said_so() {
     cluster.reconcile(&policy, 1, 0b111);
     assert_eq!(cluster.decide(&policy).steps, [Certify::DropOld]);
     cluster.reconcile(&policy, 1, 0);
-    assert_eq!(cluster.decide(&policy).steps, [all], "they drop it too");
-    assert_eq!(cluster.decide(&policy).told, Some("nodes drop the old CA"));
+    assert_eq!(cluster.decide(&policy).steps, [all], "the nodes drop the old CA too");
+    assert_eq!(cluster.decide(&policy).stage, Some("removing the old CA from the nodes"));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-2");
 }
 
 #[test]
-fn a_node_that_is_down_blocks_until_it_is_back() {
-    let policy = wish("now");
+fn down_node_blocks_the_rotation() {
+    let policy = rotation_request("now");
     for (state, why) in [
         (
-            State::Away,
-            "the CA is turned once rides-2 is back or replaced",
+            State::Down,
+            "CA rotation is waiting for rides-2 to come back or be replaced",
         ),
         (
-            State::Silent,
-            "the CA is turned once rides-2 is back or replaced",
+            State::Unresponsive,
+            "CA rotation is waiting for rides-2 to come back or be replaced",
         ),
         (
-            State::Mute,
-            "the CA is turned once rides-2 runs a version that tells what it has loaded",
+            State::TooOld,
+            "CA rotation is waiting for rides-2 to be upgraded to a version that reports its \
+             certificates",
         ),
     ] {
         let mut cluster = Cluster::new(3);
@@ -240,8 +242,8 @@ fn a_node_that_is_down_blocks_until_it_is_back() {
 }
 
 #[test]
-fn a_late_answer_holds_a_rotation_up_and_is_nothing_to_tell() {
-    let policy = wish("now");
+fn late_response_delays_the_rotation_silently() {
+    let policy = rotation_request("now");
     let mut cluster = Cluster::new(3);
     cluster.reconcile(&policy, usize::MAX, u8::MAX);
     cluster.reconcile(&policy, usize::MAX, u8::MAX);
@@ -251,20 +253,20 @@ fn a_late_answer_holds_a_rotation_up_and_is_nothing_to_tell() {
 }
 
 #[test]
-fn certificates_are_renewed_by_age_without_another_ca() {
+fn renews_old_certificates_with_the_same_ca() {
     let (mut cluster, policy) = (Cluster::new(3), Policy::default());
     assert_eq!(cluster.decide(&policy), Decision::default());
     cluster.now = 250 * DAY;
     let decision = cluster.decide(&policy);
     let all = Certify::Give([1, 2, 3].map(NodeId).into());
     assert_eq!(decision.steps, [Certify::RenewOperator, all]);
-    assert_eq!(decision.told, Some("certificates are renewed"));
+    assert_eq!(decision.stage, Some("renewing certificates"));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-1");
 }
 
 #[test]
-fn a_ca_is_turned_by_age() {
+fn rotates_an_old_ca() {
     let (mut cluster, policy) = (Cluster::new(1), Policy::default());
     cluster.now = 2_500 * DAY;
     cluster.settle(&policy);
@@ -272,33 +274,33 @@ fn a_ca_is_turned_by_age() {
 }
 
 #[test]
-fn who_does_not_say_what_it_has_is_left_alone_while_nothing_turns() {
+fn sends_certificates_only_to_unresponsive_nodes_outside_a_rotation() {
     let mut cluster = Cluster::new(2);
-    cluster.nodes[0].state = Some(State::Mute);
-    cluster.nodes[1].state = Some(State::Away);
+    cluster.nodes[0].state = Some(State::TooOld);
+    cluster.nodes[1].state = Some(State::Down);
     assert_eq!(cluster.decide(&Policy::default()), Decision::default());
-    cluster.nodes[1].state = Some(State::Silent);
+    cluster.nodes[1].state = Some(State::Unresponsive);
     let decision = cluster.decide(&Policy::default());
     assert_eq!(decision.steps, [Certify::Give([NodeId(2)].into())]);
     assert_eq!(
-        decision.told, None,
-        "what it has may be too old to be heard"
+        decision.stage, None,
+        "resending certificates is not a rotation"
     );
 }
 
 #[test]
-fn a_ca_that_is_offered_is_taken_and_one_that_does_not_fit_changes_nothing() {
-    let (mut cluster, policy) = (Cluster::new(3), wish("now"));
+fn uses_a_valid_supplied_ca_and_ignores_an_invalid_one() {
+    let (mut cluster, policy) = (Cluster::new(3), rotation_request("now"));
     cluster.trust.offered = Some(Offered::Refused("no CA".into()));
     assert_eq!(cluster.decide(&policy), Decision::default());
     cluster.trust.offered = Some(Offered::Fit("ca-1".into()));
-    assert_eq!(cluster.decide(&policy), Decision::default(), "it is there");
+    assert_eq!(cluster.decide(&policy), Decision::default(), "already in use");
     cluster.trust.offered = Some(Offered::Fit("ca-2".into()));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-2");
     cluster.trust.offered = Some(Offered::Fit("ca-3".into()));
     cluster.reconcile(&policy, usize::MAX, u8::MAX);
-    // What has begun is ended, whatever is offered meanwhile.
+    // A rotation in progress completes even if the Secret changes.
     cluster.trust.offered = Some(Offered::Refused("no CA".into()));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-3");

@@ -110,7 +110,7 @@ pub fn failed(
     error: &dyn std::error::Error,
     now: Timestamp,
 ) -> KvClusterStatus {
-    let message = format!("{}; tried again", chain(error));
+    let message = format!("{}; the operator will retry", chain(error));
     let update = ConditionUpdate::yes(ConditionType::Degraded, Reason::StepFailed, message);
     with_condition(object, update, now)
 }
@@ -138,8 +138,10 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
             ConditionType::DataLost,
             Reason::EveryDiskEmpty,
             format!(
-                "the identity of cluster {cluster_id} is kept, but every disk is empty; nothing is started. Put the disks back, \
-                 or confirm that they are lost with `kubectl ringkv give-up --cluster-id {cluster_id}` (on a laptop `kv-operator local give-up`)"
+                "all volumes of cluster {cluster_id} are empty, so no nodes are started. Restore \
+                 the volumes, or permanently abandon the data with \
+                 `kubectl ringkv reinitialize --confirm-data-loss {cluster_id}` \
+                 (locally, `kv-operator local reinitialize`)"
             ),
         ),
         _ => ConditionUpdate::no(ConditionType::DataLost, Reason::DataPresent, ""),

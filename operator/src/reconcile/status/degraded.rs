@@ -27,23 +27,24 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     let nodes = &observed.inventory().nodes;
     if plan.get().blocked == Some(Blocked::IdentityMissing) {
         let message = format!(
-            "nodes have data, but the cluster's identity is missing; nothing is started. Put it back from a backup: the Secret \
-             {}-identity, on a laptop the file cluster.json",
+            "the nodes have data, but the cluster's identity is missing, so no nodes are started. \
+             Restore the Secret {}-identity (locally, the file cluster.json) from a backup",
             inputs.cluster.name
         );
         return ConditionUpdate::yes(Degraded, Reason::IdentityMissing, message);
     }
     if let Some(Blocked::Orphaned { cluster_id }) = &plan.get().blocked {
         let message = format!(
-            "volumes of an earlier cluster of this name were kept; to take them over set spec.storage.adopt: {cluster_id}, to begin \
-             anew delete them and the Secret that goes with them"
+            "volumes of an earlier cluster with this name still exist. To adopt them, set \
+             spec.storage.adopt: {cluster_id}. To start without their data, delete them and their \
+             identity Secret"
         );
         return ConditionUpdate::yes(Degraded, Reason::OrphanedVolumes, message);
     }
     if !plan.get().identity_lost.is_empty() {
         let message = format!(
-            "the disk of {} is empty, though the cluster counts on what it held; it is not started, since it would forget its \
-             votes. Put the disk back, or have it replaced",
+            "the disk of {} is empty but should hold data. The node is not started, because it has \
+             lost its Raft state. Restore the disk, or run the `replace` command",
             names_of(nodes, &plan.get().identity_lost)
         );
         return ConditionUpdate::yes(Degraded, Reason::IdentityLost, message);
@@ -69,57 +70,59 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     if let Some(update) = down_in_dry_run(inputs, facts, before) {
         return update;
     }
-    let weakness = progress::weakness(plan.get(), observed.view(), |id| name_of(nodes, id));
+    let replica_problem = progress::replica_problem(plan.get(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
     // A full disk accepts no replicas, so it is reported as the cause of under-replication.
-    let is_told =
+    let is_reported =
         |update: &ConditionUpdate| full.is_none() || update.reason != Reason::UnderReplicated;
-    if let Some(update) = weakness.filter(is_told) {
+    if let Some(update) = replica_problem.filter(is_reported) {
         return update;
     }
-    if let Some(update) = unheard(inputs, facts) {
+    if let Some(update) = unresponsive(inputs, facts) {
         return update;
     }
     if let Some(update) = full {
         return update;
     }
-    if let Some(why) = &plan.get().ca_refused {
-        let message = format!("{why}; the CA before it stays");
+    if let Some(why) = &plan.get().ca_rejected {
+        let message = format!("{why}; the previous CA stays in use until you fix the Secret in spec.tls.secretName");
         return ConditionUpdate::yes(Degraded, Reason::CertificateRefused, message);
     }
     if let Some(failure) = applied.failures().first() {
         return ConditionUpdate::yes(
             Degraded,
             Reason::StepFailed,
-            format!("{failure}; tried again"),
+            format!("{failure}; the operator will retry"),
         );
     }
     ConditionUpdate::no(Degraded, Reason::AsExpected, "")
 }
 
 /// Reports nodes that should be serving but do not respond.
-fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
-    let answers = |id| inputs.observed.view().nodes.contains_key(&NodeId(id));
+fn unresponsive(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
+    let responds = |id| inputs.observed.view().nodes.contains_key(&NodeId(id));
     let silent = facts.names(|node| node.state == NodeState::Unresponsive);
     let unknown = facts.names(|node| {
-        node.state == NodeState::Unknown && inputs.holds_data(node.id) && !answers(node.id)
+        node.state == NodeState::Unknown && inputs.holds_data(node.id) && !responds(node.id)
     });
-    let told = [
-        (silent, "does not answer, though its process runs"),
+    let parts = [
+        (silent, "does not respond, although its process is running; check its log, or run the \
+            `restart` command"),
         (
             unknown,
-            "does not answer, and nobody can tell whether its process runs",
+            "does not respond, and the state of its process is unknown; check the machine that it \
+             runs on",
         ),
     ];
-    let told = told.into_iter().filter(|(names, _)| !names.is_empty());
-    let told: Vec<String> = told
+    let parts = parts.into_iter().filter(|(names, _)| !names.is_empty());
+    let parts: Vec<String> = parts
         .map(|(names, what)| format!("{names} {what}"))
         .collect();
-    (!told.is_empty()).then(|| {
+    (!parts.is_empty()).then(|| {
         ConditionUpdate::yes(
             ConditionType::Degraded,
             Reason::NodesUnresponsive,
-            told.join("; "),
+            parts.join("; "),
         )
     })
 }
@@ -127,11 +130,12 @@ fn unheard(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
 /// Reports nodes that reject writes because they are low on disk space.
 fn full(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
     let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
-    let refuses = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_refused);
-    let full = view.nodes.iter().filter(|(_, node)| refuses(node));
+    let rejects_writes = |node: &NodeView| node.status.as_ref().is_some_and(|s| s.writes_refused);
+    let full = view.nodes.iter().filter(|(_, node)| rejects_writes(node));
     let full: Vec<String> = full.map(|(&id, _)| name_of(&inventory.nodes, id)).collect();
     let message = format!(
-        "the disk of {} is nearly full and refuses writes; enlarge it (spec.storage.size), or make room",
+        "the disk of {} is nearly full, so writes are rejected; increase spec.storage.size or free \
+         disk space",
         full.join(", ")
     );
     (!full.is_empty())
@@ -171,7 +175,7 @@ fn down_in_dry_run(
         }
         DryRun::WithoutOperator if down.is_empty() || down.len() == facts.nodes.len() => None,
         DryRun::WithoutOperator => {
-            let message = format!("{names} is down, and no operator is at work to start it again");
+            let message = format!("{names} is down, and no operator is running to restart it");
             Some(ConditionUpdate::yes(
                 ConditionType::Degraded,
                 Reason::NodesDown,
@@ -191,8 +195,8 @@ fn resource_fault(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
     let growth = inputs.cluster.workload.growth;
     let growth = growth.filter(|_| !at_limit.is_empty())?;
     let message = format!(
-        "the volume of {} is nearly full and as large as it may become by itself; raise spec.storage.growth.limit ({}) or \
-         spec.storage.size, add nodes, or delete data",
+        "the volume of {} is nearly full and has reached its growth limit; raise \
+         spec.storage.growth.limit ({}) or spec.storage.size, add nodes, or delete data",
         names_of(&inputs.observed.inventory().nodes, at_limit),
         volume::quantity(growth.limit)
     );

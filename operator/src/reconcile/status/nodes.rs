@@ -9,9 +9,9 @@ use crate::plan::space;
 use crate::reconcile::observe::Observed;
 
 pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterStatus) -> NodeStatus {
-    let answer = observed.view().nodes.get(&node.id);
+    let response = observed.view().nodes.get(&node.id);
     let before = before.nodes.iter().find(|before| before.id == node.id.0);
-    let load = answer.and_then(|answer| answer.status.as_ref());
+    let load = response.and_then(|response| response.status.as_ref());
     let members = observed
         .view()
         .cluster
@@ -23,7 +23,7 @@ pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterSta
         name: node.name.clone(),
         id: node.id.0,
         zone: node.zone.clone(),
-        state: in_the_cluster(state(node, answer, before), member),
+        state: in_the_cluster(state(node, response, before), member),
         endpoint: (!node.addresses.dynamo.is_empty())
             .then(|| format!("http://{}", node.addresses.dynamo)),
         share: share.or(before.map(|before| before.share)).unwrap_or(0.0),
@@ -32,20 +32,24 @@ pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterSta
             .map(|load| load.partitions)
             .or(before.map(|before| before.partitions))
             .unwrap_or(0),
+        replica_limit: member
+            .map(|member| member.replicas_max)
+            .filter(|&limit| limit > 0)
+            .or(before.and_then(|before| before.replica_limit)),
         disk_used_percent: {
-            let told = before.and_then(|before| before.disk_used_percent);
-            load.map_or(told, |load| space::used_percent(load, told))
+            let previous = before.and_then(|before| before.disk_used_percent);
+            load.map_or(previous, |load| space::used_percent(load, previous))
         },
         pid: node.pid,
     }
 }
 
-fn state(node: &NodeObject, answer: Option<&NodeView>, before: Option<&NodeStatus>) -> NodeState {
+fn state(node: &NodeObject, response: Option<&NodeView>, before: Option<&NodeStatus>) -> NodeState {
     match node.phase {
         Phase::Absent => NodeState::Down,
         Phase::Terminating => match before.map(|before| before.state) {
             // A pod on an unreachable Kubernetes node may not be stopping at all.
-            Some(was @ (NodeState::Unresponsive | NodeState::Unknown)) if answer.is_none() => was,
+            Some(was @ (NodeState::Unresponsive | NodeState::Unknown)) if response.is_none() => was,
             _ => NodeState::Stopping,
         },
         Phase::Unknown => NodeState::Unknown,
@@ -62,8 +66,8 @@ fn state(node: &NodeObject, answer: Option<&NodeView>, before: Option<&NodeStatu
                     )
             });
             let is_ready =
-                answer.map(|answer| answer.status.as_ref().is_some_and(|status| status.ready));
-            match (answer.map(|answer| answer.identity.joined), is_ready) {
+                response.map(|response| response.status.as_ref().is_some_and(|status| status.ready));
+            match (response.map(|response| response.identity.joined), is_ready) {
                 (Some(true), Some(true)) => NodeState::Up,
                 (None, _) if was_up => NodeState::Unresponsive,
                 _ => NodeState::Starting,

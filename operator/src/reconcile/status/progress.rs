@@ -65,7 +65,7 @@ pub fn step(plan: &Plan, view: &ClusterView) -> String {
     let moves = view.cluster.as_ref().map_or(0, |known| known.moves_left);
     let mut parts = Vec::new();
     if !plan.joining.is_empty() {
-        parts.push(format!("{} coming", named(&plan.joining)));
+        parts.push(format!("{} joining", named(&plan.joining)));
     }
     if !plan.leaving.is_empty() {
         parts.push(format!("{} leaving", named(&plan.leaving)));
@@ -120,7 +120,7 @@ pub fn upgrade(
 /// Reports lost quorums, failed nodes and under-replication. Counts of partitions are used only
 /// once the metadata leader has heard from all partition leaders.
 #[must_use]
-pub fn weakness(
+pub fn replica_problem(
     plan: &Plan,
     view: &ClusterView,
     name: impl Fn(NodeId) -> String,
@@ -136,14 +136,15 @@ pub fn weakness(
     if !plan.missed.is_empty() {
         let names: Vec<String> = plan.missed.iter().map(|&id| name(id)).collect();
         let message = format!(
-            "partitions have no quorum without {}, which was given up: bring one of these nodes back with its disk, which may have the only copy",
+            "partitions have no quorum without {}, which was marked failed; bring one of these \
+             nodes back with its disk, which may hold the only remaining replica",
             names.join(", ")
         );
         return degraded(Reason::QuorumLost, message);
     }
     if known.is_informed && known.without_quorum > 0 {
         let message = format!(
-            "{} partitions have no quorum: start the nodes that hold them",
+            "{} partitions have no quorum; start the nodes that hold them",
             known.without_quorum
         );
         return degraded(Reason::QuorumLost, message);
@@ -151,7 +152,8 @@ pub fn weakness(
     if !plan.lost.is_empty() {
         let names: Vec<String> = plan.lost.iter().map(|&id| name(id)).collect();
         let message = format!(
-            "{} is gone for good and is being replaced; what lies on its disk is not needed any more",
+            "{} has failed permanently and is being replaced; the data on its disk is no longer \
+             needed",
             names.join(", ")
         );
         return degraded(Reason::NodesLost, message);
@@ -159,13 +161,15 @@ pub fn weakness(
     if !plan.doomed.is_empty() {
         let names: Vec<String> = plan.doomed.iter().map(|&id| name(id)).collect();
         let message = format!(
-            "the volume of {} was deleted and goes for good with its pod: another node takes its place while it serves; leave the pod alone until then",
+            "the volume of {} was deleted and will disappear with its pod; the node is being \
+             replaced, so do not delete the pod until it is drained",
             names.join(", ")
         );
         return degraded(Reason::NodesLost, message);
     }
     if known.is_informed && known.weakened > 0 {
-        let message = format!("{} partitions lack a healthy replica", known.weakened);
+        let message = format!("{} partitions are under-replicated; start any nodes that are down, or wait for the \
+             repair", known.weakened);
         return degraded(Reason::UnderReplicated, message);
     }
     None
@@ -175,15 +179,17 @@ pub fn weakness(
 #[must_use]
 pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     let keys = view.cluster.iter().flat_map(|known| &known.hot_keys);
-    let told: Vec<String> = keys
+    let found: Vec<String> = keys
         .map(|key| format!("{} in table {}", key.key_hash, key.table))
         .collect();
-    if told.is_empty() {
+    if found.is_empty() {
         return ConditionUpdate::no(ConditionType::HotKey, Reason::NoHotKey, "");
     }
     let message = format!(
-        "one key alone takes more than a partition can serve, which no split helps: {}; `kubectl ringkv top keys` (on a laptop `kv-operator local top keys`) names it",
-        told.join(", ")
+        "a single key receives more requests than a partition can serve, so splitting cannot help: \
+         {}; find the key with `kubectl ringkv top keys` (locally, `kv-operator local top keys`) \
+         and spread its load over several keys",
+        found.join(", ")
     );
     ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
 }
@@ -254,11 +260,11 @@ mod tests {
             }),
             ..ClusterView::default()
         };
-        let told = hot_key(&view);
+        let found = hot_key(&view);
         assert!(
-            told.message.contains("`kubectl ringkv top keys`"),
+            found.message.contains("`kubectl ringkv top keys`"),
             "{}",
-            told.message
+            found.message
         );
     }
 
@@ -297,7 +303,7 @@ mod tests {
         let nodes: Vec<String> = (1..=1_000).map(|id| format!("rides-{id}")).collect();
         let waiting = nodes
             .iter()
-            .map(|node| format!("{node} is drained once rides-7 is up again"));
+            .map(|node| format!("{node} will be drained once rides-7 is up again"));
         let busy = Plan {
             activity: Some(Activity::Scaling),
             waiting: waiting.collect(),
@@ -306,14 +312,14 @@ mod tests {
             ..Plan::default()
         };
         let nothing = Applied::nothing(DryRun::WithOperator);
-        let told = plan(&busy, &nothing, &ClusterView::default()).expect("told");
+        let found = plan(&busy, &nothing, &ClusterView::default()).expect("a plan");
         assert_eq!(
-            (told.joining.len(), told.leaving.len()),
+            (found.joining.len(), found.leaving.len()),
             (NAMES_MAX, NAMES_MAX)
         );
-        let waits = told.waiting_for.expect("told");
-        assert!(waits.starts_with("rides-1 is drained"), "{waits}");
+        let waits = found.waiting_for.expect("a reason");
+        assert!(waits.starts_with("rides-1 will be drained"), "{waits}");
         assert_eq!(waits.chars().count(), MESSAGE_CHARS_MAX);
-        assert!(told.step.len() < 200, "{}", told.step);
+        assert!(found.step.len() < 200, "{}", found.step);
     }
 }

@@ -30,13 +30,13 @@ pub fn progressing(
         return ConditionUpdate::no(
             Progressing,
             Reason::Blocked,
-            "a person must decide; see the other conditions",
+            "an administrator must intervene; see the Degraded and DataLost conditions",
         );
     }
     let done = ConditionUpdate::no(
         Progressing,
         Reason::UpToDate,
-        "what the spec asks for is there",
+        "the cluster matches the spec",
     );
     // A generation stays up to date once it has been reached. A later node failure is reported as
     // `Degraded`.
@@ -48,12 +48,12 @@ pub fn progressing(
     if let Some(activity) = inputs.plan.get().activity {
         return active(inputs, activity);
     }
-    let is_made = condition::find(before, Progressing)
+    let is_created = condition::find(before, Progressing)
         .is_some_and(|before| before.reason != Reason::Creating.to_string());
     if was_done || ready.holds {
         return done;
     }
-    if is_made {
+    if is_created {
         // The spec asks for nothing new. The other conditions report the problem.
         return keep(before, Progressing, &[Reason::UpToDate]).unwrap_or(done);
     }
@@ -69,7 +69,7 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
         let reason = Reason::OutsideWindow;
         return ConditionUpdate::yes(ConditionType::Progressing, reason, waiting.join("; "));
     }
-    if plan.only_tries_again() || !inputs.applied.waiting().is_empty() {
+    if plan.only_retries() || !inputs.applied.waiting().is_empty() {
         let is_moving = inputs
             .observed
             .view()
@@ -78,7 +78,7 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
             .is_some_and(|known| known.moves_left > 0);
         // The data plane also moves replicas on its own. Those moves are no progress for a drain
         // that lacks space.
-        if !waiting.is_empty() && (!is_moving || plan.lacks_room) {
+        if !waiting.is_empty() && (!is_moving || plan.lacks_space) {
             return ConditionUpdate::yes(
                 ConditionType::Progressing,
                 Reason::Waiting,
@@ -97,6 +97,6 @@ fn active(inputs: &Inputs<'_>, activity: Activity) -> ConditionUpdate {
         Activity::OutsideWindow => Reason::OutsideWindow,
     };
     let step = progress::step(plan, inputs.observed.view());
-    let told: Vec<&str> = std::iter::once(step.as_str()).chain(waiting).collect();
-    ConditionUpdate::yes(ConditionType::Progressing, reason, told.join("; "))
+    let parts: Vec<&str> = std::iter::once(step.as_str()).chain(waiting).collect();
+    ConditionUpdate::yes(ConditionType::Progressing, reason, parts.join("; "))
 }

@@ -26,20 +26,20 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         return ConditionUpdate::no(
             Ready,
             Reason::Blocked,
-            "nothing is started; see the other conditions",
+            "no nodes are started; see the Degraded and DataLost conditions",
         );
     }
     if inputs.applied.dry_run() == Some(DryRun::WithoutOperator)
         && all_down
         && !facts.nodes.is_empty()
     {
-        return ConditionUpdate::no(Ready, Reason::Stopped, "no node runs");
+        return ConditionUpdate::no(Ready, Reason::Stopped, "no nodes are running");
     }
     if !joined && !identity.is_some_and(|identity| identity.is_formed) {
         return ConditionUpdate::no(
             Ready,
             Reason::NotBootstrapped,
-            "the cluster is not made yet",
+            "the cluster has not been bootstrapped yet",
         );
     }
     // Readiness does not depend on nodes that are joining, draining or removed.
@@ -48,12 +48,12 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         _ => inputs.holds_data(node.id),
     };
     let needed = facts.nodes.iter().filter(is_needed).count();
-    let made = view
+    let has_metadata = view
         .cluster
         .as_ref()
         .is_some_and(|known| !known.nodes.is_empty());
-    if facts.up < needed || facts.up == 0 || (!made && facts.up < facts.desired) {
-        let of = if made { needed } else { facts.desired };
+    if facts.up < needed || facts.up == 0 || (!has_metadata && facts.up < facts.desired) {
+        let of = if has_metadata { needed } else { facts.desired };
         return ConditionUpdate::no(
             Ready,
             Reason::NodesNotUp,
@@ -63,7 +63,8 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
     let missed = &inputs.plan.get().missed;
     if !missed.is_empty() {
         let message = format!(
-            "partitions have no quorum without {}, which was given up",
+            "partitions have no quorum without {}, which was marked failed; see the Degraded \
+             condition",
             names_of(&inputs.observed.inventory().nodes, missed)
         );
         return ConditionUpdate::no(Ready, Reason::Leaderless, message);
@@ -77,7 +78,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         let message = if leaderless > 0 {
             format!("{leaderless} partitions have no leader")
         } else {
-            "the cluster's own metadata have no leader".to_owned()
+            "the cluster metadata has no leader".to_owned()
         };
         return ConditionUpdate::no(Ready, Reason::Leaderless, message);
     }

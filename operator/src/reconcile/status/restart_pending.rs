@@ -9,8 +9,8 @@ use crate::model::{Cluster, Inventory, NodeObject, Resources, Stale};
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
-const HOW: &str =
-    "the next restart brings it: `kubectl ringkv restart`, or another spec.restartedAt";
+const REMEDY: &str =
+    "to update them, run `kubectl ringkv restart` or change spec.restartedAt";
 
 /// Computes the condition. It omits nodes with an outdated revision, which restart anyway.
 pub fn restart_pending(
@@ -37,8 +37,9 @@ fn describe(images: &[String], templates: &[String], all: usize, image: &str) ->
     let part = |names: &[String], what: &str| {
         format!("{} of {all} nodes {what}: {}", names.len(), named(names))
     };
-    let other_image = format!("do not run {image}, the image that is the default now");
-    let other_template = "run from a template of before, of an earlier operator or with another spec.drainSeconds or other imagePullSecrets";
+    let other_image = format!("do not run the current default image {image}");
+    let other_template = "use an older pod template (the operator, spec.drainSeconds or \
+        imagePullSecrets changed)";
     let (reason, parts) = match (images.is_empty(), templates.is_empty()) {
         (true, true) => {
             return ConditionUpdate::no(ConditionType::RestartPending, Reason::AllCurrent, "");
@@ -50,7 +51,7 @@ fn describe(images: &[String], templates: &[String], all: usize, image: &str) ->
             vec![part(images, &other_image), part(templates, other_template)],
         ),
     };
-    let message = format!("{}; {HOW}", parts.join("; "));
+    let message = format!("{}; {REMEDY}", parts.join("; "));
     ConditionUpdate::yes(ConditionType::RestartPending, reason, message)
 }
 
@@ -81,13 +82,14 @@ mod tests {
     fn names_stale_nodes_and_the_remedy() {
         let found = describe(&nodes(2..=3), &[], 3, "new");
         assert_eq!((found.holds, found.reason), (true, Reason::OlderImage));
-        let start = "2 of 3 nodes do not run new, the image that is the default now: rides-2, rides-3; the next restart brings it: ";
+        let start = "2 of 3 nodes do not run the current default image new: rides-2, rides-3; to \
+            update them";
         assert!(found.message.starts_with(start), "{}", found.message);
         let found = describe(&[], &nodes(1..=1), 2, "new");
         assert_eq!((found.holds, found.reason), (true, Reason::OlderTemplate));
-        assert!(found.message.starts_with("1 of 2 nodes run from"));
+        assert!(found.message.starts_with("1 of 2 nodes use an older"));
         let both = describe(&nodes(1..=1), &nodes(2..=2), 2, "new");
-        assert!(both.reason == Reason::OlderImage && both.message.contains("template of before"));
+        assert!(both.reason == Reason::OlderImage && both.message.contains("older pod template"));
     }
 
     #[test]
