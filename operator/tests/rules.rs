@@ -385,14 +385,14 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
         alone(maintained(window(None, "22:00", "25h"))),
         alone(KvClusterSpec {
             tls: Some(Tls {
-                certificate_life: Some("59s".into()),
+                certificate_duration: Some("59s".into()),
                 ..Tls::default()
             }),
             ..base()
         }),
         alone(KvClusterSpec {
             tls: Some(Tls {
-                ca_life: Some("01h".into()),
+                ca_duration: Some("01h".into()),
                 ..Tls::default()
             }),
             ..base()

@@ -146,7 +146,7 @@ def test_certificates_are_renewed_by_age(cluster, log_result):
     rides = cluster()
     load = loaded(rides)
     pids, before, first = rides.pids(), served_fingerprints(rides), trusted_cas(rides)
-    rides.write("spec:\n  nodes: 3\n  tls:\n    certificateLife: 90s\n")
+    rides.write("spec:\n  nodes: 3\n  tls:\n    certificateDuration: 90s\n")
     # The existing certificates exceed the new lifetime. Their replacements are renewed a minute
     # later.
     for _ in range(2):

@@ -88,7 +88,7 @@ def test_rejects_invalid_ca_secret_and_accepts_valid_one(operator, cluster, tmp_
     def wait_for_rejection(expected):
         def is_reported():
             _, reason, message = rides.condition("Degraded")
-            return reason == "CertificateRefused" and expected in message
+            return reason == "CertificateRejected" and expected in message
 
         eventually(f"{expected!r}, {rides.condition_summary()}", is_reported, 90, every=0.5)
 
@@ -114,7 +114,7 @@ def test_renews_certificates_by_age_and_rejects_garbage(operator, cluster, log_r
     uids, before = rides.uids(), served_fingerprints(rides)
     first = fingerprints(secret(rides, "rides-identity")["ca.crt"])
     # The existing certificates exceed the new lifetime.
-    rides.apply(tls={"certificateLife": "24h"})
+    rides.apply(tls={"certificateDuration": "24h"})
     eventually("all certificates are renewed", lambda: not set(served_fingerprints(rides).values()) & set(before.values()), ROTATION_SECONDS, every=2)
     rides.settle(3)
     assert fingerprints(secret(rides, "rides-identity")["ca.crt"]) == first, "the CA is unchanged"

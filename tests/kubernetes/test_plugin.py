@@ -49,7 +49,7 @@ def ringkv_output(ringkv, namespace):
 
 def operation_requests(rides):
     annotations = rides.get()["metadata"].get("annotations", {})
-    return json.loads(annotations.get("ringkv.dev/orders", "{}"))
+    return json.loads(annotations.get("ringkv.dev/operations", "{}"))
 
 
 def node(rides, name):

@@ -52,7 +52,7 @@ def test_scale_in_waits_for_a_down_node(kind, operator, cluster, log_result):
         # takes somewhat longer to be replaced.
         load.run_for(20)
         rides.scale(3)
-        phrases = ("rides-4 is drained once rides-2 is up again", "spec.repair.after")
+        phrases = ("rides-4 will be drained once rides-2 is up again", "spec.repair.after")
         eventually(f"scale-in to wait for rides-2, {rides.condition_summary()}", lambda: is_waiting_for(rides, phrases), 120, every=0.5)
         load.run_for(20)
         assert is_waiting_for(rides, phrases) and states(rides)["rides-4"] == "Up", rides.condition_summary()
@@ -88,11 +88,11 @@ def test_scale_in_waits_for_free_space(loop, operator, cluster, log_result):
     # The replicas of rides-4 must move to the other node in its zone.
     nearly_full = Volume(rides, "rides-1")
     nearly_full.fill_until_free(FREE_BYTES)
-    eventually(f"the Degraded condition, {rides.condition_summary()}", lambda: rides.condition("Degraded")[1] == "WritesRefused", 60, every=0.5)
+    eventually(f"the Degraded condition, {rides.condition_summary()}", lambda: rides.condition("Degraded")[1] == "WritesRejected", 60, every=0.5)
     # Leaders measure the size of their partitions every ten seconds.
     load.run_for(40)
     rides.scale(3)
-    phrases = ("rides-4", "rides-1 would get", "MiB and has room for")
+    phrases = ("rides-4", "rides-1 would receive", "MiB available")
     eventually(f"scale-in to wait for space, {rides.condition_summary()}", lambda: is_waiting_for(rides, phrases), 60, every=0.5)
     load.run_for(20)
     assert is_waiting_for(rides, phrases) and states(rides)["rides-4"] == "Up", rides.condition_summary()
@@ -118,7 +118,7 @@ def test_rejects_scale_in_below_replication_factor(kind, operator, cluster):
     create_table(rides.client(), TABLE)
     command = [kind.kubectl_bin, "scale", f"kvcluster/{rides.name}", "--replicas=2", "-n", rides.namespace]
     result = subprocess.run(command, capture_output=True, text=True, env=kind.env, timeout=60)
-    message = "must not be less than the number of copies that the cluster keeps"
+    message = "must not be less than the current replication factor"
     assert result.returncode != 0 and message in result.stderr and "replicationFactor" in result.stderr, result.stderr
     assert rides.get()["spec"]["nodes"] == 3
     rides.settle(3)

@@ -76,12 +76,12 @@ def test_adopts_matching_tables_reports_drift_and_ignores_others(rides):
 
     equal, other = KvTable(rides, "equal").apply(), KvTable(rides, "other", deletionPolicy="Delete").apply()
     equal.wait_ready()
-    message = other.wait("Drifted", "KeysDiffer")
+    message = other.wait("Drifted", "KeySchemaMismatch")
     assert "partition key id (S) and sort key at (N)" in message and "partition key id (S) and no sort key" in message, message
-    assert other.condition("Drifted")[0] == "True" and other.condition("Ready")[:2] == ("False", "KeysDiffer")
+    assert other.condition("Drifted")[0] == "True" and other.condition("Ready")[:2] == ("False", "KeySchemaMismatch")
     assert equal.status()["origin"] == "Adopted"
     equal.wait_event("TableAdopted")
-    other.wait_event("KeysDiffer")
+    other.wait_event("KeySchemaMismatch")
     assert {name: describe_table(client, name) for name in before} == before, "nothing was changed"
     assert client.get_item(TableName="equal", Key={"id": {"S": "kept"}}, ConsistentRead=True)["Item"]
     assert not client.list_tags_of_resource(ResourceArn=before["equal"]["TableArn"])["Tags"]
@@ -95,7 +95,7 @@ def test_adopts_matching_tables_reports_drift_and_ignores_others(rides):
 
     # If two KvTables declare the same table, the older one wins.
     duplicate = KvTable(rides, "equal-too", tableName="equal", billing={"mode": "Provisioned", "readUnits": 9, "writeUnits": 9}).apply()
-    assert "KvTable equal declares table equal too" in duplicate.wait("Ready", "DeclaredTwice")
+    assert "KvTable equal also declares table equal" in duplicate.wait("Ready", "DuplicateTable")
 
     # Both tables remain: one was adopted rather than created, and the other has different keys.
     for table in (duplicate, equal.apply(deletionPolicy="Delete").wait_ready(), other):
@@ -125,7 +125,7 @@ def test_deletion_follows_deletion_policy(rides):
     # Deletion protection blocks the KvTable's deletion until a user turns it off.
     protected = KvTable(rides, "safe", deletionPolicy="Delete", deletionProtection=True).apply().wait_ready()
     rides.kind.kubectl("delete", "kvtable", "safe", "-n", rides.namespace, "--wait=false")
-    assert "DeleteTable was refused" in protected.wait("Ready", "Refused")
+    assert "DeleteTable was rejected" in protected.wait("Ready", "RequestRejected")
     assert "safe" in table_names(client)
     protected.apply(deletionProtection=False)
     eventually("the KvTable safe to be deleted", lambda: protected.get() is None, 90, every=0.5)

@@ -104,7 +104,7 @@ def test_full_disks_reject_writes_until_volumes_grow(loop, operator, cluster, lo
     Volume(rides, NODES[0]).fill()
     code = eventually("writes to be rejected", lambda: error_code(lambda: put(client, "k0")), 60, every=0.2)
     assert code == "ThrottlingException", code
-    eventually(f"the Degraded condition, {rides.condition_summary()}", lambda: rides.condition("Degraded")[1] == "WritesRefused", 60, every=0.5)
+    eventually(f"the Degraded condition, {rides.condition_summary()}", lambda: rides.condition("Degraded")[1] == "WritesRejected", 60, every=0.5)
     for n in range(ITEMS):
         assert "Item" in client.get_item(TableName=TABLE, Key={"id": {"S": f"k{n}"}}, ConsistentRead=True)
         assert error_code(lambda n=n: put(client, f"k{n}")) == "ThrottlingException"

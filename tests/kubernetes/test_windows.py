@@ -39,7 +39,7 @@ def test_spec_change_waits_for_maintenance_window(operator, cluster, log_result)
 
     # A requested restart does not wait, and it applies the current spec to that node.
     requests = json.dumps({"restart": {"2": 1}})
-    rides.kind.kubectl("annotate", "kvcluster", rides.name, "-n", rides.namespace, f"ringkv.dev/orders={requests}")
+    rides.kind.kubectl("annotate", "kvcluster", rides.name, "-n", rides.namespace, f"ringkv.dev/operations={requests}")
 
     def is_restarted():
         pod = rides.pods().get("rides-2-0")
@@ -47,7 +47,7 @@ def test_spec_change_waits_for_maintenance_window(operator, cluster, log_result)
 
     eventually("the requested restart", is_restarted, 90, every=0.5)
     eventually("the restart to finish", lambda: rides.condition("Progressing")[1] == "OutsideWindow", 60, every=0.5)
-    eventually("two nodes to be waiting", lambda: "the restart of rides-1, rides-3 waits" in rides.condition("Progressing")[2], 60, every=0.5)
+    eventually("two nodes to be waiting", lambda: "restart of rides-1, rides-3 is waiting" in rides.condition("Progressing")[2], 60, every=0.5)
 
     # Scaling does not wait either.
     rides.apply(nodes=4)

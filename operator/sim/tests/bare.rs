@@ -239,7 +239,7 @@ async fn a_cluster_that_is_made_again_has_a_status_of_its_own() {
         assert_eq!(degraded.reason, Reason::OrphanedVolumes.to_string());
         assert_eq!(status.observed_generation, Some(1));
         let events = bare.events(&bare.cluster("rides"));
-        for reason in ["OneZone", "OrphanedVolumes"] {
+        for reason in ["ZonesNotSet", "OrphanedVolumes"] {
             let is_told = events.iter().any(|event| event["reason"] == reason);
             assert!(is_told, "{reason}: {events:?}");
         }
@@ -248,8 +248,8 @@ async fn a_cluster_that_is_made_again_has_a_status_of_its_own() {
 
 #[tokio::test(start_paused = true)]
 async fn what_a_spec_leaves_open_is_warned_of_once_and_with_what_to_do() {
-    const OPEN: (&str, &str) = ("OpenToAll", "leave spec.auth out to have access keys made");
-    const ONE_ZONE: (&str, &str) = ("OneZone", "name the zones of the workers");
+    const OPEN: (&str, &str) = ("AuthenticationDisabled", "remove spec.auth to generate access keys");
+    const ONE_ZONE: (&str, &str) = ("ZonesNotSet", "list the zones of your Kubernetes nodes");
     let mut bare = Bare::begin();
     let (open, zones) = (json!({"mode": "None"}), json!(["a", "b", "c"]));
     let cases = [

@@ -119,15 +119,15 @@ reasons! {
     /// Degraded: partitions have fewer healthy replicas than they should.
     UnderReplicated,
     /// Degraded: nodes reject writes because their disks are nearly full.
-    WritesRefused,
+    WritesRejected,
     /// Degraded: volumes are nearly full and have reached their limit for automatic growth.
     VolumesAtLimit,
     /// Degraded: the CA in the supplied Secret is unusable. The previous CA stays in use.
-    CertificateRefused,
+    CertificateRejected,
     /// Degraded: a step failed and will be retried.
     StepFailed,
     /// DataLost: the cluster's identity exists, but all disks are empty.
-    EveryDiskEmpty,
+    AllVolumesEmpty,
     /// DataLost: the data is present, or the cluster never had any.
     DataPresent,
     /// HotKey: one key overloads its partition, so a split cannot help.
@@ -155,15 +155,15 @@ reasons! {
     /// Ready (table): the `KvCluster` is not ready.
     ClusterNotReady,
     /// Ready (table): an older `KvTable` declares the same table.
-    DeclaredTwice,
+    DuplicateTable,
     /// Ready (table): no node responded, or the request failed temporarily.
-    NodesNotAnswering,
+    NodesUnreachable,
     /// Ready (table): the DynamoDB API rejected a request.
     RequestRejected,
     /// Ready (table) and Drifted: a table of that name exists with different keys.
-    KeysDiffer,
+    KeySchemaMismatch,
     /// Drifted: settings differ, and the DynamoDB API rejected the change.
-    SettingsDiffer,
+    SettingsMismatch,
     /// Drifted: the table matches its declaration.
     AsDeclared,
 }

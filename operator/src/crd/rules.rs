@@ -445,25 +445,25 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         field: "tls",
-        cel: "!has(self.tls) || !has(self.tls.certificateLife) || \
-              self.tls.certificateLife.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
+        cel: "!has(self.tls) || !has(self.tls.certificateDuration) || \
+              self.tls.certificateDuration.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
         message: "certificateDuration must be a duration of at least 1m, such as 90m or 2160h",
         got: None,
         check: Check::Spec(|spec| {
             let tls = spec.tls.as_ref();
-            tls.and_then(|tls| tls.certificate_life.as_deref())
+            tls.and_then(|tls| tls.certificate_duration.as_deref())
                 .is_none_or(is_certificate_duration)
         }),
     },
     Rule {
         field: "tls",
-        cel: "!has(self.tls) || !has(self.tls.caLife) || \
-              self.tls.caLife.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
+        cel: "!has(self.tls) || !has(self.tls.caDuration) || \
+              self.tls.caDuration.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
         message: "caDuration must be a duration of at least 1m, such as 2160h",
         got: None,
         check: Check::Spec(|spec| {
             let tls = spec.tls.as_ref();
-            tls.and_then(|tls| tls.ca_life.as_deref())
+            tls.and_then(|tls| tls.ca_duration.as_deref())
                 .is_none_or(is_certificate_duration)
         }),
     },

@@ -563,11 +563,11 @@ pub struct Tls {
     /// year).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
-    pub certificate_life: Option<String>,
+    pub certificate_duration: Option<String>,
     /// Validity of a generated CA, such as `2160h`. Minimum: 1m. Default: 87600h (ten years).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
-    pub ca_life: Option<String>,
+    pub ca_duration: Option<String>,
 }
 
 /// How requests are authenticated.

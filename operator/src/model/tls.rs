@@ -38,8 +38,8 @@ impl Policy {
             text.and_then(|text| duration(&text)).unwrap_or(default)
         };
         Self {
-            certificate_duration: validity(tls.certificate_life, CERTIFICATE_DURATION_DEFAULT),
-            ca_duration: validity(tls.ca_life, CA_DURATION_DEFAULT),
+            certificate_duration: validity(tls.certificate_duration, CERTIFICATE_DURATION_DEFAULT),
+            ca_duration: validity(tls.ca_duration, CA_DURATION_DEFAULT),
             rotated_at: tls.rotated_at,
             secret_name: tls.secret_name,
         }

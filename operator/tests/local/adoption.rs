@@ -23,7 +23,7 @@ fn a_killed_operator_leaves_its_nodes_and_the_next_takes_them_over() {
         condition::find(&dry_run_status.conditions, ConditionType::Degraded).expect("a condition");
     assert_eq!(
         degraded.message,
-        "rides-2 is down, and no operator is at work to start it again"
+        "rides-2 is down, and no operator is running to restart it"
     );
 
     cluster.start();

@@ -200,7 +200,7 @@ fn a_plan_says_what_would_happen_and_changes_nothing() {
     assert_eq!(refused.status.code(), Some(65));
     assert!(
         stderr(&refused)
-            .contains("new.yaml:5: spec.nodes: must not be less than the number of copies"),
+            .contains("new.yaml:5: spec.nodes: must not be less than the current replication factor"),
         "{}",
         stderr(&refused)
     );

@@ -109,7 +109,7 @@ fn a_node_that_hangs_is_told_apart_from_a_dead_one() {
     let pid = cluster.pid(2);
     send(pid, Signal::STOP);
     let message = cluster.waits_for(ConditionType::Degraded, "True", "NodesUnresponsive");
-    assert_eq!(message, "rides-2 does not answer, though its process runs");
+    assert_eq!(message, "rides-2 does not respond, although its process is running; check its log, or run the `restart` command");
     send(pid, Signal::CONT);
     cluster.is_ready();
     assert_eq!(cluster.pid(2), pid, "it was not started again");
@@ -150,7 +150,7 @@ fn when_every_disk_is_empty_nothing_is_started() {
         fs::rename(cluster.node_file(id, "data"), cluster.node_file(id, "away")).expect("renamed");
     }
     cluster.start();
-    let message = cluster.waits_for(ConditionType::DataLost, "True", "EveryDiskEmpty");
+    let message = cluster.waits_for(ConditionType::DataLost, "True", "AllVolumesEmpty");
     assert!(
         message.contains(
             &cluster

@@ -39,7 +39,7 @@ fn mistakes_and_changes_that_are_not_supported_leave_the_cluster_alone() {
     cluster.write_spec("spec:\n  nodes: 1\n");
     let refused = cluster.waits_for(ConditionType::Progressing, "False", "ChangeNotSupported");
     assert!(
-        refused.contains(":6: spec.nodes: must not be less than the number of copies"),
+        refused.contains(":6: spec.nodes: must not be less than the current replication factor"),
         "{refused}"
     );
     cluster.is_ready();
@@ -97,7 +97,7 @@ fn a_mistake_at_the_start_ends_it_with_path_and_line() {
     assert_eq!(
         stderr(&output),
         format!(
-            "kv-operator: {file}:6: spec.nodes: must be at least 1, got 0\n{file}:7: spec.zones: must not name a zone twice\n"
+            "kv-operator: {file}:6: spec.nodes: must be at least 1, got 0\n{file}:7: spec.zones: must not contain duplicates\n"
         )
     );
     assert!(!cluster.dir().exists(), "nothing was made");

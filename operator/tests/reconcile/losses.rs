@@ -19,16 +19,16 @@ fn a_node_on_a_worker_that_is_gone_is_told_of_until_it_is_back() {
     run.reconcile();
     run.shared.get().silent = Some(NodeId(2));
     for (phase, expected) in [
-        (Phase::Running, "though its process runs"),
-        (Phase::Terminating, "though its process runs"),
-        (Phase::Unknown, "nobody can tell whether"),
-        (Phase::Terminating, "nobody can tell whether"),
+        (Phase::Running, "although its process is running"),
+        (Phase::Terminating, "although its process is running"),
+        (Phase::Unknown, "the state of its process is unknown"),
+        (Phase::Terminating, "the state of its process is unknown"),
     ] {
         set(&run, phase);
         let status = run.reconcile_times(2);
         let (reason, message) = degraded(&status);
         assert_eq!(reason, "NodesUnresponsive", "{phase:?}");
-        assert!(message.starts_with("rides-2 does not answer"), "{message}");
+        assert!(message.starts_with("rides-2 does not respond"), "{message}");
         assert!(message.contains(expected), "{message}");
     }
     set(&run, Phase::Running);
@@ -138,8 +138,8 @@ fn who_must_decide_is_told_with_what_wherever_the_cluster_runs() {
         (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     }
     let lost = told(&run.reconcile_times(5), ConditionType::DataLost);
-    let command = format!("`kubectl ringkv give-up --cluster-id {id}`");
-    for what in [&command, "`kv-operator local give-up`"] {
+    let command = format!("`kubectl ringkv reinitialize --confirm-data-loss {id}`");
+    for what in [&command, "`kv-operator local reinitialize`"] {
         assert!(lost.contains(what), "{lost}");
     }
 }

@@ -119,7 +119,7 @@ fn a_changed_spec_waits_for_its_window_and_says_when_it_opens() {
     assert_eq!(reason, "OutsideWindow");
     assert_eq!(
         message,
-        "the restart of rides-1, rides-2, rides-3 waits for the maintenance window that opens at 2023-11-14T23:00:00Z \
+        "restart of rides-1, rides-2, rides-3 is waiting for the maintenance window that opens at 2023-11-14T23:00:00Z \
          (spec.maintenance)"
     );
     assert!(holds(&status.conditions, ConditionType::Ready));
@@ -147,7 +147,7 @@ fn a_window_that_closes_lets_the_node_at_hand_be_finished_and_no_other() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("the restart of rides-2, rides-3 waits")
+        message.starts_with("restart of rides-2, rides-3 is waiting")
             && message.contains("2023-11-15T22:13:00Z"),
         "{message}"
     );
@@ -179,7 +179,7 @@ fn no_window_holds_up_orders_nor_what_does_not_run_nor_scaling() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("the restart of rides-1 waits"),
+        message.starts_with("restart of rides-1 is waiting"),
         "{message}"
     );
     run.apply(KvClusterSpec {

@@ -160,7 +160,7 @@ fn nobody_is_drained_while_one_that_stays_is_down() {
         let (reason, message) = progressing(&status);
         assert_eq!(reason, "Waiting");
         assert!(
-            message.contains("rides-4 is drained once rides-2 is up again"),
+            message.contains("rides-4 will be drained once rides-2 is up again"),
             "{message}"
         );
         assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
@@ -188,8 +188,8 @@ fn nobody_is_drained_whose_data_have_no_room_elsewhere() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "Waiting");
     assert!(
-        message.contains("too little space without rides-4: rides-1 would get")
-            && message.contains("has room for 0 MiB"),
+        message.contains("not enough disk space to drain rides-4: rides-1 would receive")
+            && message.contains("has 0 MiB available"),
         "{message}"
     );
     assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
@@ -236,7 +236,7 @@ fn nobody_is_drained_whose_successor_can_not_be_started() {
     }
     let status = run.reconcile();
     let (_, message) = progressing(&status);
-    assert!(message.contains("is drained once rides-7"), "{message}");
+    assert!(message.contains("will be drained once rides-7"), "{message}");
     let states: Vec<String> = (1..=6)
         .map(|id| run.shared.get().model.nodes[&id].state.clone())
         .collect();
@@ -273,7 +273,7 @@ fn nobody_is_drained_whose_successor_can_not_be_made() {
     let waits = status.plan.and_then(|plan| plan.waiting_for);
     let waits = waits.expect("told");
     assert!(
-        waits.contains("is drained once rides-7, rides-8"),
+        waits.contains("will be drained once rides-7, rides-8"),
         "{waits}"
     );
     let states: Vec<String> = (1..=6)

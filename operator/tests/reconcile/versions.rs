@@ -13,7 +13,7 @@ fn a_newer_version_is_used_within_a_window_only() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("the use of version 2 waits for") && message.contains("T23:00:00Z"),
+        message.starts_with("activation of version 2 is waiting for") && message.contains("T23:00:00Z"),
         "{message}"
     );
     assert_eq!(run.shared.get().model.version, 1);
@@ -56,7 +56,7 @@ fn a_newer_version_is_not_used_while_nodes_run_another_image_than_they_would_sta
     run.shared.get().now_ms += 600_000;
     let status = run.reconcile_times(5);
     let waits =
-        "the use of version 2 waits until rides-1, rides-2 runs the image that is the default now";
+        "activation of version 2 is waiting for rides-1, rides-2 to run the current default image";
     let (reason, message) = progressing(&status);
     assert!(
         reason == "Waiting" && message.starts_with(waits),
@@ -124,7 +124,7 @@ fn a_version_that_has_soaked_waits_ten_minutes_for_who_was_restarted_and_says_fo
         .reconcile_times(2)
         .plan
         .and_then(|plan| plan.waiting_for);
-    let waits = "the use of version 2 waits until rides-2, rides-3 answers and has run for 600 s";
+    let waits = "activation of version 2 is waiting for rides-2, rides-3 to respond and to have been running for 600 s";
     assert_eq!(told.as_deref(), Some(waits));
     assert_eq!(run.shared.get().model.version, 1);
     run.shared.get().late.clear();

@@ -80,7 +80,7 @@ groups:
       description: >-
         {{ $value | humanize1024 }}B are free; reads go on. Raise `spec.storage.size` of KvCluster {{ $labels.ringkv_cluster }}, add nodes, or delete data;
         writes go on by themselves once there is room.
-      condition: Degraded WritesRefused
+      condition: Degraded WritesRejected
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvDiskNearlyFull
     # Where volumes grow by themselves it is over before long, or the operator says that they don't.
@@ -110,7 +110,7 @@ groups:
       description: >-
         At the pace of the last three hours. See what is written, and give KvCluster {{ $labels.ringkv_cluster }} more `spec.storage.size`, growth or nodes in
         time.
-      condition: Degraded WritesRefused
+      condition: Degraded WritesRejected
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvErrors
     # Faults of the cluster, not of its clients.
@@ -230,5 +230,5 @@ groups:
       description: >-
         It goes on with the one that it has loaded. Its log says what is wrong with the files; if the CA comes of a Secret of yours, compare the Secret with
         `spec.tls.secretName`.
-      condition: Degraded CertificateRefused
+      condition: Degraded CertificateRejected
       runbook: operator/DESIGN.md#conditions

@@ -90,7 +90,7 @@ groups:
     annotations:
       summary: "{{ $value | humanizePercentage }} of the operator's rounds fail"
       description: >-
-        The log of the leader names the cluster and the reason (`a round failed`). Others are not held up.
+        The log of the leader names the cluster and the reason (`reconcile failed`). Others are not held up.
       condition: Degraded StepFailed
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvOperatorTablesFail
@@ -103,7 +103,7 @@ groups:
       summary: "{{ $value | humanizePercentage }} of the operator's looks at KvTables fail"
       description: >-
         `kubectl get kvtable -A` shows which are not Ready, and their conditions say why.
-      condition: Ready NodesNotAnswering
+      condition: Ready NodesUnreachable
       runbook: operator/DESIGN.md#conditions
   - alert: RingkvOperatorRefused
     expr: sum by (namespace, verb, kind) (rate(ringkv_operator_api_calls_total{outcome="refused"}[10m])) > 0

@@ -379,8 +379,8 @@ mod tests {
         let none = OperationRequests::default();
         assert_eq!(
             drain(&none, 4),
-            "rides-4 will be emptied and kept empty; `drain --undo` takes it back; waits: rides-4 is drained once all partitions have \
-             told how they are"
+            "rides-4 will be emptied and kept empty; `drain --undo` takes it back; waits: rides-4 will be drained once all partitions have \
+             reported their state"
         );
         let alone = drain(&none, 2);
         assert!(alone.contains("copies would share a zone"), "{alone}");

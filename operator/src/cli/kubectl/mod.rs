@@ -3,7 +3,7 @@
 //! - `status` reads the status that the operator wrote, and compares it with the pods.
 //! - The other commands read the client certificate from the identity Secret, list the cluster's
 //!   objects, and call the nodes through port-forwards, ready pods first.
-//! - `restart`, `drain`, `replace` and `give-up` also patch the annotation `ringkv.dev/orders`,
+//! - `restart`, `drain`, `replace` and `give-up` also patch the annotation `ringkv.dev/operations`,
 //!   which the operator reads.
 //!
 //! The API server only relays bytes. Nodes are authenticated by mutual TLS, as within the cluster.

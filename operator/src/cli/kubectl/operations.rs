@@ -1,4 +1,4 @@
-//! A person's orders on Kubernetes: the annotation `ringkv.dev/orders` of the `KvCluster`. Commands write it, the operator only reads it;
+//! A person's orders on Kubernetes: the annotation `ringkv.dev/operations` of the `KvCluster`. Commands write it, the operator only reads it;
 //! orders that are carried out are dropped by the next command that writes.
 
 use kube::ResourceExt;
@@ -143,7 +143,7 @@ mod tests {
                 _ = operations.drain.insert(2)
             });
             let error = refused.expect_err("unreadable");
-            assert!(error.to_string().contains("ringkv.dev/orders"), "{error}");
+            assert!(error.to_string().contains("ringkv.dev/operations"), "{error}");
             assert_eq!(error.exit(), crate::exit::Exit::DataError);
         }
     }

@@ -88,14 +88,14 @@ fn warnings(object: &KvCluster) -> Vec<Event> {
         .is_some_and(|auth| auth.mode == AuthMode::None)
     {
         warnings.push(warning(
-            "OpenToAll",
+            "AuthenticationDisabled",
             "spec.auth.mode is None, so any client that can reach the Service can read and write \
              all data; remove spec.auth to generate access keys",
         ));
     }
     if spec.zones.is_none() && spec.nodes > 1 {
         warnings.push(warning(
-            "OneZone",
+            "ZonesNotSet",
             "spec.zones is not set, so all replicas may be in one zone; list the zones of your \
              Kubernetes nodes (label topology.kubernetes.io/zone)",
         ));

@@ -158,7 +158,7 @@ impl TableReconciler {
         let ready = condition::find(&before.conditions, ConditionType::Ready);
         before.observed_generation == object.metadata.generation
             && ready.is_some_and(|ready| {
-                ready.status == "True" || ready.reason == Reason::KeysDiffer.to_string()
+                ready.status == "True" || ready.reason == Reason::KeySchemaMismatch.to_string()
             })
     }
 
@@ -174,7 +174,7 @@ impl TableReconciler {
         } else if self.failures < FAILURES_TOLERATED && self.is_settled(object) {
             return Ok(());
         } else {
-            (Reason::NodesNotAnswering, "check the status of the KvCluster")
+            (Reason::NodesUnreachable, "check the status of the KvCluster")
         };
         let seen = Seen::Nothing(reason, format!("{error}; {advice}"));
         self.write(context, object, seen, changes).await
@@ -286,7 +286,7 @@ fn rejection(object: &KvTable, older_duplicate: Option<&KvTable>) -> Option<(Rea
         older_duplicate.name_any(),
         object.table_name()
     );
-    Some((Reason::DeclaredTwice, why))
+    Some((Reason::DuplicateTable, why))
 }
 
 fn cluster_of(object: &KvTable) -> ObjectRef<KvCluster> {

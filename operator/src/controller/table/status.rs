@@ -95,8 +95,8 @@ fn of_table(
     let as_declared = ConditionUpdate::no(drifted, Reason::AsDeclared, "");
     match (found.state, difference) {
         (_, Some(Difference::Keys(why))) => vec![
-            ConditionUpdate::no(ready, Reason::KeysDiffer, why.clone()),
-            ConditionUpdate::yes(drifted, Reason::KeysDiffer, why),
+            ConditionUpdate::no(ready, Reason::KeySchemaMismatch, why.clone()),
+            ConditionUpdate::yes(drifted, Reason::KeySchemaMismatch, why),
         ],
         (State::Deleting, _) => vec![ConditionUpdate::no(
             ready,
@@ -111,7 +111,7 @@ fn of_table(
         // The table serves requests although a setting differs.
         (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
             ConditionUpdate::yes(ready, Reason::TableActive, ""),
-            ConditionUpdate::yes(drifted, Reason::SettingsDiffer, why),
+            ConditionUpdate::yes(drifted, Reason::SettingsMismatch, why),
         ],
         (State::Active | State::Updating, None) => {
             vec![
@@ -190,7 +190,7 @@ fn transition(
         ConditionType::Drifted if holds => (EventType::Warning, true),
         ConditionType::Drifted => (EventType::Normal, was.is_some()),
         // `events` reports creation and adoption, and `Drifted` reports different keys.
-        _ if holds || now.reason == Reason::KeysDiffer.to_string() => (EventType::Normal, false),
+        _ if holds || now.reason == Reason::KeySchemaMismatch.to_string() => (EventType::Normal, false),
         _ if is_trouble(&now.reason) => (EventType::Warning, true),
         _ => (
             EventType::Normal,
@@ -208,9 +208,9 @@ fn transition(
 fn is_trouble(reason: &str) -> bool {
     [
         Reason::ClusterMissing,
-        Reason::DeclaredTwice,
+        Reason::DuplicateTable,
         Reason::InvalidSpec,
-        Reason::NodesNotAnswering,
+        Reason::NodesUnreachable,
         Reason::RequestRejected,
     ]
     .iter()
@@ -293,20 +293,20 @@ mod tests {
         let other = found(State::Active, None);
         let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
         let (first, events) = after(&KvTableStatus::default(), drifted);
-        assert_eq!(events, ["KeysDiffer"]);
+        assert_eq!(events, ["KeySchemaMismatch"]);
         assert_eq!(first.origin, None, "it is not ours");
         assert_eq!(
             reasons(&first),
             [
-                ("False".into(), "KeysDiffer".into()),
-                ("True".into(), "KeysDiffer".into())
+                ("False".into(), "KeySchemaMismatch".into()),
+                ("True".into(), "KeySchemaMismatch".into())
             ]
         );
         let (second, events) = after(&first, Seen::Table(other.clone(), None));
         assert_eq!(events, ["TableAdopted", "AsDeclared"]);
         let rejected = Seen::Table(other, Some(Difference::Setting("why".into())));
         let (third, events) = after(&second, rejected);
-        assert_eq!(events, ["SettingsDiffer"]);
+        assert_eq!(events, ["SettingsMismatch"]);
         assert_eq!(
             reasons(&third)[0],
             ("True".into(), "TableActive".into()),
@@ -318,11 +318,11 @@ mod tests {
     fn clears_an_absent_table_but_keeps_an_unreachable_one() {
         let active = found(State::Active, Some("uid-1"));
         let (there, _) = after(&KvTableStatus::default(), Seen::Table(active, None));
-        let silent = Seen::Nothing(Reason::NodesNotAnswering, "why".into());
+        let silent = Seen::Nothing(Reason::NodesUnreachable, "why".into());
         let (unseen, events) = after(&there, silent);
         assert_eq!(
             (events, &unseen.table_id),
-            (vec!["NodesNotAnswering".to_owned()], &there.table_id)
+            (vec!["NodesUnreachable".to_owned()], &there.table_id)
         );
         let (gone, _) = after(&unseen, Seen::Absent);
         assert_eq!((gone.table_id, gone.origin), (None, None));

@@ -44,7 +44,7 @@ pub const APPLIED: &str = "ringkv.dev/applied";
 /// Annotation of a `StatefulSet` that makes no pod: when its controller was asked last to try again.
 pub const ASKED: &str = "ringkv.dev/asked";
 /// Annotation of a `KvCluster`: what a person ordered beside the spec.
-pub const OPERATIONS: &str = "ringkv.dev/orders";
+pub const OPERATIONS: &str = "ringkv.dev/operations";
 /// Annotation of a pod: which certificates were put before its node last, so that the kubelet looks at them soon.
 pub const CERTIFICATES: &str = "ringkv.dev/certificates";
 /// Finalizer of a `KvTable` whose table goes with it.

@@ -136,7 +136,7 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
             ConditionType::DataLost,
-            Reason::EveryDiskEmpty,
+            Reason::AllVolumesEmpty,
             format!(
                 "all volumes of cluster {cluster_id} are empty, so no nodes are started. Restore \
                  the volumes, or permanently abandon the data with \

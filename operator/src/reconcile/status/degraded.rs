@@ -86,7 +86,7 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     }
     if let Some(why) = &plan.get().ca_rejected {
         let message = format!("{why}; the previous CA stays in use until you fix the Secret in spec.tls.secretName");
-        return ConditionUpdate::yes(Degraded, Reason::CertificateRefused, message);
+        return ConditionUpdate::yes(Degraded, Reason::CertificateRejected, message);
     }
     if let Some(failure) = applied.failures().first() {
         return ConditionUpdate::yes(
@@ -139,7 +139,7 @@ fn full(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
         full.join(", ")
     );
     (!full.is_empty())
-        .then(|| ConditionUpdate::yes(ConditionType::Degraded, Reason::WritesRefused, message))
+        .then(|| ConditionUpdate::yes(ConditionType::Degraded, Reason::WritesRejected, message))
 }
 
 /// Reports stopped nodes in a dry run. Only the running operator knows why a node stopped, so its
@@ -215,7 +215,7 @@ fn with_resource_fault(
 ) -> ConditionUpdate {
     match fault {
         Some(fault) if !degraded.holds => fault,
-        Some(fault) if degraded.reason == Reason::WritesRefused => ConditionUpdate {
+        Some(fault) if degraded.reason == Reason::WritesRejected => ConditionUpdate {
             message: format!("{}; {}", degraded.message, fault.message),
             ..degraded
         },
@@ -242,10 +242,10 @@ mod tests {
         assert_eq!(
             combine(ConditionUpdate::yes(
                 Degraded,
-                Reason::WritesRefused,
+                Reason::WritesRejected,
                 "full"
             )),
-            (Reason::WritesRefused, "full; limit".into())
+            (Reason::WritesRejected, "full; limit".into())
         );
         assert_eq!(
             combine(ConditionUpdate::yes(Degraded, Reason::NodesDown, "down")),
