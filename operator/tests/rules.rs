@@ -459,7 +459,11 @@ fn default_volume_size_counts_for_the_shrink_check() {
     ] {
         let (before, after) = (sized(old), sized(new));
         let violations = RIDES.here(&after, Some(&before));
-        assert_eq!(violations.is_empty(), is_allowed, "from {old:?} to {new:?}: {violations:?}");
+        assert_eq!(
+            violations.is_empty(),
+            is_allowed,
+            "from {old:?} to {new:?}: {violations:?}"
+        );
         assert_eq!(RIDES.by_cel(&after, Some(&before)), violations);
     }
 }

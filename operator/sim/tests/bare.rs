@@ -42,11 +42,11 @@ impl ObserveNodes for Nobody {
 
 impl DataPlane for Nobody {
     async fn bootstrap(&mut self, _address: &str, _request: BootstrapRequest) -> Result<(), Error> {
-        Err(Error::Nobody)
+        Err(Error::NoNodes)
     }
 
     async fn call(&mut self, _addresses: &[String], _call: NodeCall) -> Result<(), Error> {
-        Err(Error::Nobody)
+        Err(Error::NoNodes)
     }
 
     async fn ask_permit(
@@ -54,7 +54,7 @@ impl DataPlane for Nobody {
         _addresses: &[String],
         _request: AskPermitRequest,
     ) -> Result<AskPermitReply, Error> {
-        Err(Error::Nobody)
+        Err(Error::NoNodes)
     }
 }
 
@@ -248,7 +248,10 @@ async fn a_cluster_that_is_made_again_has_a_status_of_its_own() {
 
 #[tokio::test(start_paused = true)]
 async fn what_a_spec_leaves_open_is_warned_of_once_and_with_what_to_do() {
-    const OPEN: (&str, &str) = ("AuthenticationDisabled", "remove spec.auth to generate access keys");
+    const OPEN: (&str, &str) = (
+        "AuthenticationDisabled",
+        "remove spec.auth to generate access keys",
+    );
     const ONE_ZONE: (&str, &str) = ("ZonesNotSet", "list the zones of your Kubernetes nodes");
     let mut bare = Bare::begin();
     let (open, zones) = (json!({"mode": "None"}), json!(["a", "b", "c"]));
@@ -256,7 +259,7 @@ async fn what_a_spec_leaves_open_is_warned_of_once_and_with_what_to_do() {
         (
             "neither",
             json!({"nodes": 3, "auth": open}),
-            vec![ONE_ZONE, OPEN],
+            vec![OPEN, ONE_ZONE],
         ),
         (
             "zones",

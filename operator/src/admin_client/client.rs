@@ -67,7 +67,7 @@ pub enum TlsSource {
 pub enum Error {
     /// No node is available for the call.
     #[error("no node is responding")]
-    Nobody,
+    NoNodes,
     /// The cluster's CA has not been created yet.
     #[error("the cluster has no certificates yet")]
     NoCertificates,
@@ -94,7 +94,7 @@ impl Error {
 
     /// Whether the request is invalid, so that a retry cannot succeed.
     #[must_use]
-    pub fn is_mistake(&self) -> bool {
+    pub fn is_invalid_argument(&self) -> bool {
         matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::InvalidArgument)
     }
 
@@ -172,7 +172,7 @@ impl AdminClients {
 
     /// Creates clients with a longer timeout, for commands that observe only once.
     #[must_use]
-    pub fn patient(tls: TlsPaths) -> Self {
+    pub fn one_shot(tls: TlsPaths) -> Self {
         Self {
             timeout: OBSERVE_ONCE_TIMEOUT,
             ..Self::new(tls)
@@ -233,7 +233,7 @@ impl AdminClients {
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
-        let mut last = Error::Nobody;
+        let mut last = Error::NoNodes;
         for address in addresses.iter().take(TRIES_MAX) {
             let client = match self.client(address).await {
                 Ok(client) => client,
@@ -366,7 +366,9 @@ impl AdminClients {
             Err(_) => {
                 tracing::debug!(node = id.0, "timed out observing the node");
                 match self.responses.get_mut(&id) {
-                    Some((at, response)) if at.elapsed() <= RESPONSE_TTL => response.node.is_late = true,
+                    Some((at, response)) if at.elapsed() <= RESPONSE_TTL => {
+                        response.node.is_late = true;
+                    }
                     _ => {
                         self.responses.remove(&id);
                     }

@@ -43,8 +43,10 @@ pub enum Error {
         message: String,
     },
     /// The response could not be parsed.
-    #[error("cannot parse the response to {operation}; check that the operator and the nodes run \
-        compatible versions")]
+    #[error(
+        "cannot parse the response to {operation}; check that the operator and the nodes run \
+        compatible versions"
+    )]
     Unreadable {
         /// The name of the operation.
         operation: &'static str,
@@ -314,7 +316,10 @@ impl Tables<'_> {
     /// # Errors
     /// No node responded, or the API returned an error.
     pub async fn create(&mut self, declared: &Declared) -> Result<(), Error> {
-        ignore_exception(self.call("CreateTable", create_request(declared)).await, IN_USE)
+        ignore_exception(
+            self.call("CreateTable", create_request(declared)).await,
+            IN_USE,
+        )
     }
 
     /// Changes a setting. If the table is busy with another update, the call succeeds and the next

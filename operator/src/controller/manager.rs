@@ -41,8 +41,10 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No client for the API server could be configured.
-    #[error("cannot configure a client for the Kubernetes API server; check the kubeconfig or the \
-        ServiceAccount")]
+    #[error(
+        "cannot configure a client for the Kubernetes API server; check the kubeconfig or the \
+        ServiceAccount"
+    )]
     Client(#[source] Box<kube::Error>),
     /// The metrics and health endpoints could not be started.
     #[error("cannot listen on {address}")]

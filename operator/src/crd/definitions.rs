@@ -151,7 +151,11 @@ mod tests {
                 walk(name, &properties[name], &mut undocumented);
             }
         }
-        assert_eq!(undocumented, Vec::<String>::new(), "fields without a description");
+        assert_eq!(
+            undocumented,
+            Vec::<String>::new(),
+            "fields without a description"
+        );
     }
 
     #[test]
@@ -226,7 +230,11 @@ mod tests {
             let root = definition.crd.spec.versions[0].schema.as_ref();
             let root = root.and_then(|schema| schema.open_api_v3_schema.as_ref());
             let properties = root.and_then(|root| root.properties.as_ref());
-            walk("spec", &properties.expect("properties")["spec"], &mut unbounded);
+            walk(
+                "spec",
+                &properties.expect("properties")["spec"],
+                &mut unbounded,
+            );
         }
         unbounded.retain(|path| {
             path != "spec.service.annotations"

@@ -12,7 +12,7 @@ use super::{GROUP, KvCluster, KvClusterSpec, VERSION};
 
 /// An error in a manifest. It is formatted to follow the file name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mistake {
+pub struct ManifestError {
     /// The line number, starting at 1, if it is known.
     pub line: Option<usize>,
     /// The path of the field and a description of the problem.
@@ -21,7 +21,7 @@ pub struct Mistake {
     pub reason: Reason,
 }
 
-impl Mistake {
+impl ManifestError {
     /// Creates an error for the field at `path`, and looks up its line in `text`.
     #[must_use]
     pub fn at(text: &str, path: &str, message: impl Into<String>, reason: Reason) -> Self {
@@ -36,7 +36,7 @@ impl Mistake {
     }
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for ManifestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             Some(line) => write!(f, "{line}: {}", self.message),
@@ -98,7 +98,7 @@ struct Metadata {
 ///
 /// # Errors
 /// All rule violations, or the first error if the text cannot be parsed as a `KvCluster`.
-pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<Mistake>> {
+pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<ManifestError>> {
     let manifest = read(text).map_err(|error| vec![error])?;
     let Manifest {
         _api_version: _,
@@ -119,7 +119,8 @@ pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<Mista
         .and_then(|old| old.metadata.name.as_deref())
         .filter(|&old| old != name)
     {
-        let message = format!("cannot change from {old:?} to {name:?}: a cluster cannot be renamed");
+        let message =
+            format!("cannot change from {old:?} to {name:?}: a cluster cannot be renamed");
         broken.push(Violation {
             path: "metadata.name".into(),
             message,
@@ -140,7 +141,7 @@ pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<Mista
         .collect())
 }
 
-fn read(text: &str) -> Result<Manifest, Mistake> {
+fn read(text: &str) -> Result<Manifest, ManifestError> {
     let header: Option<Header> = serde_yaml::from_str(text).map_err(|error| from_yaml(&error))?;
     let Some(header) = header else {
         return Err(invalid(
@@ -159,7 +160,7 @@ fn check_header(
     field: &str,
     got: Option<String>,
     expected: &str,
-) -> Result<(), Mistake> {
+) -> Result<(), ManifestError> {
     match got {
         Some(got) if got == expected => Ok(()),
         Some(got) => Err(invalid(
@@ -173,15 +174,15 @@ fn check_header(
     }
 }
 
-fn invalid(line: Option<usize>, message: impl Into<String>) -> Mistake {
-    Mistake {
+fn invalid(line: Option<usize>, message: impl Into<String>) -> ManifestError {
+    ManifestError {
         line,
         message: message.into(),
         reason: Reason::InvalidSpec,
     }
 }
 
-fn locate(text: &str, violation: Violation) -> Mistake {
+fn locate(text: &str, violation: Violation) -> ManifestError {
     let Violation {
         path,
         message,
@@ -192,7 +193,7 @@ fn locate(text: &str, violation: Violation) -> Mistake {
     let line = (1..=segments.len())
         .rev()
         .find_map(|depth| line_of(text, &segments[..depth]));
-    Mistake {
+    ManifestError {
         line,
         message: format!("{path}: {message}"),
         reason,
@@ -201,7 +202,7 @@ fn locate(text: &str, violation: Violation) -> Mistake {
 
 /// Converts a parser error. The position is removed from the message, because it is shown as a
 /// prefix.
-fn from_yaml(error: &serde_yaml::Error) -> Mistake {
+fn from_yaml(error: &serde_yaml::Error) -> ManifestError {
     let mut message = error.to_string();
     let line = error.location().map(|location| location.line());
     if let Some(location) = error.location() {

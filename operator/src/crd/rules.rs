@@ -706,8 +706,7 @@ fn is_window_duration(text: &str) -> bool {
     is_plain && duration(text).is_some_and(fits)
 }
 
-const NAME_MESSAGE: &str =
-    "must be a DNS label of at most 40 characters: lowercase letters, digits or '-', starting with \
+const NAME_MESSAGE: &str = "must be a DNS label of at most 40 characters: lowercase letters, digits or '-', starting with \
      a letter and not ending with '-'";
 
 /// Returns the rule for `metadata.name`, which belongs at the root of the schema.

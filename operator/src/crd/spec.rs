@@ -431,8 +431,8 @@ impl Day {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Storage {
-    /// Whether the volume of a removed node is kept (`Retain`) or deleted (`Delete`). Default:
-    /// Retain.
+    /// Whether volumes are kept (`Retain`) or deleted (`Delete`) when their node is removed or the
+    /// `KvCluster` is deleted. Default: Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<StoragePolicy>,
     /// Size of each node's volume, as a quantity such as `10Gi`. It can be increased but not

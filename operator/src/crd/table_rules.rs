@@ -123,8 +123,7 @@ pub fn violations(new: &KvTableSpec, old: Option<&KvTableSpec>) -> Vec<Violation
     rules::broken(RULES, new, old)
 }
 
-const NAME_MESSAGE: &str =
-    "must have at least 3 characters when it is used as the table name; use a longer name or set \
+const NAME_MESSAGE: &str = "must have at least 3 characters when it is used as the table name; use a longer name or set \
      spec.tableName";
 
 /// Returns the rule for `metadata.name`, which belongs at the root of the schema.

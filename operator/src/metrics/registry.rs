@@ -307,7 +307,10 @@ mod tests {
             let text = metrics.text();
             assert!(text.contains(&line(value)), "{text}");
         }
-        assert!(!metrics.text().contains("Degraded"), "the condition was never set");
+        assert!(
+            !metrics.text().contains("Degraded"),
+            "the condition was never set"
+        );
         metrics.forget_cluster("there", "rides");
         assert!(!metrics.text().contains("rides"), "the cluster was deleted");
     }

@@ -59,7 +59,7 @@ pub enum Action {
     /// Sets [`super::ClusterIdentity::is_formed`] durably.
     MarkFormed {
         /// The nodes that the `Bootstrap` call names.
-        founders: BTreeSet<NodeId>,
+        initial_members: BTreeSet<NodeId>,
     },
     /// Renews certificates or rotates the CA.
     Certify(Certify),
@@ -77,5 +77,5 @@ pub enum Certify {
     /// Reissues the operator's certificate.
     RenewOperator,
     /// Gives these nodes the trusted CAs and a certificate from the issuing CA.
-    Give(BTreeSet<NodeId>),
+    Distribute(BTreeSet<NodeId>),
 }

@@ -99,7 +99,7 @@ pub struct ClusterIdentity {
     pub is_formed: bool,
     /// The initial members, stored together with `is_formed`. A node that was prepared earlier but
     /// is not listed holds no data.
-    pub founders: BTreeSet<NodeId>,
+    pub initial_members: BTreeSet<NodeId>,
 }
 
 /// Everything that the platform observes of one cluster.
@@ -115,9 +115,9 @@ pub struct Inventory {
     pub trust: Option<Trust>,
     /// Nodes that cannot run until an administrator intervenes: their last creation or start was
     /// rejected, or they were never scheduled.
-    pub refused: BTreeSet<NodeId>,
+    pub unstartable: BTreeSet<NodeId>,
     /// Nodes whose volumes were deleted. Such a volume is gone, or disappears with its pod.
-    pub doomed: BTreeSet<NodeId>,
+    pub volume_deleted: BTreeSet<NodeId>,
     /// Nodes whose image differs from the one that they would start with now.
     pub other_image: BTreeSet<NodeId>,
     /// The supporting resources, on a platform that has them.

@@ -59,9 +59,9 @@ pub struct Ca {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Offered {
     /// The CA is usable and has this fingerprint.
-    Fit(String),
+    Valid(String),
     /// The CA is unusable for this reason.
-    Refused(String),
+    Rejected(String),
 }
 
 /// The state of a cluster's CAs, without their keys.

@@ -100,7 +100,7 @@ pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
         && members.iter().all(is_fresh)
     {
         let mark = (!is_formed).then(|| Step::MarkFormed {
-            founders: members.iter().map(|member| member.id).collect(),
+            initial_members: members.iter().map(|member| member.id).collect(),
         });
         plan.steps
             .extend(mark.into_iter().chain([Step::Bootstrap { on }]));

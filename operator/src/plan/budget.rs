@@ -76,7 +76,8 @@ impl Budget {
             .is_some_and(|(now_ms, known)| is_restart_locked(known, now_ms));
         let is_never_spared = (1..3).contains(&factor);
         Self {
-            min_available: if can_spare || is_restarting || (is_never_spared && may_stop.is_some()) {
+            min_available: if can_spare || is_restarting || (is_never_spared && may_stop.is_some())
+            {
                 pods - 1
             } else {
                 pods
@@ -175,7 +176,11 @@ mod tests {
         for factor in [1, 2] {
             known.replication_factor = factor;
             let allowed = Budget::of_nodes(3, Some(&known), Some(0));
-            assert_eq!(allowed, budget(2, false), "a Kubernetes node can be drained");
+            assert_eq!(
+                allowed,
+                budget(2, false),
+                "a Kubernetes node can be drained"
+            );
         }
         (known.replication_factor, known.weakened) = (3, 1);
         known.nodes = vec![Node {

@@ -57,7 +57,12 @@ impl DiskUsage {
 /// Computes the desired size. `size` is the size in the spec, in bytes. `usage` must have been
 /// requested after `claim` was observed.
 #[must_use]
-pub fn target_size(size: u64, growth: Option<&Growth>, claim: Claim, usage: Option<DiskUsage>) -> TargetSize {
+pub fn target_size(
+    size: u64,
+    growth: Option<&Growth>,
+    claim: Claim,
+    usage: Option<DiskUsage>,
+) -> TargetSize {
     let unchanged = TargetSize {
         bytes: size.max(claim.request),
         is_at_limit: false,

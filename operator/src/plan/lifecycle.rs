@@ -62,10 +62,10 @@ pub fn plan_members(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan)
     plan.lost = lost.into_iter().copied().collect();
     plan.missed = missed.into_iter().copied().collect();
     let has_deleted_volume = |(id, entry): &(&NodeId, &Entry<'_>)| {
-        world.inventory.doomed.contains(*id) && !context.is_done(**id, entry)
+        world.inventory.volume_deleted.contains(*id) && !context.is_done(**id, entry)
     };
-    let doomed = context.nodes.iter().filter(has_deleted_volume);
-    plan.doomed = doomed.map(|(&id, _)| id).collect();
+    let volume_deleted = context.nodes.iter().filter(has_deleted_volume);
+    plan.volume_deleted = volume_deleted.map(|(&id, _)| id).collect();
     context.clean_up_removed(plan);
     context.start(plan);
     context.configure(plan);
@@ -75,9 +75,9 @@ pub fn plan_members(world: &World<'_>, known: &GetClusterReply, plan: &mut Plan)
             context.change_ring(&ring, plan);
             context.decommission(&ring, plan);
         }
-        Err(error) => plan
-            .waiting
-            .push(format!("the token ring in the cluster metadata is invalid: {error}")),
+        Err(error) => plan.waiting.push(format!(
+            "the token ring in the cluster metadata is invalid: {error}"
+        )),
     }
     restart::restart(&context, plan);
     context.report(plan);
@@ -117,7 +117,7 @@ impl<'a> PlanContext<'a> {
                     .map(|object| object.group.clone())
                     .unwrap_or_default(),
                 zone: entry.zone().to_owned(),
-                must_go: lost.contains(&id) || needs_replacement(world, id),
+                must_leave: lost.contains(&id) || needs_replacement(world, id),
                 is_draining: entry.is_draining() || world.operations.drain.contains(&id.0),
                 is_new: entry.member.incarnation == 0,
             })
@@ -199,7 +199,7 @@ impl<'a> PlanContext<'a> {
             let is_described = !entry.member.peer_address.is_empty();
             match object.disk {
                 // A deleted volume is not recreated. The node is replaced instead.
-                Disk::Empty if self.world.inventory.doomed.contains(&id) => {}
+                Disk::Empty if self.world.inventory.volume_deleted.contains(&id) => {}
                 Disk::Empty if entry.member.incarnation > 0 => plan.identity_lost.push(id),
                 Disk::Empty | Disk::Used if is_described => {
                     // The node starts with the revision of its current group. A change of group
@@ -310,7 +310,7 @@ impl<'a> PlanContext<'a> {
     /// Returns the reserved nodes whose objects the platform has rejected.
     fn uncreatable_nodes(&self) -> impl Iterator<Item = NodeId> {
         let ids = self.nodes_to_create().map(|(_, member)| NodeId(member.id));
-        ids.filter(|id| self.world.inventory.refused.contains(id))
+        ids.filter(|id| self.world.inventory.unstartable.contains(id))
     }
 
     fn describe(&self, id: NodeId, group: &str, plan: &mut Plan) {
@@ -362,9 +362,10 @@ impl<'a> PlanContext<'a> {
         let is_healthy = |id: &NodeId| {
             let object = self.nodes[id].object;
             object.is_some_and(|object| object.trouble.is_none())
-                && !self.world.inventory.refused.contains(id)
+                && !self.world.inventory.unstartable.contains(id)
         };
-        self.membership.join.len() > self.uncreatable_nodes().count() || self.starting_nodes().any(is_healthy)
+        self.membership.join.len() > self.uncreatable_nodes().count()
+            || self.starting_nodes().any(is_healthy)
     }
 
     /// Returns the new nodes that are not serving yet, for any reason.
@@ -380,7 +381,11 @@ impl<'a> PlanContext<'a> {
         let ready = self.ready_for_tokens();
         let is_leaving = |id: &NodeId| !self.nodes[id].member.tokens.is_empty();
         let drained = |id: &&NodeId| is_leaving(id) && self.nodes[*id].is_draining();
-        let held = self.nodes.keys().filter(|id| self.has_drain_request(**id)).copied();
+        let held = self
+            .nodes
+            .keys()
+            .filter(|id| self.has_drain_request(**id))
+            .copied();
         let leave: BTreeSet<NodeId> = self.membership.leave.iter().copied().chain(held).collect();
         let reweight = self.membership.keep.iter().filter(|&(id, group)| {
             let member = self.nodes[id].member;
@@ -388,7 +393,11 @@ impl<'a> PlanContext<'a> {
         });
         let changes = MembershipChanges {
             // Adding all new nodes at once moves less data than adding them one at a time.
-            join: if self.has_starting_nodes() { Vec::new() } else { ready },
+            join: if self.has_starting_nodes() {
+                Vec::new()
+            } else {
+                ready
+            },
             leave: if self.has_starting_nodes() {
                 Vec::new()
             } else {
@@ -513,9 +522,12 @@ impl<'a> PlanContext<'a> {
                 why
             });
         }
-        let waits = (self.has_starting_nodes() || !self.ready_for_tokens().is_empty()) && !self.has_drain_request(id);
+        let waits = (self.has_starting_nodes() || !self.ready_for_tokens().is_empty())
+            && !self.has_drain_request(id);
         if waits {
-            return Some(format!("{name} will be drained once the new nodes have joined"));
+            return Some(format!(
+                "{name} will be drained once the new nodes have joined"
+            ));
         }
         // The replicas of a failed node are rebuilt as soon as possible.
         if self.lost.contains(&id) {
@@ -523,7 +535,10 @@ impl<'a> PlanContext<'a> {
         }
         // The replacement may never start, and the remaining nodes would then hold more data than
         // intended.
-        let missing = self.starting_nodes().copied().chain(self.uncreatable_nodes());
+        let missing = self
+            .starting_nodes()
+            .copied()
+            .chain(self.uncreatable_nodes());
         let missing: BTreeSet<NodeId> = missing.collect();
         if !missing.is_empty() && !self.has_drain_request(id) {
             let missing = self.names(&missing);
@@ -532,13 +547,20 @@ impl<'a> PlanContext<'a> {
                  `drain` command"
             ));
         }
-        self.down_node_blocker(id)
-            .or_else(|| space_problem.get_or_init(|| self.lack_of_space(ring)).clone())
+        self.down_node_blocker(id).or_else(|| {
+            space_problem
+                .get_or_init(|| self.lack_of_space(ring))
+                .clone()
+        })
     }
 
     /// Returns the nodes that will hold no data once the plan is complete.
     fn leaving(&self) -> BTreeSet<NodeId> {
-        let held = self.nodes.keys().copied().filter(|id| self.has_drain_request(*id));
+        let held = self
+            .nodes
+            .keys()
+            .copied()
+            .filter(|id| self.has_drain_request(*id));
         self.membership.leave.iter().copied().chain(held).collect()
     }
 
@@ -554,7 +576,8 @@ impl<'a> PlanContext<'a> {
         let name = self.name(candidate);
         if down.is_empty() {
             // Drains also wait until the placement of all replicas is known.
-            let why = format!("{name} will be drained once all partitions have reported their state");
+            let why =
+                format!("{name} will be drained once all partitions have reported their state");
             return (!self.known.is_informed).then_some(why);
         }
         Some(format!(
@@ -783,7 +806,7 @@ impl Entry<'_> {
 /// Whether a node must be replaced even if it is serving: on request, or because its volume was
 /// deleted and disappears with its pod.
 fn needs_replacement(world: &World<'_>, id: NodeId) -> bool {
-    world.operations.replace.contains(&id.0) || world.inventory.doomed.contains(&id)
+    world.operations.replace.contains(&id.0) || world.inventory.volume_deleted.contains(&id)
 }
 
 /// Whether a node has failed permanently. That is so if it is marked failed, if the metadata leader
@@ -793,9 +816,10 @@ fn is_lost(world: &World<'_>, id: NodeId, member: &Node) -> bool {
     let is_down =
         member.state == "Down" || (member.state == "Draining" && member.down_since_ms > 0);
     let object = world.inventory.nodes.get(&id);
-    let has_deleted_volume = world.inventory.doomed.contains(&id);
-    let has_no_disk =
-        |object: &NodeObject| object.is_retired || (has_deleted_volume && object.disk == Disk::Empty);
+    let has_deleted_volume = world.inventory.volume_deleted.contains(&id);
+    let has_no_disk = |object: &NodeObject| {
+        object.is_retired || (has_deleted_volume && object.disk == Disk::Empty)
+    };
     let is_marked_failed =
         object.is_some_and(has_no_disk) || world.operations.replace.contains(&id.0);
     member.lost || member.overdue || (is_down && is_marked_failed)

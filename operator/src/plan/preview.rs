@@ -129,7 +129,10 @@ fn waiting(context: &PlanContext<'_>, outdated: &[NodeId]) -> Option<Waiting> {
 }
 
 /// Returns the current ring and the ring that the spec would produce.
-fn rings(context: &PlanContext<'_>, members: &[DesiredMember]) -> Result<(Ring, Ring), kv_ring::Error> {
+fn rings(
+    context: &PlanContext<'_>,
+    members: &[DesiredMember],
+) -> Result<(Ring, Ring), kv_ring::Error> {
     let before = tokens::ring(context.known)?;
     let weight = |group: &str| {
         context

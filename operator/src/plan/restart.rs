@@ -54,7 +54,10 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
     plan.activity = Some(Activity::Restarting);
     // No other node restarts while one is unresponsive. Otherwise the holder of the lock goes
     // first, so that the lock does not expire.
-    let unresponsive = outdated.iter().copied().filter(|&id| is_unresponsive(context, id));
+    let unresponsive = outdated
+        .iter()
+        .copied()
+        .filter(|&id| is_unresponsive(context, id));
     let unresponsive = unresponsive.min_by_key(|&id| !is_requested(context, id));
     let permit = context
         .known
@@ -63,11 +66,10 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
         .map(|permit| NodeId(permit.node_id));
     let permit = permit.filter(|id| outdated.contains(id));
     let id = unresponsive.or(permit).unwrap_or(first);
-    let others_are_up = context
-        .membership
-        .keep
-        .keys()
-        .all(|&other| other == id || is_ready(context, other) || is_unschedulable(context, other));
+    let others_are_up =
+        context.membership.keep.keys().all(|&other| {
+            other == id || is_ready(context, other) || is_unschedulable(context, other)
+        });
     if unresponsive.is_some() {
         let name = context.name(id);
         plan.waiting.push(if is_requested(context, id) {
@@ -103,8 +105,9 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
         });
     } else {
         let name = context.name(id);
-        plan.waiting
-            .push(format!("{name} will be restarted once all other nodes are up"));
+        plan.waiting.push(format!(
+            "{name} will be restarted once all other nodes are up"
+        ));
     }
 }
 
@@ -163,7 +166,12 @@ fn is_old_incarnation_running(context: &PlanContext<'_>, id: NodeId) -> bool {
     let is_running = entry.object.is_some_and(|object| {
         object.phase == Phase::Running && group.is_none_or(|group| *group == object.group)
     });
-    let response = context.world.view.nodes.get(&id).filter(|node| !node.is_late);
+    let response = context
+        .world
+        .view
+        .nodes
+        .get(&id)
+        .filter(|node| !node.is_late);
     is_running && response.is_some_and(|node| node.identity.incarnation == entry.member.incarnation)
 }
 
@@ -186,11 +194,16 @@ fn is_unresponsive(context: &PlanContext<'_>, id: NodeId) -> bool {
 /// Whether a new node cannot be scheduled. Restarting the others may free the resources that it
 /// needs.
 fn is_unschedulable(context: &PlanContext<'_>, id: NodeId) -> bool {
-    context.nodes[&id].member.incarnation == 0 && context.world.inventory.refused.contains(&id)
+    context.nodes[&id].member.incarnation == 0 && context.world.inventory.unstartable.contains(&id)
 }
 
 fn is_ready(context: &PlanContext<'_>, id: NodeId) -> bool {
-    let node = context.world.view.nodes.get(&id).filter(|node| !node.is_late);
+    let node = context
+        .world
+        .view
+        .nodes
+        .get(&id)
+        .filter(|node| !node.is_late);
     node.is_some_and(|node| node.status.as_ref().is_some_and(|status| status.ready))
 }
 
@@ -298,7 +311,7 @@ mod tests {
             identity: Some(ClusterIdentity {
                 cluster_id: "c".into(),
                 is_formed: true,
-                founders: BTreeSet::new(),
+                initial_members: BTreeSet::new(),
             }),
             nodes: nodes().map(|node| (NodeId(node.0), object(node))).collect(),
             ..Inventory::default()
@@ -317,7 +330,9 @@ mod tests {
         };
         let responding = (1..=3).filter(|&id| down(id).is_none());
         let view = ClusterView {
-            nodes: responding.map(|id| (NodeId(id), response.clone())).collect(),
+            nodes: responding
+                .map(|id| (NodeId(id), response.clone()))
+                .collect(),
             cluster: Some(GetClusterReply {
                 nodes: nodes().map(member).collect(),
                 replication_factor: 3,
@@ -361,7 +376,11 @@ mod tests {
         );
 
         let (restarted, waits) = planned(&hangs, requested([2]), None);
-        assert_eq!(restarted, [2], "rides-1 would wait for it, so it goes first");
+        assert_eq!(
+            restarted,
+            [2],
+            "rides-1 would wait for it, so it goes first"
+        );
         assert!(
             waits.contains("rides-2 does not respond and will be restarted"),
             "{waits}"
@@ -411,7 +430,11 @@ mod tests {
         let hang = [2, 3].map(DownNode::of);
         let restarted = |operations| planned(&hang, operations, None).0;
         assert_eq!(restarted(requested([3])), [3]);
-        assert_eq!(restarted(requested([2, 3])), [2], "the lock is for one node");
+        assert_eq!(
+            restarted(requested([2, 3])),
+            [2],
+            "the lock is for one node"
+        );
         assert_eq!(restarted(OperationRequests::default()), [0; 0]);
     }
 }

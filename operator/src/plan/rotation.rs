@@ -71,7 +71,7 @@ pub(super) fn rotate(world: &World<'_>, plan: &mut Plan) {
     let Some(trust) = world.inventory.trust.as_ref().filter(|_| is_formed) else {
         return;
     };
-    if let Some(Offered::Refused(why)) = &trust.offered {
+    if let Some(Offered::Rejected(why)) = &trust.offered {
         plan.ca_rejected = Some(why.clone());
     }
     let now = i64::try_from(world.now_ms / 1_000).unwrap_or(i64::MAX);
@@ -174,7 +174,7 @@ fn decide(
         decision.steps.push(Certify::RenewOperator);
     }
     if !recipients.is_empty() {
-        decision.steps.push(Certify::Give(recipients));
+        decision.steps.push(Certify::Distribute(recipients));
     }
 
     let trust_all = |report: &Report| trusted.is_subset(&report.cas);
@@ -209,8 +209,8 @@ fn decide(
 /// Whether the current CA must be replaced. A supplied CA is replaced only when its Secret changes.
 fn needs_new_ca(trust: &Trust, policy: &Policy, now: i64) -> bool {
     match &trust.offered {
-        Some(Offered::Fit(fingerprint)) => *fingerprint != trust.current.fingerprint,
-        Some(Offered::Refused(_)) => false,
+        Some(Offered::Valid(fingerprint)) => *fingerprint != trust.current.fingerprint,
+        Some(Offered::Rejected(_)) => false,
         None => {
             let is_wanted = policy.rotated_at.is_some() && policy.rotated_at != trust.rotated_for;
             is_wanted || is_due(trust.current.expires, policy.ca_duration, now)

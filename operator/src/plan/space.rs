@@ -103,13 +103,21 @@ pub fn arrivals(
 /// Returns the nodes that lack space, largest shortfall first. Nodes with unknown free space are
 /// omitted.
 #[must_use]
-pub fn shortfalls(arrivals: &BTreeMap<NodeId, u64>, available: &BTreeMap<NodeId, u64>) -> Vec<Shortfall> {
+pub fn shortfalls(
+    arrivals: &BTreeMap<NodeId, u64>,
+    available: &BTreeMap<NodeId, u64>,
+) -> Vec<Shortfall> {
     let lacking = arrivals.iter().filter_map(|(&id, &needs)| {
         let has = *available.get(&id)?;
         (needs > has).then_some(Shortfall { id, needs, has })
     });
     let mut lacking: Vec<Shortfall> = lacking.collect();
-    lacking.sort_by_key(|shortfall| (std::cmp::Reverse(shortfall.needs - shortfall.has), shortfall.id));
+    lacking.sort_by_key(|shortfall| {
+        (
+            std::cmp::Reverse(shortfall.needs - shortfall.has),
+            shortfall.id,
+        )
+    });
     lacking
 }
 
@@ -203,7 +211,11 @@ mod tests {
         let found = arrivals(&ring, &leave, 3, &held).expect("planned");
         let to_first = found.get(&NodeId(1)).copied().unwrap_or(0);
         assert!(to_first.abs_diff(1000 * MEBIBYTE) < MEBIBYTE, "{found:?}");
-        assert_eq!(found.len(), 1, "zones b and c already hold all data: {found:?}");
+        assert_eq!(
+            found.len(),
+            1,
+            "zones b and c already hold all data: {found:?}"
+        );
         // A draining node still holds all its data.
         let mut draining = ring.member(NodeId(4)).expect("there").clone();
         draining.state = MemberState::Draining;
@@ -227,7 +239,10 @@ mod tests {
         ]);
         let lacking = shortfalls(&arrivals, &available);
         assert_eq!(
-            lacking.iter().map(|shortfall| shortfall.id.0).collect::<Vec<_>>(),
+            lacking
+                .iter()
+                .map(|shortfall| shortfall.id.0)
+                .collect::<Vec<_>>(),
             [3, 2]
         );
         let message = describe(&lacking, |id| format!("rides-{}", id.0));
@@ -240,8 +255,9 @@ mod tests {
 
     #[test]
     fn available_space_excludes_the_reserve_and_includes_growth() {
-        let mebibytes =
-            |status, limit: Option<u64>| available_bytes(&status, limit.map(|limit| limit * MEBIBYTE));
+        let mebibytes = |status, limit: Option<u64>| {
+            available_bytes(&status, limit.map(|limit| limit * MEBIBYTE))
+        };
         assert_eq!(mebibytes(disk(0, 0), None), None);
         assert_eq!(mebibytes(disk(1000, 200), None), Some(0));
         assert_eq!(mebibytes(disk(1000, 300), None), Some(44 * MEBIBYTE));

@@ -40,7 +40,7 @@ pub enum Step {
     /// Records that nodes may hold data from now on.
     MarkFormed {
         /// The initial members.
-        founders: BTreeSet<NodeId>,
+        initial_members: BTreeSet<NodeId>,
     },
     /// Creates the cluster with a single call to one node.
     Bootstrap {
@@ -157,7 +157,7 @@ pub struct Plan {
     /// Failed nodes without which partitions have no quorum. Any that returns is accepted again.
     pub missed: Vec<NodeId>,
     /// Serving nodes that are being replaced because their volumes were deleted.
-    pub doomed: Vec<NodeId>,
+    pub volume_deleted: Vec<NodeId>,
     /// The kind of change in progress.
     pub activity: Option<Activity>,
     /// The names of the joining nodes.
@@ -187,7 +187,7 @@ impl Plan {
     pub fn only_retries(&self) -> bool {
         self.steps.iter().all(|step| match step {
             Step::Start { .. } => true,
-            Step::Certify(Certify::Give(_)) => self.activity != Some(Activity::Certificates),
+            Step::Certify(Certify::Distribute(_)) => self.activity != Some(Activity::Certificates),
             _ => false,
         })
     }

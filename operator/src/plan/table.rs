@@ -409,16 +409,29 @@ mod tests {
             (Some(found(State::Creating, None)), Finalization::Wait),
             (Some(found(State::Deleting, None)), Finalization::Wait),
             (Some(found(State::Active, None)), Finalization::Release),
-            (Some(found(State::Active, Some("uid-0"))), Finalization::Release),
-            (Some(found(State::Active, Some("uid-1"))), Finalization::Delete),
-            (Some(found(State::Updating, Some("uid-1"))), Finalization::Delete),
+            (
+                Some(found(State::Active, Some("uid-0"))),
+                Finalization::Release,
+            ),
+            (
+                Some(found(State::Active, Some("uid-1"))),
+                Finalization::Delete,
+            ),
+            (
+                Some(found(State::Updating, Some("uid-1"))),
+                Finalization::Delete,
+            ),
         ] {
             assert_eq!(wanted.finalize(existing.as_ref()), end, "{existing:?}");
         }
         // A protected table is deleted only once the spec disables the protection.
         let mut safe = found(State::Active, Some("uid-1"));
         safe.deletion_protection = true;
-        assert_eq!(wanted.finalize(Some(&safe)), Finalization::Delete, "the API rejects it");
+        assert_eq!(
+            wanted.finalize(Some(&safe)),
+            Finalization::Delete,
+            "the API rejects it"
+        );
         let open = Declared {
             deletion_protection: Some(false),
             ..declared()

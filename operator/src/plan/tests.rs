@@ -50,13 +50,13 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         identity: formed.map(|is_formed| ClusterIdentity {
             cluster_id: "c".into(),
             is_formed,
-            founders: BTreeSet::new(),
+            initial_members: BTreeSet::new(),
         }),
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
         orphaned: None,
         trust: None,
-        refused: BTreeSet::new(),
-        doomed: BTreeSet::new(),
+        unstartable: BTreeSet::new(),
+        volume_deleted: BTreeSet::new(),
         other_image: BTreeSet::new(),
         resources: None,
     }
@@ -135,7 +135,7 @@ fn bootstraps_only_if_all_nodes_respond_and_none_has_joined() {
         steps(false, &[false; 3]),
         [
             Step::MarkFormed {
-                founders: (1..=3).map(NodeId).collect()
+                initial_members: (1..=3).map(NodeId).collect()
             },
             bootstrap.clone()
         ]
@@ -165,7 +165,11 @@ fn corrects_a_zone_only_before_the_bootstrap() {
         members.collect::<Vec<_>>()
     };
     assert_eq!(prepared(false, Phase::Absent), [(3, "c".to_owned())]);
-    assert_eq!(prepared(false, Phase::Running), [], "a running node keeps its zone");
+    assert_eq!(
+        prepared(false, Phase::Running),
+        [],
+        "a running node keeps its zone"
+    );
     assert_eq!(prepared(true, Phase::Absent), []);
 }
 
@@ -315,7 +319,7 @@ fn sends_certificates_to_a_failed_node_only_if_a_quorum_needs_it() {
             nodes: vec![up, lost],
             ..GetClusterReply::default()
         });
-        let give = Step::Certify(Certify::Give([silent].into()));
+        let give = Step::Certify(Certify::Distribute([silent].into()));
         planned(&inventory, &view).steps.contains(&give)
     };
     assert_eq!([true, false].map(is_given), [true, false]);
@@ -344,7 +348,7 @@ fn sends_certificates_to_a_starting_node() {
         nodes: vec![member(1, "Up"), member(2, "Down")],
         ..GetClusterReply::default()
     });
-    let give = Step::Certify(Certify::Give([NodeId(2)].into()));
+    let give = Step::Certify(Certify::Distribute([NodeId(2)].into()));
     assert!(planned(&inventory, &view).steps.contains(&give));
 }
 

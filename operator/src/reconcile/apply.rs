@@ -183,7 +183,7 @@ async fn run<P: Platform, D: DataPlane>(
                 revision: revision.clone(),
                 drain_seconds: *drain_seconds,
             };
-            if active(Mutant::ForgetsPermit) {
+            if active(Mutant::SkipsRestartLock) {
                 return task_result(platform.apply(&action).await, true);
             }
             match dataplane.ask_permit(addresses, request.clone()).await {
@@ -191,10 +191,7 @@ async fn run<P: Platform, D: DataPlane>(
                 Ok(reply) => {
                     let why = [Some(reply.why_not.as_str()), *advice];
                     let why: Vec<&str> = why.into_iter().flatten().collect();
-                    TaskResult::Wait(format!(
-                        "cannot restart node {id} yet: {}",
-                        why.join("; ")
-                    ))
+                    TaskResult::Wait(format!("cannot restart node {id} yet: {}", why.join("; ")))
                 }
                 Err(error) => task_result::<(), _>(Err(error), true),
             }

@@ -120,7 +120,9 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
                 drain_seconds,
             })
         }
-        Step::MarkFormed { founders } => Task::Platform(Action::MarkFormed { founders }),
+        Step::MarkFormed { initial_members } => {
+            Task::Platform(Action::MarkFormed { initial_members })
+        }
         Step::Certify(certify) => Task::Platform(Action::Certify(certify)),
         Step::Stop(id) => Task::Platform(Action::Stop(id)),
         Step::Forget { id, deletes_disk } => Task::Platform(Action::Forget { id, deletes_disk }),

@@ -24,7 +24,7 @@ pub struct Request<'a> {
     /// The administrator's operation requests.
     pub operations: &'a OperationRequests,
     /// A newer spec that was rejected, on the local platform.
-    pub refused: Option<&'a status::RejectedSpec>,
+    pub rejected_spec: Option<&'a status::RejectedSpec>,
     /// The wall-clock time.
     pub now: Timestamp,
 }
@@ -113,7 +113,7 @@ impl Request<'_> {
             observed,
             plan,
             applied,
-            refused: self.refused,
+            rejected_spec: self.rejected_spec,
             now: self.now,
         })
     }

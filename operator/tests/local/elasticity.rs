@@ -199,8 +199,9 @@ fn a_plan_says_what_would_happen_and_changes_nothing() {
     let refused = operator(&["plan", "-f", &path], &cluster.dir());
     assert_eq!(refused.status.code(), Some(65));
     assert!(
-        stderr(&refused)
-            .contains("new.yaml:5: spec.nodes: must not be less than the current replication factor"),
+        stderr(&refused).contains(
+            "new.yaml:5: spec.nodes: must not be less than the current replication factor"
+        ),
         "{}",
         stderr(&refused)
     );

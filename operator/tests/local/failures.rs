@@ -109,7 +109,10 @@ fn a_node_that_hangs_is_told_apart_from_a_dead_one() {
     let pid = cluster.pid(2);
     send(pid, Signal::STOP);
     let message = cluster.waits_for(ConditionType::Degraded, "True", "NodesUnresponsive");
-    assert_eq!(message, "rides-2 does not respond, although its process is running; check its log, or run the `restart` command");
+    assert_eq!(
+        message,
+        "rides-2 does not respond, although its process is running; check its log, or run the `restart` command"
+    );
     send(pid, Signal::CONT);
     cluster.is_ready();
     assert_eq!(cluster.pid(2), pid, "it was not started again");

@@ -7,7 +7,7 @@ use super::*;
 fn a_node_whose_volume_was_deleted_is_replaced_while_it_serves_and_never_restarted() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
-    run.shared.get().inventory.doomed.insert(NodeId(2));
+    run.shared.get().inventory.volume_deleted.insert(NodeId(2));
     run.apply(KvClusterSpec {
         restarted_at: Some("now".into()),
         ..spec(3)
@@ -34,7 +34,7 @@ fn a_node_whose_volume_is_gone_with_its_pod_is_replaced_without_waiting_for_it()
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     let mut world = run.shared.get();
-    world.inventory.doomed.insert(NodeId(2));
+    world.inventory.volume_deleted.insert(NodeId(2));
     let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("there");
     (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     drop(world);

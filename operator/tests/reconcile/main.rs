@@ -99,7 +99,7 @@ impl World {
                 self.inventory.identity = Some(ClusterIdentity {
                     cluster_id,
                     is_formed: false,
-                    founders: BTreeSet::new(),
+                    initial_members: BTreeSet::new(),
                 });
             }
             Action::Reinitialize { old_id, cluster_id } => {
@@ -109,7 +109,7 @@ impl World {
                 *identity = ClusterIdentity {
                     cluster_id: cluster_id.clone(),
                     is_formed: false,
-                    founders: BTreeSet::new(),
+                    initial_members: BTreeSet::new(),
                 };
                 self.inventory.nodes.clear();
                 self.model = Model::default();
@@ -127,10 +127,10 @@ impl World {
                 );
                 for member in members {
                     if self.no_room.contains(&member.id) {
-                        self.inventory.refused.insert(member.id);
+                        self.inventory.unstartable.insert(member.id);
                         continue;
                     }
-                    self.inventory.refused.remove(&member.id);
+                    self.inventory.unstartable.remove(&member.id);
                     let fresh = NodeObject {
                         id: member.id,
                         name: member.name.clone(),
@@ -201,10 +201,10 @@ impl World {
                 );
                 self.inventory.nodes.remove(id);
             }
-            Action::MarkFormed { founders } => {
+            Action::MarkFormed { initial_members } => {
                 let identity = self.inventory.identity.as_mut().expect("kept");
                 assert!(!identity.is_formed, "founders are named once");
-                (identity.is_formed, identity.founders) = (true, founders.clone());
+                (identity.is_formed, identity.initial_members) = (true, initial_members.clone());
             }
             Action::Certify(_) => panic!("no CA is known of"),
         }
@@ -280,7 +280,7 @@ fn lost(address: &str) -> admin_client::Error {
     let source = Box::new(tonic::Status::unavailable("lost"));
     admin_client::Error::Call {
         address: address.into(),
-        source,
+        status: source,
     }
 }
 
@@ -366,7 +366,7 @@ impl DataPlane for Shared {
         if fate != Fate::Failed {
             let refused = |status| admin_client::Error::Call {
                 address: addresses[0].clone(),
-                source: Box::new(status),
+                status: Box::new(status),
             };
             world.model.call(call).map_err(refused)?;
         }
@@ -427,7 +427,7 @@ impl Run {
             cluster: &cluster,
             object: &self.object,
             operations: &self.operations,
-            refused: None,
+            rejected_spec: None,
             now: Timestamp::from_millisecond(now_ms).expect("in range"),
         };
         let (mut platform, mut dataplane) = (self.shared.clone(), self.shared.clone());

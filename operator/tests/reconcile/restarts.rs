@@ -69,7 +69,7 @@ fn a_newcomer_that_finds_no_room_holds_up_no_restart() {
         let mut world = run.shared.get();
         if let Some(node) = world.inventory.nodes.get_mut(&NodeId(4)) {
             (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
-            world.inventory.refused.insert(NodeId(4));
+            world.inventory.unstartable.insert(NodeId(4));
         }
     }
     assert_eq!(run.incarnations(), [2, 2, 2, 0]);

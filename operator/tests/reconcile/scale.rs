@@ -236,7 +236,10 @@ fn nobody_is_drained_whose_successor_can_not_be_started() {
     }
     let status = run.reconcile();
     let (_, message) = progressing(&status);
-    assert!(message.contains("will be drained once rides-7"), "{message}");
+    assert!(
+        message.contains("will be drained once rides-7"),
+        "{message}"
+    );
     let states: Vec<String> = (1..=6)
         .map(|id| run.shared.get().model.nodes[&id].state.clone())
         .collect();

@@ -13,7 +13,8 @@ fn a_newer_version_is_used_within_a_window_only() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("activation of version 2 is waiting for") && message.contains("T23:00:00Z"),
+        message.starts_with("activation of version 2 is waiting for")
+            && message.contains("T23:00:00Z"),
         "{message}"
     );
     assert_eq!(run.shared.get().model.version, 1);

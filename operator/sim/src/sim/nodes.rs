@@ -90,7 +90,7 @@ impl Nodes {
         }
         result.map_err(|status| Error::Call {
             address: "a node".to_owned(),
-            source: Box::new(status),
+            status: Box::new(status),
         })
     }
 }
@@ -104,7 +104,7 @@ struct Around {
 fn lost() -> Error {
     Error::Call {
         address: "a node".to_owned(),
-        source: Box::new(tonic::Status::unavailable("lost")),
+        status: Box::new(tonic::Status::unavailable("lost")),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::admin_client;
-use crate::crd::manifest::Mistake;
+use crate::crd::manifest::ManifestError;
 use crate::exit::Exit;
 use crate::model::validate;
 
@@ -16,7 +16,7 @@ pub enum Error {
         /// The file, as it was named.
         file: PathBuf,
         /// All that were found.
-        mistakes: Vec<Mistake>,
+        mistakes: Vec<ManifestError>,
     },
     /// The file is not there.
     #[error("{} does not exist: write a KvCluster into it, or copy examples/cluster.yaml", file.display())]
@@ -124,7 +124,7 @@ impl Error {
 impl From<admin_client::Error> for Error {
     /// Of a mistake in what was asked the reason says all: every node would have found it.
     fn from(error: admin_client::Error) -> Self {
-        if error.is_mistake() {
+        if error.is_invalid_argument() {
             Self::Mistake(error.reason())
         } else {
             Self::DataPlane(error)
@@ -132,7 +132,7 @@ impl From<admin_client::Error> for Error {
     }
 }
 
-fn lines(file: &std::path::Path, mistakes: &[Mistake]) -> String {
+fn lines(file: &std::path::Path, mistakes: &[ManifestError]) -> String {
     let lines: Vec<String> = mistakes
         .iter()
         .map(|mistake| format!("{}:{mistake}", file.display()))

@@ -273,7 +273,7 @@ fn why_it_goes(node: &Node, operations: &OperationRequests, plan: &Plan) -> Opti
         Some("it is given up, and another takes its place")
     } else if operations.replace.contains(&node.id) {
         Some("it is replaced by order, which `replace --undo` takes back")
-    } else if plan.doomed.contains(&NodeId(node.id)) {
+    } else if plan.volume_deleted.contains(&NodeId(node.id)) {
         Some("its volume was deleted, and another takes its place")
     } else if plan.leaving.contains(&node.name) {
         Some(

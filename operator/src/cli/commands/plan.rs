@@ -40,7 +40,7 @@ fn table(preview: &Preview) -> String {
         restart,
         waiting,
         tokens,
-        copies,
+        replication_factor,
         partitions,
         bytes,
         eta_seconds,
@@ -67,8 +67,12 @@ fn table(preview: &Preview) -> String {
             });
         let _ = writeln!(text, "~ {name} restarts{until}");
     }
-    if copies.0 != copies.1 {
-        let _ = writeln!(text, "copies: {} -> {}", copies.0, copies.1);
+    if replication_factor.0 != replication_factor.1 {
+        let _ = writeln!(
+            text,
+            "copies: {} -> {}",
+            replication_factor.0, replication_factor.1
+        );
     }
     let _ = writeln!(text, "tokens that change: {tokens}");
     let eta = eta_seconds.map_or_else(String::new, |eta| format!(", about {eta} s"));

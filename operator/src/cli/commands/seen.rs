@@ -146,7 +146,7 @@ pub mod example {
         let identity = ClusterIdentity {
             cluster_id: "c-1".into(),
             is_formed: true,
-            founders: [].into(),
+            initial_members: [].into(),
         };
         Seen {
             place: "there".into(),

@@ -194,7 +194,7 @@ mod tests {
             .expect("issued");
         let said = ask(certificates(&ca, operator)).await;
         assert!(
-            matches!(&said, Error::Call { source, .. } if source.code() == tonic::Code::Unimplemented),
+            matches!(&said, Error::Call { status, .. } if status.code() == tonic::Code::Unimplemented),
             "{said:?}"
         );
         let (other, other_ca) = Authority::generate("c-1", LIFE).expect("a CA");

@@ -143,7 +143,10 @@ mod tests {
                 _ = operations.drain.insert(2)
             });
             let error = refused.expect_err("unreadable");
-            assert!(error.to_string().contains("ringkv.dev/operations"), "{error}");
+            assert!(
+                error.to_string().contains("ringkv.dev/operations"),
+                "{error}"
+            );
             assert_eq!(error.exit(), crate::exit::Exit::DataError);
         }
     }

@@ -93,7 +93,7 @@ fn reinitialized() -> PreparedOperation {
     let identity = ClusterIdentity {
         cluster_id: "c-1".into(),
         is_formed: true,
-        founders: [].into(),
+        initial_members: [].into(),
     };
     let seen = Seen {
         place: "there".into(),

@@ -30,7 +30,7 @@ async fn observe(root: &Path) -> Result<(Dir, KvCluster, Seen), Error> {
     targets.addresses = alive
         .map(|node| (node.id, node.addresses.peer.clone()))
         .collect();
-    let mut clients = AdminClients::patient(tls::operator_paths(&dir));
+    let mut clients = AdminClients::one_shot(tls::operator_paths(&dir));
     let view = clients.observe(&targets).await;
     let seen = Seen {
         place: format!("in {}", dir.root().display()),

@@ -24,7 +24,7 @@ use super::{Error, operations, status};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::{self, manifest_file};
 use crate::crd::condition::{self, ConditionType, Reason};
-use crate::crd::manifest::Mistake;
+use crate::crd::manifest::ManifestError;
 use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
 use crate::error_chain::chain;
 use crate::model::validate::validate;
@@ -243,7 +243,7 @@ impl Operator {
             cluster: &cluster,
             object: &object,
             operations: &operations::read(&self.dir)?,
-            refused: self.refused.as_ref(),
+            rejected_spec: self.refused.as_ref(),
             now: seconds(Timestamp::now()),
         };
         let result = reconcile::run(&mut self.platform, &mut self.dataplane, &request).await;
@@ -329,7 +329,7 @@ pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<
     };
     Err(commands::Error::Mistakes {
         file: file.to_owned(),
-        mistakes: vec![Mistake::at(text, place, message, Reason::InvalidSpec)],
+        mistakes: vec![ManifestError::at(text, place, message, Reason::InvalidSpec)],
     }
     .into())
 }

@@ -101,12 +101,12 @@ pub(super) async fn dry_run(
     dry_run: DryRun,
 ) -> Result<KvClusterStatus, Error> {
     let mut platform = LocalPlatform::reader(dir.clone());
-    let mut dataplane = AdminClients::patient(tls::operator_paths(dir));
+    let mut dataplane = AdminClients::one_shot(tls::operator_paths(dir));
     let request = reconcile::Request {
         cluster: &validate(object, local::DEFAULTS)?,
         object,
         operations: &operations::read(dir)?,
-        refused: None,
+        rejected_spec: None,
         now: seconds(Timestamp::now()),
     };
     Ok(reconcile::dry_run(&mut platform, &mut dataplane, &request, dry_run).await?)

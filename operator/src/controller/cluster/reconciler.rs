@@ -129,7 +129,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             cluster: &cluster,
             object: &latest,
             operations: &operations(object),
-            refused: None,
+            rejected_spec: None,
             now,
         };
         let outcome = match reconcile::run(platform, &mut self.dataplane, &request).await {

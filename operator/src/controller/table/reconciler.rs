@@ -174,7 +174,10 @@ impl TableReconciler {
         } else if self.failures < FAILURES_TOLERATED && self.is_settled(object) {
             return Ok(());
         } else {
-            (Reason::NodesUnreachable, "check the status of the KvCluster")
+            (
+                Reason::NodesUnreachable,
+                "check the status of the KvCluster",
+            )
         };
         let seen = Seen::Nothing(reason, format!("{error}; {advice}"));
         self.write(context, object, seen, changes).await
@@ -230,7 +233,8 @@ impl TableReconciler {
             Ok(Some(step)) => {
                 let table = object.table_name();
                 if step == Finalization::Delete {
-                    let note = format!("deleted table {table} because spec.deletionPolicy is Delete");
+                    let note =
+                        format!("deleted table {table} because spec.deletionPolicy is Delete");
                     let event = status::event(EventType::Normal, "TableDeleted", note);
                     publish(context, object, vec![event]).await;
                 }
@@ -302,7 +306,9 @@ async fn target(
     let name = &object.spec.cluster_name;
     let cluster = cluster.ok_or_else(|| Unreachable {
         reason: Reason::ClusterMissing,
-        why: format!("KvCluster {name} does not exist in this namespace; create it or delete this KvTable"),
+        why: format!(
+            "KvCluster {name} does not exist in this namespace; create it or delete this KvTable"
+        ),
         is_brief: false,
     })?;
     if cluster.metadata.deletion_timestamp.is_some() {

@@ -190,7 +190,9 @@ fn transition(
         ConditionType::Drifted if holds => (EventType::Warning, true),
         ConditionType::Drifted => (EventType::Normal, was.is_some()),
         // `events` reports creation and adoption, and `Drifted` reports different keys.
-        _ if holds || now.reason == Reason::KeySchemaMismatch.to_string() => (EventType::Normal, false),
+        _ if holds || now.reason == Reason::KeySchemaMismatch.to_string() => {
+            (EventType::Normal, false)
+        }
         _ if is_trouble(&now.reason) => (EventType::Warning, true),
         _ => (
             EventType::Normal,
@@ -294,7 +296,7 @@ mod tests {
         let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
         let (first, events) = after(&KvTableStatus::default(), drifted);
         assert_eq!(events, ["KeySchemaMismatch"]);
-        assert_eq!(first.origin, None, "it is not ours");
+        assert_eq!(first.origin, None, "the table is not adopted");
         assert_eq!(
             reasons(&first),
             [
@@ -310,7 +312,7 @@ mod tests {
         assert_eq!(
             reasons(&third)[0],
             ("True".into(), "TableActive".into()),
-            "it serves"
+            "the table still serves"
         );
     }
 

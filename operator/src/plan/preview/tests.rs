@@ -62,7 +62,7 @@ impl Fixture {
                 identity: Some(ClusterIdentity {
                     cluster_id: "c".into(),
                     is_formed: true,
-                    founders: BTreeSet::new(),
+                    initial_members: BTreeSet::new(),
                 }),
                 nodes: members
                     .iter()

@@ -111,7 +111,7 @@ impl Cluster {
                 self.trust.is_issuing = false;
             }
             Certify::RenewOperator => {}
-            Certify::Give(ids) => {
+            Certify::Distribute(ids) => {
                 let wanted = self.wanted();
                 for id in ids {
                     let given = &mut self.nodes[usize::try_from(id.0).expect("small") - 1].given;
@@ -171,7 +171,7 @@ proptest! {
         let mut policy = Policy::default();
         for (steps, loading, request, days) in reconciles {
             if request < 3 {
-                policy = rotation_request(&format!("wish {request}"));
+                policy = rotation_request(&format!("request {request}"));
             }
             cluster.now += days / 50 * 10 * DAY;
             cluster.reconcile(&policy, steps, loading);
@@ -189,13 +189,17 @@ fn each_rotation_step_waits_for_all_nodes() {
     let (mut cluster, policy) = (Cluster::new(3), rotation_request("now"));
     assert_eq!(cluster.decide(&policy).steps, [Certify::TrustNext]);
     cluster.reconcile(&policy, 1, 0);
-    let all = Certify::Give([1, 2, 3].map(NodeId).into());
+    let all = Certify::Distribute([1, 2, 3].map(NodeId).into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&all));
     // One node lags.
     cluster.reconcile(&policy, 1, 0b011);
-    let third = Certify::Give([NodeId(3)].into());
+    let third = Certify::Distribute([NodeId(3)].into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&third));
-    assert_eq!(cluster.decide(&policy).waiting, None, "a lagging node is not reported");
+    assert_eq!(
+        cluster.decide(&policy).waiting,
+        None,
+        "a lagging node is not reported"
+    );
     cluster.reconcile(&policy, 1, 0b100);
     assert_eq!(cluster.decide(&policy).steps, [Certify::IssueByNext]);
     cluster.reconcile(&policy, 1, 0);
@@ -203,8 +207,15 @@ fn each_rotation_step_waits_for_all_nodes() {
     cluster.reconcile(&policy, 1, 0b111);
     assert_eq!(cluster.decide(&policy).steps, [Certify::DropOld]);
     cluster.reconcile(&policy, 1, 0);
-    assert_eq!(cluster.decide(&policy).steps, [all], "the nodes drop the old CA too");
-    assert_eq!(cluster.decide(&policy).stage, Some("removing the old CA from the nodes"));
+    assert_eq!(
+        cluster.decide(&policy).steps,
+        [all],
+        "the nodes drop the old CA too"
+    );
+    assert_eq!(
+        cluster.decide(&policy).stage,
+        Some("removing the old CA from the nodes")
+    );
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-2");
 }
@@ -258,7 +269,7 @@ fn renews_old_certificates_with_the_same_ca() {
     assert_eq!(cluster.decide(&policy), Decision::default());
     cluster.now = 250 * DAY;
     let decision = cluster.decide(&policy);
-    let all = Certify::Give([1, 2, 3].map(NodeId).into());
+    let all = Certify::Distribute([1, 2, 3].map(NodeId).into());
     assert_eq!(decision.steps, [Certify::RenewOperator, all]);
     assert_eq!(decision.stage, Some("renewing certificates"));
     cluster.settle(&policy);
@@ -281,7 +292,7 @@ fn sends_certificates_only_to_unresponsive_nodes_outside_a_rotation() {
     assert_eq!(cluster.decide(&Policy::default()), Decision::default());
     cluster.nodes[1].state = Some(State::Unresponsive);
     let decision = cluster.decide(&Policy::default());
-    assert_eq!(decision.steps, [Certify::Give([NodeId(2)].into())]);
+    assert_eq!(decision.steps, [Certify::Distribute([NodeId(2)].into())]);
     assert_eq!(
         decision.stage, None,
         "resending certificates is not a rotation"
@@ -291,17 +302,21 @@ fn sends_certificates_only_to_unresponsive_nodes_outside_a_rotation() {
 #[test]
 fn uses_a_valid_supplied_ca_and_ignores_an_invalid_one() {
     let (mut cluster, policy) = (Cluster::new(3), rotation_request("now"));
-    cluster.trust.offered = Some(Offered::Refused("no CA".into()));
+    cluster.trust.offered = Some(Offered::Rejected("no CA".into()));
     assert_eq!(cluster.decide(&policy), Decision::default());
-    cluster.trust.offered = Some(Offered::Fit("ca-1".into()));
-    assert_eq!(cluster.decide(&policy), Decision::default(), "already in use");
-    cluster.trust.offered = Some(Offered::Fit("ca-2".into()));
+    cluster.trust.offered = Some(Offered::Valid("ca-1".into()));
+    assert_eq!(
+        cluster.decide(&policy),
+        Decision::default(),
+        "already in use"
+    );
+    cluster.trust.offered = Some(Offered::Valid("ca-2".into()));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-2");
-    cluster.trust.offered = Some(Offered::Fit("ca-3".into()));
+    cluster.trust.offered = Some(Offered::Valid("ca-3".into()));
     cluster.reconcile(&policy, usize::MAX, u8::MAX);
     // A rotation in progress completes even if the Secret changes.
-    cluster.trust.offered = Some(Offered::Refused("no CA".into()));
+    cluster.trust.offered = Some(Offered::Rejected("no CA".into()));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-3");
 }

@@ -104,10 +104,10 @@ impl Observer {
     pub(super) fn offered(&self) -> Option<Offered> {
         let offer = self.offer.as_ref()?;
         let fingerprint = |pair: &pki::Pair| match pki::facts(&pair.cert) {
-            Ok(facts) => Offered::Fit(facts.fingerprint),
-            Err(error) => Offered::Refused(error.to_string()),
+            Ok(facts) => Offered::Valid(facts.fingerprint),
+            Err(error) => Offered::Rejected(error.to_string()),
         };
-        let refused = |why: &String| Offered::Refused(why.clone());
+        let refused = |why: &String| Offered::Rejected(why.clone());
         Some(offer.pair.as_ref().map_or_else(refused, fingerprint))
     }
 }

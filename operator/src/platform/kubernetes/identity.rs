@@ -74,7 +74,7 @@ pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Resu
         cluster_id: cluster_id.to_owned(),
         name: desired.name.clone(),
         is_formed: false,
-        founders: BTreeSet::new(),
+        initial_members: BTreeSet::new(),
     };
     let mut secret = Secret {
         metadata: objects::kept_meta(desired, names::identity(&desired.name), file.is_formed),
@@ -261,7 +261,7 @@ impl IdentitySecret {
                 .map_err(failed)?,
             Certify::IssueByNext => before.issuing_by_next(),
             Certify::DropOld => before.without_old(),
-            Certify::RenewOperator | Certify::Give(_) => before.clone(),
+            Certify::RenewOperator | Certify::Distribute(_) => before.clone(),
         };
         let now = Timestamp::now().as_second();
         let operator = if authorities.is_good(&self.operator, &desired.tls, now) {
@@ -297,10 +297,14 @@ impl IdentitySecret {
     ///
     /// # Errors
     /// None in practice.
-    pub fn formed(&self, desired: &Desired, founders: BTreeSet<u64>) -> Result<Secret, Error> {
+    pub fn formed(
+        &self,
+        desired: &Desired,
+        initial_members: BTreeSet<u64>,
+    ) -> Result<Secret, Error> {
         let file = IdentityFile {
             is_formed: true,
-            founders,
+            initial_members,
             ..self.file.clone()
         };
         let mut secret = self.secret.clone();
@@ -396,7 +400,7 @@ mod tests {
         let formed = kept.formed(&desired, [1, 2].into()).expect("made");
         assert_eq!(owners(&formed), None, "by its policy it stays");
         let formed = IdentitySecret::read(formed).expect("read");
-        assert!(formed.file.is_formed && formed.file.founders == [1, 2].into());
+        assert!(formed.file.is_formed && formed.file.initial_members == [1, 2].into());
         assert!(formed.adopted(&desired).is_none(), "it is as it should be");
         assert_eq!(
             formed.authorities(),
@@ -425,7 +429,7 @@ mod tests {
         let mut kept = IdentitySecret::read(secret).expect("read");
         let first = kept.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
-        let give = Certify::Give(BTreeSet::new());
+        let give = Certify::Distribute(BTreeSet::new());
         for idle in [Certify::RenewOperator, Certify::DropOld, give] {
             let after = kept.certified(&idle, &desired, None).expect("made");
             assert!(after.is_none(), "{idle:?} has nothing to do");

@@ -30,7 +30,7 @@ impl Observer {
             inventory.identity = Some(ClusterIdentity {
                 cluster_id: file.cluster_id.clone(),
                 is_formed: file.is_formed,
-                founders: file.founders.iter().copied().map(NodeId).collect(),
+                initial_members: file.initial_members.iter().copied().map(NodeId).collect(),
             });
             inventory.trust = Some(Trust {
                 offered: self.offered(),
@@ -42,11 +42,11 @@ impl Observer {
         self.note_failed_creates(&members);
         for (id, member) in members {
             if self.is_doomed(id, &member) {
-                inventory.doomed.insert(id);
+                inventory.volume_deleted.insert(id);
             }
             let (object, kube_node) = self.object(id, member);
             if self.finds_no_room(&object) {
-                inventory.refused.insert(id);
+                inventory.unstartable.insert(id);
             }
             if self.runs_other_image(&object) {
                 inventory.other_image.insert(id);
@@ -59,8 +59,8 @@ impl Observer {
         let peers = inventory.nodes.values();
         self.seeds
             .extend(peers.map(|node| (node.id.0, node.addresses.peer.clone())));
-        inventory.refused.extend(&self.refused_nodes);
-        self.doomed.clone_from(&inventory.doomed);
+        inventory.unstartable.extend(&self.refused_nodes);
+        self.volume_deleted.clone_from(&inventory.volume_deleted);
         inventory.resources = Some(self.resources(&inventory));
         inventory
     }
@@ -149,7 +149,7 @@ impl Observer {
     pub(super) fn is_doomed(&self, id: NodeId, member: &NodeRef) -> bool {
         let volume = self.cached(&self.caches.volumes, &names::volume(&member.name));
         let is_deleted = volume.map_or_else(
-            || self.doomed.contains(&id),
+            || self.volume_deleted.contains(&id),
             |volume| volume.metadata.deletion_timestamp.is_some(),
         );
         is_deleted && self.is_formed()

@@ -48,8 +48,8 @@ pub struct Observer {
     pub(super) failed_create: BTreeMap<NodeId, FailedCreate>,
     /// Nodes whose last creation or start the API server rejected.
     pub(super) refused_nodes: BTreeSet<NodeId>,
-    /// See [`Inventory::doomed`].
-    pub(super) doomed: BTreeSet<NodeId>,
+    /// See [`Inventory::volume_deleted`].
+    pub(super) volume_deleted: BTreeSet<NodeId>,
     /// The volumes on which the plan of this reconcile is based.
     pub(super) volumes: BTreeMap<NodeId, Arc<PersistentVolumeClaim>>,
     pub(super) keys: Option<keys::Seen>,
@@ -74,7 +74,7 @@ impl Observer {
             seeds: BTreeMap::new(),
             failed_create: BTreeMap::new(),
             refused_nodes: BTreeSet::new(),
-            doomed: BTreeSet::new(),
+            volume_deleted: BTreeSet::new(),
             volumes: BTreeMap::new(),
             keys: None,
             offer: None,

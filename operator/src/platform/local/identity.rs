@@ -25,7 +25,8 @@ pub struct IdentityFile {
     pub is_formed: bool,
     /// The nodes that the call names; empty until then, and in format 1.
     #[serde(default)]
-    pub founders: BTreeSet<u64>,
+    #[serde(rename = "founders")]
+    pub initial_members: BTreeSet<u64>,
 }
 
 #[derive(Deserialize)]
@@ -87,7 +88,7 @@ mod tests {
             cluster_id: "c-1".into(),
             name: "rides".into(),
             is_formed: true,
-            founders: BTreeSet::new(),
+            initial_members: BTreeSet::new(),
         };
         assert_eq!(read(&path).expect("read"), Some(identity));
     }
@@ -102,7 +103,7 @@ mod tests {
             cluster_id: "c-1".into(),
             name: "rides".into(),
             is_formed: true,
-            founders: [1, 3].into(),
+            initial_members: [1, 3].into(),
         };
         write(&path, &identity).expect("written");
         assert_eq!(std::fs::read_to_string(&path).expect("read"), text);

@@ -145,7 +145,7 @@ impl LocalPlatform {
                         cluster_id,
                         name: name.to_owned(),
                         is_formed: false,
-                        founders: BTreeSet::new(),
+                        initial_members: BTreeSet::new(),
                     },
                 )
             }
@@ -172,7 +172,7 @@ impl LocalPlatform {
             &IdentityFile {
                 cluster_id,
                 is_formed: false,
-                founders: BTreeSet::new(),
+                initial_members: BTreeSet::new(),
                 ..old
             },
         )
@@ -184,7 +184,7 @@ impl LocalPlatform {
             return Err(Error::IdentityMissing { path });
         };
         let given = match step {
-            Certify::Give(ids) => ids.clone(),
+            Certify::Distribute(ids) => ids.clone(),
             _ => BTreeSet::new(),
         };
         let configs = self.configs()?;
@@ -238,7 +238,7 @@ impl LocalPlatform {
         Ok(())
     }
 
-    fn mark_formed(&self, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
+    fn mark_formed(&self, initial_members: &BTreeSet<NodeId>) -> Result<(), Error> {
         let path = self.dir.identity();
         let identity =
             identity::read(&path)?.ok_or(Error::IdentityMissing { path: path.clone() })?;
@@ -246,7 +246,7 @@ impl LocalPlatform {
             &path,
             &IdentityFile {
                 is_formed: true,
-                founders: founders.iter().map(|id| id.0).collect(),
+                initial_members: initial_members.iter().map(|id| id.0).collect(),
                 ..identity
             },
         )
@@ -387,7 +387,7 @@ impl LocalPlatform {
             key: node.key(),
         };
         let own = (id.0, config.name.as_str(), node.clone());
-        let give = Certify::Give([id].into());
+        let give = Certify::Distribute([id].into());
         let policy = self.policy.clone().unwrap_or_default();
         tls::certify(
             &self.dir,
@@ -468,18 +468,18 @@ impl Observe for LocalPlatform {
                      name: _,
                      cluster_id,
                      is_formed,
-                     founders,
+                     initial_members,
                  }| ClusterIdentity {
                     cluster_id,
                     is_formed,
-                    founders: founders.into_iter().map(NodeId).collect(),
+                    initial_members: initial_members.into_iter().map(NodeId).collect(),
                 },
             ),
             nodes: BTreeMap::new(),
             orphaned: None,
             trust: tls::trust(&self.dir)?,
-            refused: BTreeSet::new(),
-            doomed: BTreeSet::new(),
+            unstartable: BTreeSet::new(),
+            volume_deleted: BTreeSet::new(),
             other_image: BTreeSet::new(),
             resources: None,
         };
@@ -522,7 +522,7 @@ impl Platform for LocalPlatform {
             // What ended is found Absent and started as what is wanted then.
             Action::Stop(id) | Action::Restart { id, .. } => self.stop(*id),
             Action::Forget { id, deletes_disk } => self.forget(*id, *deletes_disk),
-            Action::MarkFormed { founders } => self.mark_formed(founders),
+            Action::MarkFormed { initial_members } => self.mark_formed(initial_members),
             Action::Certify(step) => self.certify(step),
         }
     }

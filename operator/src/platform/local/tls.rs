@@ -217,7 +217,7 @@ pub fn make_all<'a>(
     Ok(is_new)
 }
 
-/// Takes a step of a rotation; `nodes` are those whom [`Certify::Give`] names. If somebody deleted the CAs, these are made anew: nodes that run keep what
+/// Takes a step of a rotation; `nodes` are those whom [`Certify::Distribute`] names. If somebody deleted the CAs, these are made anew: nodes that run keep what
 /// they have loaded until the new ones are put before them, too.
 ///
 /// # Errors
@@ -238,7 +238,7 @@ pub fn certify<'a>(
             .map_err(failed(&ca_path(dir)))?,
         Certify::IssueByNext => authorities.issuing_by_next(),
         Certify::DropOld => authorities.without_old(),
-        Certify::RenewOperator | Certify::Give(_) => authorities.clone(),
+        Certify::RenewOperator | Certify::Distribute(_) => authorities.clone(),
     };
     if after != authorities {
         keep(dir, &after)?;
@@ -248,7 +248,7 @@ pub fn certify<'a>(
     let issuer = Issuer::new(after, cluster_id, policy);
     match step {
         Certify::IssueByNext | Certify::RenewOperator => issuer.issue_operator(dir),
-        Certify::Give(_) => { nodes }.try_for_each(|node| issuer.issue_node(node)),
+        Certify::Distribute(_) => { nodes }.try_for_each(|node| issuer.issue_node(node)),
         Certify::TrustNext | Certify::DropOld => Ok(()),
     }
 }
@@ -293,7 +293,7 @@ mod tests {
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");
         std::fs::remove_dir_all(dir.tls()).expect("removed");
-        let give = Certify::Give([kv_ring::NodeId(1)].into());
+        let give = Certify::Distribute([kv_ring::NodeId(1)].into());
         certify(&dir, "c-1", &policy, &give, nodes()).expect("done");
         let trust = trust(&dir).expect("read").expect("there");
         assert_eq!(trust.operator_issuer, trust.current.fingerprint);
@@ -312,7 +312,7 @@ mod tests {
         let first = trust(&dir).expect("read").expect("there");
         assert_eq!(first.operator_issuer, first.current.fingerprint);
 
-        let give = Certify::Give([kv_ring::NodeId(1)].into());
+        let give = Certify::Distribute([kv_ring::NodeId(1)].into());
         let step = |step: &Certify| certify(&dir, "c-1", &policy, step, nodes()).expect("done");
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");

@@ -27,7 +27,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         observed,
         plan,
         applied,
-        refused: _,
+        rejected_spec: _,
         now,
     } = inputs;
     let (inventory, view) = (observed.inventory(), observed.view());

@@ -70,7 +70,8 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     if let Some(update) = down_in_dry_run(inputs, facts, before) {
         return update;
     }
-    let replica_problem = progress::replica_problem(plan.get(), observed.view(), |id| name_of(nodes, id));
+    let replica_problem =
+        progress::replica_problem(plan.get(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
     // A full disk accepts no replicas, so it is reported as the cause of under-replication.
     let is_reported =
@@ -85,7 +86,9 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         return update;
     }
     if let Some(why) = &plan.get().ca_rejected {
-        let message = format!("{why}; the previous CA stays in use until you fix the Secret in spec.tls.secretName");
+        let message = format!(
+            "{why}; the previous CA stays in use until you fix the Secret in spec.tls.secretName"
+        );
         return ConditionUpdate::yes(Degraded, Reason::CertificateRejected, message);
     }
     if let Some(failure) = applied.failures().first() {
@@ -106,8 +109,11 @@ fn unresponsive(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdat
         node.state == NodeState::Unknown && inputs.holds_data(node.id) && !responds(node.id)
     });
     let parts = [
-        (silent, "does not respond, although its process is running; check its log, or run the \
-            `restart` command"),
+        (
+            silent,
+            "does not respond, although its process is running; check its log, or run the \
+            `restart` command",
+        ),
         (
             unknown,
             "does not respond, and the state of its process is unknown; check the machine that it \

@@ -37,7 +37,7 @@ pub struct Inputs<'a> {
     /// The result of the apply stage.
     pub applied: &'a Applied,
     /// A newer spec that was rejected.
-    pub refused: Option<&'a RejectedSpec>,
+    pub rejected_spec: Option<&'a RejectedSpec>,
     /// The wall-clock time, for the transition times of conditions.
     pub now: Timestamp,
 }

@@ -65,8 +65,8 @@ fn state(node: &NodeObject, response: Option<&NodeView>, before: Option<&NodeSta
                             | NodeState::Unresponsive
                     )
             });
-            let is_ready =
-                response.map(|response| response.status.as_ref().is_some_and(|status| status.ready));
+            let is_ready = response
+                .map(|response| response.status.as_ref().is_some_and(|status| status.ready));
             match (response.map(|response| response.identity.joined), is_ready) {
                 (Some(true), Some(true)) => NodeState::Up,
                 (None, _) if was_up => NodeState::Unresponsive,

@@ -158,8 +158,8 @@ pub fn replica_problem(
         );
         return degraded(Reason::NodesLost, message);
     }
-    if !plan.doomed.is_empty() {
-        let names: Vec<String> = plan.doomed.iter().map(|&id| name(id)).collect();
+    if !plan.volume_deleted.is_empty() {
+        let names: Vec<String> = plan.volume_deleted.iter().map(|&id| name(id)).collect();
         let message = format!(
             "the volume of {} was deleted and will disappear with its pod; the node is being \
              replaced, so do not delete the pod until it is drained",
@@ -168,8 +168,11 @@ pub fn replica_problem(
         return degraded(Reason::NodesLost, message);
     }
     if known.is_informed && known.weakened > 0 {
-        let message = format!("{} partitions are under-replicated; start any nodes that are down, or wait for the \
-             repair", known.weakened);
+        let message = format!(
+            "{} partitions are under-replicated; start any nodes that are down, or wait for the \
+             repair",
+            known.weakened
+        );
         return degraded(Reason::UnderReplicated, message);
     }
     None

@@ -13,8 +13,8 @@ pub fn progressing(
     before: &[Condition],
 ) -> ConditionUpdate {
     use ConditionType::Progressing;
-    if let Some(refused) = inputs.refused {
-        return ConditionUpdate::no(Progressing, refused.reason, &refused.message);
+    if let Some(rejected_spec) = inputs.rejected_spec {
+        return ConditionUpdate::no(Progressing, rejected_spec.reason, &rejected_spec.message);
     }
     if inputs.applied.dry_run().is_some()
         && let Some(kept) = keep(

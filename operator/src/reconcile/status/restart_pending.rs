@@ -9,8 +9,7 @@ use crate::model::{Cluster, Inventory, NodeObject, Resources, Stale};
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
-const REMEDY: &str =
-    "to update them, run `kubectl ringkv restart` or change spec.restartedAt";
+const REMEDY: &str = "to update them, run `kubectl ringkv restart` or change spec.restartedAt";
 
 /// Computes the condition. It omits nodes with an outdated revision, which restart anyway.
 pub fn restart_pending(

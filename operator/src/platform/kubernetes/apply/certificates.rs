@@ -32,7 +32,7 @@ impl KubernetesPlatform {
     /// A request failed, or a certificate could not be issued.
     pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
         let after = match step {
-            Certify::Give(ids) => return self.give(ids).await,
+            Certify::Distribute(ids) => return self.give(ids).await,
             step => {
                 let offered = self.observer.offered_pair();
                 // If the spec names a Secret, no CA is generated in its place.

@@ -77,18 +77,21 @@ impl KubernetesPlatform {
         }
     }
 
-    pub(super) async fn mark_formed(&mut self, founders: &BTreeSet<NodeId>) -> Result<(), Error> {
+    pub(super) async fn mark_formed(
+        &mut self,
+        initial_members: &BTreeSet<NodeId>,
+    ) -> Result<(), Error> {
         // Nodes may hold data from now on, so the volumes get their final owner before the mark is
         // set.
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
         for member in self.observer.members().into_values() {
             self.write_volume(&cluster_id, &member, true).await?;
         }
-        let founders = founders.iter().map(|id| id.0).collect();
+        let initial_members = initial_members.iter().map(|id| id.0).collect();
         let secret = self
             .observer
             .own()?
-            .formed(&self.observer.desired, founders)?;
+            .formed(&self.observer.desired, initial_members)?;
         let replaced = self.writer.replace(&secret).await;
         if replaced.is_err() {
             self.observer.identity = None;

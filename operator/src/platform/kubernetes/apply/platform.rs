@@ -141,7 +141,7 @@ impl Platform for KubernetesPlatform {
             } => self.restart(*id, revision, *drain_seconds).await,
             Action::Stop(id) => self.stop(*id).await,
             Action::Forget { id, deletes_disk } => self.forget(*id, *deletes_disk).await,
-            Action::MarkFormed { founders } => self.mark_formed(founders).await,
+            Action::MarkFormed { initial_members } => self.mark_formed(initial_members).await,
             Action::Certify(step) => self.certify(step).await,
         };
         if let Action::Start { id, .. } = action {

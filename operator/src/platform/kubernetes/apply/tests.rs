@@ -254,8 +254,11 @@ async fn restores_a_deleted_identity() {
     platform
         .observer
         .note_identity(Some(IdentitySecret::read(fresh).expect("read")));
-    let founders = [NodeId(1)].into();
-    platform.mark_formed(&founders).await.expect("marked");
+    let initial_members = [NodeId(1)].into();
+    platform
+        .mark_formed(&initial_members)
+        .await
+        .expect("marked");
     heard.take();
     platform.reload_identity().await.expect("made");
     let kept = platform.observer.own().expect("kept");
@@ -335,11 +338,11 @@ async fn reports_a_rejected_node_until_it_is_prepared() {
     };
     assert!(platform.apply(&prepare).await.is_err());
     let seen = platform.observe().await.expect("looked");
-    assert_eq!(seen.refused, BTreeSet::from([NodeId(2)]));
+    assert_eq!(seen.unstartable, BTreeSet::from([NodeId(2)]));
     platform.observer.caches.volumes = Cache::of([]);
     platform.apply(&prepare).await.expect("made");
     let seen = platform.observe().await.expect("looked");
-    assert_eq!(seen.refused, BTreeSet::new());
+    assert_eq!(seen.unstartable, BTreeSet::new());
 }
 
 #[tokio::test]
@@ -540,8 +543,11 @@ async fn marking_as_formed_confirms_volumes_that_look_up_to_date() {
     let fresh = IdentitySecret::read(fresh).expect("readable");
     platform.observer.note_identity(Some(fresh));
 
-    let founders = [NodeId(1)].into();
-    platform.mark_formed(&founders).await.expect("marked");
+    let initial_members = [NodeId(1)].into();
+    platform
+        .mark_formed(&initial_members)
+        .await
+        .expect("marked");
     let first = heard.take().remove(0);
     assert!(first.uri.contains("/persistentvolumeclaims/"), "{first:?}");
     assert_eq!(first.body["metadata"]["resourceVersion"], "7");
@@ -628,7 +634,11 @@ async fn an_unscheduled_new_node_is_not_a_canary() {
         platform.observer.caches.pods = Cache::of([pod, pod_of(&other, &ended)]);
         platform.observer.caches.stateful_sets = Cache::of([newcomer, other]);
         let seen = platform.observe().await.expect("looked");
-        assert_eq!(seen.refused.contains(&NodeId(1)), finds_no_room, "{phase}");
+        assert_eq!(
+            seen.unstartable.contains(&NodeId(1)),
+            finds_no_room,
+            "{phase}"
+        );
         platform.apply(&start(2)).await.expect("done");
         assert_eq!(is_changed_in(&heard, 2), finds_no_room, "{phase}");
     }
@@ -652,7 +662,7 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
         volume.metadata.deletion_timestamp = is_deleted.then_some(Time(Timestamp::UNIX_EPOCH));
         platform.observer.caches.volumes = Cache::of([volume]);
         let seen = platform.observe().await.expect("looked");
-        assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
+        assert_eq!(seen.volume_deleted.contains(&NodeId(1)), is_deleted);
         platform.apply(&start(1)).await.expect("done");
         let sent = heard.take();
         let is_taken = sent.iter().any(|sent| sent.method == "DELETE");
@@ -660,7 +670,7 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
         // The pod is deleted, and the volume disappears with it.
         platform.observer.caches.volumes = Cache::of([]);
         let seen = platform.observe().await.expect("looked");
-        assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
+        assert_eq!(seen.volume_deleted.contains(&NodeId(1)), is_deleted);
     }
 }
 
@@ -671,7 +681,7 @@ async fn restores_a_deleted_node_secret() {
     platform.observer.reader = writer.reader();
     platform.writer = writer;
     platform.observe().await.expect("looked");
-    let give = crate::model::Certify::Give([NodeId(1)].into());
+    let give = crate::model::Certify::Distribute([NodeId(1)].into());
     let give = Action::Certify(give);
     platform.apply(&give).await.expect("given");
     let sent = heard.take();
