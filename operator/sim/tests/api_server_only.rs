@@ -44,11 +44,11 @@ impl ObserveNodes for NoNodes {
 
 impl DataPlane for NoNodes {
     async fn bootstrap(&mut self, _address: &str, _request: BootstrapRequest) -> Result<(), Error> {
-        Err(Error::Nobody)
+        Err(Error::NoNodes)
     }
 
     async fn call(&mut self, _addresses: &[String], _call: NodeCall) -> Result<(), Error> {
-        Err(Error::Nobody)
+        Err(Error::NoNodes)
     }
 
     async fn ask_permit(
@@ -56,7 +56,7 @@ impl DataPlane for NoNodes {
         _addresses: &[String],
         _request: AskPermitRequest,
     ) -> Result<AskPermitReply, Error> {
-        Err(Error::Nobody)
+        Err(Error::NoNodes)
     }
 }
 
@@ -241,7 +241,7 @@ async fn a_recreated_cluster_gets_a_fresh_status() {
         assert_eq!(degraded.reason, Reason::OrphanedVolumes.to_string());
         assert_eq!(status.observed_generation, Some(1));
         let events = fixture.events(&fixture.cluster("rides"));
-        for reason in ["OneZone", "OrphanedVolumes"] {
+        for reason in ["ZonesNotSet", "OrphanedVolumes"] {
             let is_reported = events.iter().any(|event| event["reason"] == reason);
             assert!(is_reported, "{reason}: {events:?}");
         }
@@ -250,15 +250,18 @@ async fn a_recreated_cluster_gets_a_fresh_status() {
 
 #[tokio::test(start_paused = true)]
 async fn warns_once_about_risky_settings() {
-    const OPEN: (&str, &str) = ("OpenToAll", "leave spec.auth out to have access keys made");
-    const ONE_ZONE: (&str, &str) = ("OneZone", "name the zones of the workers");
+    const OPEN: (&str, &str) = (
+        "AuthenticationDisabled",
+        "remove spec.auth to generate access keys",
+    );
+    const ONE_ZONE: (&str, &str) = ("ZonesNotSet", "list the zones of your Kubernetes nodes");
     let mut fixture = Fixture::start();
     let (open, zones) = (json!({"mode": "None"}), json!(["a", "b", "c"]));
     let cases = [
         (
             "neither",
             json!({"nodes": 3, "auth": open}),
-            vec![ONE_ZONE, OPEN],
+            vec![OPEN, ONE_ZONE],
         ),
         (
             "zones",

@@ -38,8 +38,8 @@ impl Policy {
             text.and_then(|text| duration(&text)).unwrap_or(default)
         };
         Self {
-            certificate_duration: validity(tls.certificate_life, CERTIFICATE_DURATION_DEFAULT),
-            ca_duration: validity(tls.ca_life, CA_DURATION_DEFAULT),
+            certificate_duration: validity(tls.certificate_duration, CERTIFICATE_DURATION_DEFAULT),
+            ca_duration: validity(tls.ca_duration, CA_DURATION_DEFAULT),
             rotated_at: tls.rotated_at,
             secret_name: tls.secret_name,
         }
@@ -59,9 +59,9 @@ pub struct Ca {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Offered {
     /// The CA is usable and has this fingerprint.
-    Fit(String),
+    Valid(String),
     /// The CA is unusable for this reason.
-    Refused(String),
+    Rejected(String),
 }
 
 /// The state of a cluster's CAs, without their keys.

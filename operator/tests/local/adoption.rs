@@ -23,7 +23,7 @@ fn adopts_the_nodes_of_a_killed_operator() {
         condition::find(&dry_run_status.conditions, ConditionType::Degraded).expect("a condition");
     assert_eq!(
         degraded.message,
-        "rides-2 is down, and no operator is at work to start it again"
+        "rides-2 is down, and no operator is running to restart it"
     );
 
     cluster.start();

@@ -200,8 +200,9 @@ fn plan_top_and_split() {
     let rejected = operator(&["plan", "-f", &path], &cluster.dir());
     assert_eq!(rejected.status.code(), Some(65));
     assert!(
-        stderr(&rejected)
-            .contains("new.yaml:5: spec.nodes: must not be less than the number of copies"),
+        stderr(&rejected).contains(
+            "new.yaml:5: spec.nodes: must not be less than the current replication factor"
+        ),
         "{}",
         stderr(&rejected)
     );

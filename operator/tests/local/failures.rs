@@ -110,7 +110,10 @@ fn reports_a_hung_node_without_restarting_it() {
     let pid = cluster.pid(2);
     send(pid, Signal::STOP);
     let message = cluster.wait_for_condition(ConditionType::Degraded, "True", "NodesUnresponsive");
-    assert_eq!(message, "rides-2 does not answer, though its process runs");
+    assert_eq!(
+        message,
+        "rides-2 does not respond, although its process is running; check its log, or run the `restart` command"
+    );
     send(pid, Signal::CONT);
     cluster.wait_until_ready();
     assert_eq!(cluster.pid(2), pid, "the node was not restarted");
@@ -151,7 +154,7 @@ fn when_every_disk_is_empty_nothing_is_started() {
         fs::rename(cluster.node_file(id, "data"), cluster.node_file(id, "away")).expect("renamed");
     }
     cluster.start();
-    let message = cluster.wait_for_condition(ConditionType::DataLost, "True", "EveryDiskEmpty");
+    let message = cluster.wait_for_condition(ConditionType::DataLost, "True", "AllVolumesEmpty");
     assert!(
         message.contains(
             &cluster

@@ -41,7 +41,7 @@ fn invalid_or_unsupported_changes_do_not_affect_the_cluster() {
     let rejected =
         cluster.wait_for_condition(ConditionType::Progressing, "False", "ChangeNotSupported");
     assert!(
-        rejected.contains(":6: spec.nodes: must not be less than the number of copies"),
+        rejected.contains(":6: spec.nodes: must not be less than the current replication factor"),
         "{rejected}"
     );
     cluster.wait_until_ready();
@@ -99,7 +99,7 @@ fn invalid_initial_manifest_fails_with_path_and_line() {
     assert_eq!(
         stderr(&output),
         format!(
-            "kv-operator: {file}:6: spec.nodes: must be at least 1, got 0\n{file}:7: spec.zones: must not name a zone twice\n"
+            "kv-operator: {file}:6: spec.nodes: must be at least 1, got 0\n{file}:7: spec.zones: must not contain duplicates\n"
         )
     );
     assert!(!cluster.dir().exists(), "nothing was created");

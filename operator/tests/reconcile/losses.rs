@@ -19,16 +19,16 @@ fn reports_an_unreachable_node_until_it_returns() {
     run.reconcile();
     run.shared.get().silent = Some(NodeId(2));
     for (phase, expected) in [
-        (Phase::Running, "though its process runs"),
-        (Phase::Terminating, "though its process runs"),
-        (Phase::Unknown, "nobody can tell whether"),
-        (Phase::Terminating, "nobody can tell whether"),
+        (Phase::Running, "although its process is running"),
+        (Phase::Terminating, "although its process is running"),
+        (Phase::Unknown, "the state of its process is unknown"),
+        (Phase::Terminating, "the state of its process is unknown"),
     ] {
         set(&run, phase);
         let status = run.reconcile_times(2);
         let (reason, message) = degraded(&status);
         assert_eq!(reason, "NodesUnresponsive", "{phase:?}");
-        assert!(message.starts_with("rides-2 does not answer"), "{message}");
+        assert!(message.starts_with("rides-2 does not respond"), "{message}");
         assert!(message.contains(expected), "{message}");
     }
     set(&run, Phase::Running);

@@ -7,7 +7,7 @@ use super::*;
 fn replaces_a_node_with_a_deleted_volume_without_restarting_it() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
-    run.shared.get().inventory.doomed.insert(NodeId(2));
+    run.shared.get().inventory.volume_deleted.insert(NodeId(2));
     run.apply(KvClusterSpec {
         restarted_at: Some("now".into()),
         ..spec(3)
@@ -34,7 +34,7 @@ fn replaces_a_node_without_volume_and_pod_at_once() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
     let mut world = run.shared.get();
-    world.inventory.doomed.insert(NodeId(2));
+    world.inventory.volume_deleted.insert(NodeId(2));
     let node = world.inventory.nodes.get_mut(&NodeId(2)).expect("present");
     (node.phase, node.disk) = (Phase::Absent, Disk::Empty);
     drop(world);

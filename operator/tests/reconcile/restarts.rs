@@ -72,7 +72,7 @@ fn an_unschedulable_new_node_does_not_block_restarts() {
         let mut world = run.shared.get();
         if let Some(node) = world.inventory.nodes.get_mut(&NodeId(4)) {
             (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
-            world.inventory.refused.insert(NodeId(4));
+            world.inventory.unstartable.insert(NodeId(4));
         }
     }
     assert_eq!(run.incarnations(), [2, 2, 2, 0]);
@@ -123,7 +123,7 @@ fn waits_for_the_maintenance_window() {
     assert_eq!(reason, "OutsideWindow");
     assert_eq!(
         message,
-        "the restart of rides-1, rides-2, rides-3 waits for the maintenance window that opens at 2023-11-14T23:00:00Z \
+        "restart of rides-1, rides-2, rides-3 is waiting for the maintenance window that opens at 2023-11-14T23:00:00Z \
          (spec.maintenance)"
     );
     assert!(holds(&status.conditions, ConditionType::Ready));
@@ -151,7 +151,7 @@ fn finishes_only_the_current_node_after_the_window_closes() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("the restart of rides-2, rides-3 waits")
+        message.starts_with("restart of rides-2, rides-3 is waiting")
             && message.contains("2023-11-15T22:13:00Z"),
         "{message}"
     );
@@ -183,7 +183,7 @@ fn windows_do_not_delay_requests_stopped_nodes_or_scaling() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("the restart of rides-1 waits"),
+        message.starts_with("restart of rides-1 is waiting"),
         "{message}"
     );
     run.apply(KvClusterSpec {

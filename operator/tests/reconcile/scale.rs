@@ -164,7 +164,7 @@ fn does_not_drain_while_a_remaining_node_is_down() {
         let (reason, message) = progressing(&status);
         assert_eq!(reason, "Waiting");
         assert!(
-            message.contains("rides-4 is drained once rides-2 is up again"),
+            message.contains("rides-4 will be drained once rides-2 is up again"),
             "{message}"
         );
         assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
@@ -192,8 +192,8 @@ fn does_not_drain_without_enough_disk_space() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "Waiting");
     assert!(
-        message.contains("too little space without rides-4: rides-1 would get")
-            && message.contains("has room for 0 MiB"),
+        message.contains("not enough disk space to drain rides-4: rides-1 would receive")
+            && message.contains("has 0 MiB available"),
         "{message}"
     );
     assert_eq!(run.shared.get().model.nodes[&4].state, "Up");
@@ -240,7 +240,10 @@ fn does_not_drain_if_the_replacement_cannot_start() {
     }
     let status = run.reconcile();
     let (_, message) = progressing(&status);
-    assert!(message.contains("is drained once rides-7"), "{message}");
+    assert!(
+        message.contains("will be drained once rides-7"),
+        "{message}"
+    );
     let states: Vec<String> = (1..=6)
         .map(|id| run.shared.get().model.nodes[&id].state.clone())
         .collect();
@@ -277,7 +280,7 @@ fn does_not_drain_if_the_replacement_cannot_be_created() {
     let waits = status.plan.and_then(|plan| plan.waiting_for);
     let waits = waits.expect("present");
     assert!(
-        waits.contains("is drained once rides-7, rides-8"),
+        waits.contains("will be drained once rides-7, rides-8"),
         "{waits}"
     );
     let states: Vec<String> = (1..=6)

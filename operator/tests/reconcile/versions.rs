@@ -13,7 +13,8 @@ fn raises_the_version_only_in_a_window() {
     let (reason, message) = progressing(&status);
     assert_eq!(reason, "OutsideWindow");
     assert!(
-        message.starts_with("the use of version 2 waits for") && message.contains("T23:00:00Z"),
+        message.starts_with("activation of version 2 is waiting for")
+            && message.contains("T23:00:00Z"),
         "{message}"
     );
     assert_eq!(run.shared.get().model.version, 1);
@@ -56,7 +57,7 @@ fn an_image_mismatch_delays_the_new_version() {
     run.shared.get().now_ms += 600_000;
     let status = run.reconcile_times(5);
     let waits =
-        "the use of version 2 waits until rides-1, rides-2 runs the image that is the default now";
+        "activation of version 2 is waiting for rides-1, rides-2 to run the current default image";
     let (reason, message) = progressing(&status);
     assert!(
         reason == "Waiting" && message.starts_with(waits),
@@ -129,7 +130,7 @@ fn waits_ten_minutes_for_restarted_nodes_after_the_soak() {
         .reconcile_times(2)
         .plan
         .and_then(|plan| plan.waiting_for);
-    let waits = "the use of version 2 waits until rides-2, rides-3 answers and has run for 600 s";
+    let waits = "activation of version 2 is waiting for rides-2, rides-3 to respond and to have been running for 600 s";
     assert_eq!(told.as_deref(), Some(waits));
     assert_eq!(run.shared.get().model.version, 1);
     run.shared.get().late.clear();

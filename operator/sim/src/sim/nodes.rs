@@ -92,7 +92,7 @@ impl Nodes {
         }
         result.map_err(|status| Error::Call {
             address: "a node".to_owned(),
-            source: Box::new(status),
+            status: Box::new(status),
         })
     }
 }
@@ -106,7 +106,7 @@ struct CallContext {
 fn lost() -> Error {
     Error::Call {
         address: "a node".to_owned(),
-        source: Box::new(tonic::Status::unavailable("lost")),
+        status: Box::new(tonic::Status::unavailable("lost")),
     }
 }
 

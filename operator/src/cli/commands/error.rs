@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::admin_client;
-use crate::crd::manifest::Mistake;
+use crate::crd::manifest::ManifestError;
 use crate::error_chain::chain;
 use crate::exit::Exit;
 use crate::model::validate;
@@ -17,7 +17,7 @@ pub enum Error {
         /// The path as given on the command line.
         file: PathBuf,
         /// All validation errors.
-        errors: Vec<Mistake>,
+        errors: Vec<ManifestError>,
     },
     /// The manifest does not exist.
     #[error("{} does not exist; pass the path of a KvCluster manifest, such as examples/cluster.yaml", file.display())]
@@ -137,8 +137,8 @@ impl Error {
     /// The result has no source, so that the user never sees a raw gRPC status.
     pub(super) fn request(action: &str, error: &admin_client::Error) -> Self {
         const RETRY: &str = "check the cluster with the `status` command and try again";
-        let is_invalid = error.is_mistake();
-        let message = if is_invalid || error.is_refusal() {
+        let is_invalid = error.is_invalid_argument();
+        let message = if is_invalid || error.is_rejection() {
             error.reason()
         } else if matches!(error, admin_client::Error::Call { .. }) {
             format!("{error}; {RETRY}")
@@ -153,7 +153,7 @@ impl Error {
     }
 }
 
-fn lines(file: &std::path::Path, errors: &[Mistake]) -> String {
+fn lines(file: &std::path::Path, errors: &[ManifestError]) -> String {
     let lines: Vec<String> = errors
         .iter()
         .map(|error| format!("{}:{error}", file.display()))
@@ -172,7 +172,7 @@ mod tests {
         let describe = |status: Status| {
             let cause = admin_client::Error::Call {
                 address: "rides-1:7001".into(),
-                source: Box::new(status),
+                status: Box::new(status),
             };
             let error = Error::request("split table rides", &cause);
             (chain(&error), error.exit())

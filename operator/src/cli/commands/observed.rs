@@ -147,7 +147,7 @@ pub mod example {
         let identity = ClusterIdentity {
             cluster_id: "c-1".into(),
             is_formed: true,
-            founders: [].into(),
+            initial_members: [].into(),
         };
         ObservedCluster {
             location: "there".into(),

@@ -291,7 +291,7 @@ fn drain_reason(node: &Node, operations: &OperationRequests, plan: &Plan) -> Opt
         Some("it is marked as failed and will be replaced")
     } else if operations.replace.contains(&node.id) {
         Some("its replacement was requested (cancel with `replace --undo`)")
-    } else if plan.doomed.contains(&NodeId(node.id)) {
+    } else if plan.volume_deleted.contains(&NodeId(node.id)) {
         Some("its volume was deleted and it will be replaced")
     } else if plan.leaving.contains(&node.name) {
         Some("the spec no longer includes it (see spec.nodes, spec.zones and spec.nodeGroups)")

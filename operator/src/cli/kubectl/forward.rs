@@ -198,7 +198,7 @@ mod tests {
             .expect("issued");
         let error = call(certificates(&ca, operator)).await;
         assert!(
-            matches!(&error, Error::Call { source, .. } if source.code() == tonic::Code::Unimplemented),
+            matches!(&error, Error::Call { status, .. } if status.code() == tonic::Code::Unimplemented),
             "{error:?}"
         );
         let (other, other_ca) = Authority::generate("c-1", VALIDITY).expect("a CA");

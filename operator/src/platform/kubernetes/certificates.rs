@@ -109,10 +109,10 @@ impl Observer {
     pub(super) fn offered(&self) -> Option<Offered> {
         let supplied_ca = self.supplied_ca.as_ref()?;
         let fingerprint = |pair: &pki::Pair| match pki::cert_info(&pair.cert) {
-            Ok(info) => Offered::Fit(info.fingerprint),
-            Err(error) => Offered::Refused(error.to_string()),
+            Ok(info) => Offered::Valid(info.fingerprint),
+            Err(error) => Offered::Rejected(error.to_string()),
         };
-        let refused = |why: &String| Offered::Refused(why.clone());
+        let refused = |why: &String| Offered::Rejected(why.clone());
         Some(supplied_ca.pair.as_ref().map_or_else(refused, fingerprint))
     }
 }

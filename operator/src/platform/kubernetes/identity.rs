@@ -75,7 +75,7 @@ pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Resu
         cluster_id: cluster_id.to_owned(),
         name: desired.name.clone(),
         is_formed: false,
-        founders: BTreeSet::new(),
+        initial_members: BTreeSet::new(),
     };
     let mut secret = Secret {
         metadata: objects::retained_meta(desired, names::identity(&desired.name), file.is_formed),
@@ -264,7 +264,7 @@ impl IdentitySecret {
                 .map_err(failed)?,
             Certify::IssueByNext => before.issuing_by_next(),
             Certify::DropOld => before.without_old(),
-            Certify::RenewOperator | Certify::Give(_) => before.clone(),
+            Certify::RenewOperator | Certify::Distribute(_) => before.clone(),
         };
         let now = Timestamp::now().as_second();
         let operator = if authorities.is_up_to_date(&self.operator, &desired.tls, now) {
@@ -301,10 +301,14 @@ impl IdentitySecret {
     ///
     /// # Errors
     /// The identity could not be serialized, which does not happen in practice.
-    pub fn formed(&self, desired: &Desired, founders: BTreeSet<u64>) -> Result<Secret, Error> {
+    pub fn formed(
+        &self,
+        desired: &Desired,
+        initial_members: BTreeSet<u64>,
+    ) -> Result<Secret, Error> {
         let file = IdentityFile {
             is_formed: true,
-            founders,
+            initial_members,
             ..self.file.clone()
         };
         let mut secret = self.secret.clone();
@@ -407,7 +411,7 @@ mod tests {
         let formed = stored.formed(&desired, [1, 2].into()).expect("created");
         assert_eq!(owners(&formed), None, "the Retain policy keeps it");
         let formed = IdentitySecret::read(formed).expect("read");
-        assert!(formed.file.is_formed && formed.file.founders == [1, 2].into());
+        assert!(formed.file.is_formed && formed.file.initial_members == [1, 2].into());
         assert!(
             formed.adopted(&desired).is_none(),
             "the owner is already correct"
@@ -439,7 +443,7 @@ mod tests {
         let mut stored = IdentitySecret::read(secret).expect("read");
         let first = stored.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
-        let deliver = Certify::Give(BTreeSet::new());
+        let deliver = Certify::Distribute(BTreeSet::new());
         for idle in [Certify::RenewOperator, Certify::DropOld, deliver] {
             let after = stored
                 .after_rotation_step(&idle, &desired, None)

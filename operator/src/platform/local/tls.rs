@@ -241,7 +241,7 @@ pub fn apply_step<'a>(
             .map_err(failed(&ca_path(dir)))?,
         Certify::IssueByNext => authorities.issuing_by_next(),
         Certify::DropOld => authorities.without_old(),
-        Certify::RenewOperator | Certify::Give(_) => authorities.clone(),
+        Certify::RenewOperator | Certify::Distribute(_) => authorities.clone(),
     };
     if after != authorities {
         store(dir, &after)?;
@@ -251,7 +251,7 @@ pub fn apply_step<'a>(
     let issuer = Issuer::new(after, cluster_id, policy);
     match step {
         Certify::IssueByNext | Certify::RenewOperator => issuer.issue_operator(dir),
-        Certify::Give(_) => { nodes }.try_for_each(|node| issuer.issue_node(node)),
+        Certify::Distribute(_) => { nodes }.try_for_each(|node| issuer.issue_node(node)),
         Certify::TrustNext | Certify::DropOld => Ok(()),
     }
 }
@@ -299,7 +299,7 @@ mod tests {
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");
         std::fs::remove_dir_all(dir.tls()).expect("removed");
-        let give = Certify::Give([kv_ring::NodeId(1)].into());
+        let give = Certify::Distribute([kv_ring::NodeId(1)].into());
         apply_step(&dir, "c-1", &policy, &give, nodes()).expect("done");
         let trust = trust(&dir).expect("read").expect("exists");
         assert_eq!(trust.operator_issuer, trust.current.fingerprint);
@@ -318,7 +318,7 @@ mod tests {
         let first = trust(&dir).expect("read").expect("exists");
         assert_eq!(first.operator_issuer, first.current.fingerprint);
 
-        let give = Certify::Give([kv_ring::NodeId(1)].into());
+        let give = Certify::Distribute([kv_ring::NodeId(1)].into());
         let step = |step: &Certify| apply_step(&dir, "c-1", &policy, step, nodes()).expect("done");
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");

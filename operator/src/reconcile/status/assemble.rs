@@ -27,7 +27,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         observed,
         plan,
         applied,
-        refused: _,
+        rejected_spec: _,
         now,
     } = inputs;
     let (inventory, view) = (observed.inventory(), observed.view());
@@ -110,7 +110,7 @@ pub fn failed(
     error: &dyn std::error::Error,
     now: Timestamp,
 ) -> KvClusterStatus {
-    let message = format!("{}; tried again", chain(error));
+    let message = format!("{}; the operator will retry", chain(error));
     let update = ConditionUpdate::yes(ConditionType::Degraded, Reason::StepFailed, message);
     with_condition(object, update, now)
 }
@@ -136,10 +136,12 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
             ConditionType::DataLost,
-            Reason::EveryDiskEmpty,
+            Reason::AllVolumesEmpty,
             format!(
-                "the identity of cluster {cluster_id} is kept, but every disk is empty; nothing is started. Put the disks back, \
-                 or confirm that they are lost with `kubectl ringkv reinitialize --confirm-data-loss {cluster_id}` (on a laptop `kv-operator local reinitialize`)"
+                "all volumes of cluster {cluster_id} are empty, so no nodes are started. Restore \
+                 the volumes, or permanently abandon the data with \
+                 `kubectl ringkv reinitialize --confirm-data-loss {cluster_id}` \
+                 (locally, `kv-operator local reinitialize`)"
             ),
         ),
         _ => ConditionUpdate::no(ConditionType::DataLost, Reason::DataPresent, ""),

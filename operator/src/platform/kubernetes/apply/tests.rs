@@ -258,8 +258,11 @@ async fn restores_a_deleted_identity() {
     platform
         .observer
         .cache_identity(Some(IdentitySecret::read(fresh).expect("read")));
-    let founders = [NodeId(1)].into();
-    platform.mark_formed(&founders).await.expect("marked");
+    let initial_members = [NodeId(1)].into();
+    platform
+        .mark_formed(&initial_members)
+        .await
+        .expect("marked");
     requests.take();
     platform.reload_identity().await.expect("created");
     let stored = platform.observer.own().expect("kept");
@@ -339,11 +342,11 @@ async fn reports_a_rejected_node_until_it_is_prepared() {
     };
     assert!(platform.apply(&prepare).await.is_err());
     let seen = platform.observe().await.expect("observed");
-    assert_eq!(seen.refused, BTreeSet::from([NodeId(2)]));
+    assert_eq!(seen.unstartable, BTreeSet::from([NodeId(2)]));
     platform.observer.caches.volumes = Cache::of([]);
     platform.apply(&prepare).await.expect("created");
     let seen = platform.observe().await.expect("observed");
-    assert_eq!(seen.refused, BTreeSet::new());
+    assert_eq!(seen.unstartable, BTreeSet::new());
 }
 
 #[tokio::test]
@@ -548,8 +551,11 @@ async fn marking_as_formed_confirms_volumes_that_look_up_to_date() {
     let fresh = IdentitySecret::read(fresh).expect("readable");
     platform.observer.cache_identity(Some(fresh));
 
-    let founders = [NodeId(1)].into();
-    platform.mark_formed(&founders).await.expect("marked");
+    let initial_members = [NodeId(1)].into();
+    platform
+        .mark_formed(&initial_members)
+        .await
+        .expect("marked");
     let first = requests.take().remove(0);
     assert!(first.uri.contains("/persistentvolumeclaims/"), "{first:?}");
     assert_eq!(first.body["metadata"]["resourceVersion"], "7");
@@ -637,7 +643,7 @@ async fn an_unscheduled_new_node_is_not_a_canary() {
         platform.observer.caches.stateful_sets = Cache::of([new_node, other]);
         let seen = platform.observe().await.expect("observed");
         assert_eq!(
-            seen.refused.contains(&NodeId(1)),
+            seen.unstartable.contains(&NodeId(1)),
             was_never_scheduled,
             "{phase}"
         );
@@ -664,7 +670,7 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
         volume.metadata.deletion_timestamp = is_deleted.then_some(Time(Timestamp::UNIX_EPOCH));
         platform.observer.caches.volumes = Cache::of([volume]);
         let seen = platform.observe().await.expect("observed");
-        assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
+        assert_eq!(seen.volume_deleted.contains(&NodeId(1)), is_deleted);
         platform.apply(&start(1)).await.expect("done");
         let sent = requests.take();
         let is_pod_deleted = sent.iter().any(|sent| sent.method == "DELETE");
@@ -672,7 +678,7 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
         // The pod is deleted, and the volume disappears with it.
         platform.observer.caches.volumes = Cache::of([]);
         let seen = platform.observe().await.expect("observed");
-        assert_eq!(seen.doomed.contains(&NodeId(1)), is_deleted);
+        assert_eq!(seen.volume_deleted.contains(&NodeId(1)), is_deleted);
     }
 }
 
@@ -683,7 +689,7 @@ async fn restores_a_deleted_node_secret() {
     platform.observer.reader = writer.reader();
     platform.writer = writer;
     platform.observe().await.expect("observed");
-    let deliver = crate::model::Certify::Give([NodeId(1)].into());
+    let deliver = crate::model::Certify::Distribute([NodeId(1)].into());
     let deliver = Action::Certify(deliver);
     platform.apply(&deliver).await.expect("delivered");
     let sent = requests.take();
