@@ -1,16 +1,16 @@
-//! The rules of a `KvCluster`, as an API server evaluates them and here.
+//! Checks that the CEL and Rust versions of the `KvCluster` rules agree.
 
-mod both_ways;
+mod rule_checker;
 
-use both_ways::Judge;
 use kv_operator::crd::rules;
 use kv_operator::crd::{
     Auth, AuthMode, Background, Bytes, Day, Growth, KvCluster, KvClusterSpec, Maintenance,
     MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Storage, Tls, Upgrade,
 };
 use proptest::prelude::*;
+use rule_checker::RuleChecker;
 
-const RIDES: Judge<KvCluster, KvClusterSpec> = Judge {
+const RIDES: RuleChecker<KvCluster, KvClusterSpec> = RuleChecker {
     name: "rides",
     rules: rules::RULES,
     make: KvCluster::new,
@@ -249,7 +249,7 @@ fn zones(zones: &[&str]) -> Option<Vec<String>> {
     Some(zones.iter().map(|&zone| zone.to_owned()).collect())
 }
 
-/// A spec for each row, in the order of the rows, that breaks that row alone.
+/// Returns one case per rule, in rule order, that violates only that rule.
 fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
     let auth = |mode, name: Option<&str>| {
         Some(Auth {
@@ -385,14 +385,14 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
         alone(maintained(window(None, "22:00", "25h"))),
         alone(KvClusterSpec {
             tls: Some(Tls {
-                certificate_life: Some("59s".into()),
+                certificate_duration: Some("59s".into()),
                 ..Tls::default()
             }),
             ..base()
         }),
         alone(KvClusterSpec {
             tls: Some(Tls {
-                ca_life: Some("01h".into()),
+                ca_duration: Some("01h".into()),
                 ..Tls::default()
             }),
             ..base()
@@ -424,7 +424,7 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
             ..base()
         }),
         alone(stored(Some("1Mi"), None)),
-        // What is no size can't be compared with one.
+        // An unparsable limit is not compared with the size.
         alone(grown("100Zi", None, None)),
         alone(grown("9Gi", None, None)),
         alone(grown("20Gi", Some(40), None)),
@@ -436,12 +436,12 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
 }
 
 #[test]
-fn each_row_is_broken_by_some_spec_and_says_the_same_both_ways() {
+fn each_rule_reports_the_same_violation_in_cel_and_rust() {
     RIDES.check_rows(&broken());
 }
 
 #[test]
-fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
+fn default_volume_size_counts_for_the_shrink_check() {
     let sized = |size: Option<&str>| KvClusterSpec {
         storage: size.map(|size| Storage {
             size: Some(Bytes::Text(size.into())),
@@ -449,7 +449,7 @@ fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
         }),
         ..spec(3)
     };
-    for (old, new, may) in [
+    for (old, new, is_allowed) in [
         (Some("20Gi"), None, false),
         (Some("10Gi"), None, true),
         (Some("1Gi"), None, true),
@@ -458,14 +458,18 @@ fn a_volume_whose_size_is_left_out_shrinks_no_more_than_others() {
         (None, None, true),
     ] {
         let (before, after) = (sized(old), sized(new));
-        let said = RIDES.here(&after, Some(&before));
-        assert_eq!(said.is_empty(), may, "from {old:?} to {new:?}: {said:?}");
-        assert_eq!(RIDES.by_cel(&after, Some(&before)), said);
+        let violations = RIDES.by_rust(&after, Some(&before));
+        assert_eq!(
+            violations.is_empty(),
+            is_allowed,
+            "from {old:?} to {new:?}: {violations:?}"
+        );
+        assert_eq!(RIDES.by_cel(&after, Some(&before)), violations);
     }
 }
 
 #[test]
-fn names_are_judged_the_same_both_ways() {
+fn name_rule_agrees_in_cel_and_rust() {
     let long = "a".repeat(41);
     for name in [
         "rides",
@@ -494,6 +498,6 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
     fn cel_and_rust_agree(new in specs(), old in prop::option::of(specs())) {
-        prop_assert_eq!(RIDES.by_cel(&new, old.as_ref()), RIDES.here(&new, old.as_ref()));
+        prop_assert_eq!(RIDES.by_cel(&new, old.as_ref()), RIDES.by_rust(&new, old.as_ref()));
     }
 }

@@ -1,14 +1,14 @@
-//! The rules of a `KvTable`, as an API server evaluates them and here.
+//! Checks that the CEL and Rust versions of the `KvTable` rules agree.
 
-mod both_ways;
+mod rule_checker;
 
-use both_ways::Judge;
 use kv_operator::crd::{
     BillingMode, KeyType, KvTable, KvTableSpec, TableBilling, TableKey, TableKeys, table_rules,
 };
 use proptest::prelude::*;
+use rule_checker::RuleChecker;
 
-const ORDERS: Judge<KvTable, KvTableSpec> = Judge {
+const ORDERS: RuleChecker<KvTable, KvTableSpec> = RuleChecker {
     name: "orders",
     rules: table_rules::RULES,
     make: KvTable::new,
@@ -44,7 +44,7 @@ fn billed(mode: BillingMode, read_units: Option<i64>, write_units: Option<i64>) 
     }
 }
 
-/// A spec for each row, in the order of the rows, that breaks that row alone.
+/// Returns one case per rule, in rule order, that violates only that rule.
 fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
     let cluster = |name: &str| KvTableSpec {
         cluster_name: name.into(),
@@ -81,12 +81,12 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
 }
 
 #[test]
-fn each_row_is_broken_by_some_spec_and_says_the_same_both_ways() {
+fn each_rule_reports_the_same_violation_in_cel_and_rust() {
     ORDERS.check_rows(&broken());
 }
 
 #[test]
-fn names_are_judged_the_same_both_ways() {
+fn name_rule_agrees_in_cel_and_rust() {
     let named = KvTableSpec {
         table_name: Some("orders".into()),
         ..spec()
@@ -161,6 +161,6 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
     #[test]
     fn cel_and_rust_agree(new in specs(), old in prop::option::of(specs())) {
-        prop_assert_eq!(ORDERS.by_cel(&new, old.as_ref()), ORDERS.here(&new, old.as_ref()));
+        prop_assert_eq!(ORDERS.by_cel(&new, old.as_ref()), ORDERS.by_rust(&new, old.as_ref()));
     }
 }

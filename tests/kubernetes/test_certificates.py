@@ -88,13 +88,13 @@ def test_rejects_invalid_ca_secret_and_accepts_valid_one(operator, cluster, tmp_
     def wait_for_rejection(expected):
         def is_reported():
             _, reason, message = rides.condition("Degraded")
-            return reason == "CertificateRefused" and expected in message
+            return reason == "CertificateRejected" and expected in message
 
         eventually(f"{expected!r}, {rides.condition_summary()}", is_reported, 90, every=0.5)
 
     rides.apply(tls={"secretName": "own-ca"})
     wait_for_rejection("does not exist")
-    for (cert, key), expected in [((own[0], other[1]), "does not belong"), (leaf, "no CA"), (("garbage", own[1]), "no certificate")]:
+    for (cert, key), expected in [((own[0], other[1]), "does not match"), (leaf, "not a CA"), (("garbage", own[1]), "no valid certificate")]:
         apply_ca_secret(rides, cert, key)
         wait_for_rejection(expected)
     assert served_fingerprints(rides) == before and fingerprints(secret(rides, "rides-identity")["ca.crt"]) == first
@@ -114,7 +114,7 @@ def test_renews_certificates_by_age_and_rejects_garbage(operator, cluster, log_r
     uids, before = rides.uids(), served_fingerprints(rides)
     first = fingerprints(secret(rides, "rides-identity")["ca.crt"])
     # The existing certificates exceed the new lifetime.
-    rides.apply(tls={"certificateLife": "24h"})
+    rides.apply(tls={"certificateDuration": "24h"})
     eventually("all certificates are renewed", lambda: not set(served_fingerprints(rides).values()) & set(before.values()), ROTATION_SECONDS, every=2)
     rides.settle(3)
     assert fingerprints(secret(rides, "rides-identity")["ca.crt"]) == first, "the CA is unchanged"

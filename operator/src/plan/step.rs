@@ -40,7 +40,7 @@ pub enum Step {
     /// Records that nodes may hold data from now on.
     MarkFormed {
         /// The initial members.
-        founders: BTreeSet<NodeId>,
+        initial_members: BTreeSet<NodeId>,
     },
     /// Creates the cluster with a single call to one node.
     Bootstrap {
@@ -157,7 +157,7 @@ pub struct Plan {
     /// Failed nodes without which partitions have no quorum. Any that returns is accepted again.
     pub missed: Vec<NodeId>,
     /// Serving nodes that are being replaced because their volumes were deleted.
-    pub doomed: Vec<NodeId>,
+    pub volume_deleted: Vec<NodeId>,
     /// The kind of change in progress.
     pub activity: Option<Activity>,
     /// The names of the joining nodes.
@@ -168,7 +168,7 @@ pub struct Plan {
     pub waiting: Vec<String>,
     /// Whether a drain waits because other nodes lack space or have not reported it. `waiting`
     /// names them.
-    pub lacks_room: bool,
+    pub lacks_space: bool,
     /// Whether a change waits for a maintenance window. `waiting` names the change and the time.
     pub is_outside_window: bool,
     /// A version that all nodes support but that is not enabled yet.
@@ -176,7 +176,7 @@ pub struct Plan {
     /// The stage of the certificate rotation, if one is in progress.
     pub certificates: Option<&'static str>,
     /// The reason why the supplied CA is unusable.
-    pub ca_refused: Option<String>,
+    pub ca_rejected: Option<String>,
 }
 
 impl Plan {
@@ -184,10 +184,10 @@ impl Plan {
     /// starts of stopped nodes, and deliveries of certificates unless the rotation is the reported
     /// activity.
     #[must_use]
-    pub fn only_tries_again(&self) -> bool {
+    pub fn only_retries(&self) -> bool {
         self.steps.iter().all(|step| match step {
             Step::Start { .. } => true,
-            Step::Certify(Certify::Give(_)) => self.activity != Some(Activity::Certificates),
+            Step::Certify(Certify::Distribute(_)) => self.activity != Some(Activity::Certificates),
             _ => false,
         })
     }

@@ -129,18 +129,18 @@ impl<D: DataPlane> ClusterReconciler<D> {
             cluster: &cluster,
             object: &latest,
             operations: &operations(object),
-            refused: None,
+            rejected_spec: None,
             now,
         };
         let outcome = match reconcile::run(platform, &mut self.dataplane, &request).await {
             Ok(outcome) => outcome,
             Err(error) => {
                 // This error lasts until an administrator intervenes, so the log is not enough.
-                if error.class() == Class::Refused {
+                if error.class() == Class::Rejected {
                     let status = status::failed(&latest, &error, now);
                     if let Err(error) = self.write_status(context, object, &status).await {
                         let error = &error as &dyn std::error::Error;
-                        tracing::debug!(error, "that is not told");
+                        tracing::debug!(error, "failed to report the error in the status");
                     }
                 }
                 return Err(error);
@@ -189,7 +189,7 @@ fn operations(object: &KvCluster) -> OperationRequests {
         tracing::warn!(
             cluster = object.name_any(),
             %error,
-            "the annotation {} can't be read",
+            "ignoring the invalid annotation {}; fix or remove it",
             names::OPERATIONS
         );
         OperationRequests::default()

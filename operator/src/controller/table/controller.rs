@@ -15,7 +15,7 @@ use super::reconciler::{Error, TableReconciler};
 use crate::controller::connections::ConnectionPool;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
-use crate::platform::kubernetes::watches::Listed;
+use crate::platform::kubernetes::watches::Synced;
 
 /// The maximum number of tables that are reconciled at a time.
 const CONCURRENCY: u16 = 32;
@@ -28,7 +28,7 @@ pub struct Context {
     pub connections: ConnectionPool,
     pub clusters: Store<KvCluster>,
     /// Signals that `clusters` has received its initial list.
-    pub clusters_listed: Listed,
+    pub clusters_listed: Synced,
     pub tables: Store<KvTable>,
     pub reconcilers: Mutex<HashMap<ObjectRef<KvTable>, Arc<Mutex<TableReconciler>>>>,
 }
@@ -49,7 +49,7 @@ pub async fn run(controller: Controller<KvTable>, context: Context) {
         .for_each(|result| {
             if let Err(error) = result {
                 // A broken watch restarts by itself, and a deleted object needs no action.
-                tracing::debug!(error = &error as &dyn std::error::Error, "the queue says");
+                tracing::debug!(error = &error as &dyn std::error::Error, "controller error");
             }
             std::future::ready(())
         })
@@ -99,7 +99,7 @@ fn error_policy(object: Arc<KvTable>, failure: &Failure, _: Arc<Context>) -> Act
         table = object.name_any(),
         namespace = object.namespace().unwrap_or_default(),
         error = &failure.error as &dyn std::error::Error,
-        "a look at a table failed; it is tried again"
+        "table reconcile failed; retrying"
     );
     Action::requeue(failure.backoff)
 }

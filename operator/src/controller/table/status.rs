@@ -6,7 +6,7 @@ use kube::runtime::events::{Event, EventType};
 
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
 use crate::crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
-use crate::plan::table::{Change, Declared, Found, State};
+use crate::plan::table::{Change, Declared, ObservedTable, State};
 use crate::platform::kubernetes::ACCOUNT;
 
 /// The result of observing a table.
@@ -15,7 +15,7 @@ pub enum Seen {
     /// The table was not observed, for the given reason.
     Nothing(Reason, String),
     /// The table exists, and may differ from its declaration.
-    Table(Found, Option<Difference>),
+    Table(ObservedTable, Option<Difference>),
     /// The table does not exist, or its creation has only just been requested.
     Absent,
 }
@@ -53,7 +53,7 @@ pub fn status(
         Seen::Absent => {
             (status.table_status, status.table_id) = (None, None);
             (status.table_arn, status.origin) = (None, None);
-            let why = format!("table {} is being made", declared.name);
+            let why = format!("table {} is being created", declared.name);
             vec![ready(Reason::TableCreating, why)]
         }
         Seen::Table(found, difference) => {
@@ -87,7 +87,7 @@ pub fn index_builds(object: &KvTable, cluster: Option<&KvCluster>) -> Vec<IndexB
 
 fn of_table(
     declared: &Declared,
-    found: &Found,
+    found: &ObservedTable,
     difference: Option<Difference>,
 ) -> Vec<ConditionUpdate> {
     let name = &declared.name;
@@ -95,8 +95,8 @@ fn of_table(
     let as_declared = ConditionUpdate::no(drifted, Reason::AsDeclared, "");
     match (found.state, difference) {
         (_, Some(Difference::Keys(why))) => vec![
-            ConditionUpdate::no(ready, Reason::KeysDiffer, why.clone()),
-            ConditionUpdate::yes(drifted, Reason::KeysDiffer, why),
+            ConditionUpdate::no(ready, Reason::KeySchemaMismatch, why.clone()),
+            ConditionUpdate::yes(drifted, Reason::KeySchemaMismatch, why),
         ],
         (State::Deleting, _) => vec![ConditionUpdate::no(
             ready,
@@ -106,12 +106,12 @@ fn of_table(
         (State::Creating, _) => vec![ConditionUpdate::no(
             ready,
             Reason::TableCreating,
-            format!("table {name} is being made"),
+            format!("table {name} is being created"),
         )],
         // The table serves requests although a setting differs.
         (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
             ConditionUpdate::yes(ready, Reason::TableActive, ""),
-            ConditionUpdate::yes(drifted, Reason::SettingsDiffer, why),
+            ConditionUpdate::yes(drifted, Reason::SettingsMismatch, why),
         ],
         (State::Active | State::Updating, None) => {
             vec![
@@ -154,13 +154,13 @@ pub fn events(before: &KvTableStatus, after: &KvTableStatus, changes: &[Change])
             events.push(event(
                 EventType::Normal,
                 "TableCreated",
-                format!("made table {name}"),
+                format!("created table {name}"),
             ));
         }
         Some(TableOrigin::Adopted) => events.push(event(
             EventType::Normal,
             "TableAdopted",
-            format!("table {name} was there, with the same keys: adopted"),
+            format!("adopted existing table {name}, which has the declared keys"),
         )),
         None => {}
     }
@@ -190,7 +190,9 @@ fn transition(
         ConditionType::Drifted if holds => (EventType::Warning, true),
         ConditionType::Drifted => (EventType::Normal, was.is_some()),
         // `events` reports creation and adoption, and `Drifted` reports different keys.
-        _ if holds || now.reason == Reason::KeysDiffer.to_string() => (EventType::Normal, false),
+        _ if holds || now.reason == Reason::KeySchemaMismatch.to_string() => {
+            (EventType::Normal, false)
+        }
         _ if is_trouble(&now.reason) => (EventType::Warning, true),
         _ => (
             EventType::Normal,
@@ -208,10 +210,10 @@ fn transition(
 fn is_trouble(reason: &str) -> bool {
     [
         Reason::ClusterMissing,
-        Reason::DeclaredTwice,
+        Reason::DuplicateTable,
         Reason::InvalidSpec,
-        Reason::NodesNotAnswering,
-        Reason::Refused,
+        Reason::NodesUnreachable,
+        Reason::RequestRejected,
     ]
     .iter()
     .any(|trouble| trouble.to_string() == reason)
@@ -241,8 +243,8 @@ mod tests {
         object
     }
 
-    fn found(state: State, owner: Option<&str>) -> Found {
-        Found {
+    fn found(state: State, owner: Option<&str>) -> ObservedTable {
+        ObservedTable {
             id: "id-1".into(),
             arn: "arn".into(),
             state,
@@ -293,24 +295,24 @@ mod tests {
         let other = found(State::Active, None);
         let drifted = Seen::Table(other.clone(), Some(Difference::Keys("why".into())));
         let (first, events) = after(&KvTableStatus::default(), drifted);
-        assert_eq!(events, ["KeysDiffer"]);
-        assert_eq!(first.origin, None, "it is not ours");
+        assert_eq!(events, ["KeySchemaMismatch"]);
+        assert_eq!(first.origin, None, "the table is not adopted");
         assert_eq!(
             reasons(&first),
             [
-                ("False".into(), "KeysDiffer".into()),
-                ("True".into(), "KeysDiffer".into())
+                ("False".into(), "KeySchemaMismatch".into()),
+                ("True".into(), "KeySchemaMismatch".into())
             ]
         );
         let (second, events) = after(&first, Seen::Table(other.clone(), None));
         assert_eq!(events, ["TableAdopted", "AsDeclared"]);
-        let refused = Seen::Table(other, Some(Difference::Setting("why".into())));
-        let (third, events) = after(&second, refused);
-        assert_eq!(events, ["SettingsDiffer"]);
+        let rejected = Seen::Table(other, Some(Difference::Setting("why".into())));
+        let (third, events) = after(&second, rejected);
+        assert_eq!(events, ["SettingsMismatch"]);
         assert_eq!(
             reasons(&third)[0],
             ("True".into(), "TableActive".into()),
-            "it serves"
+            "the table still serves"
         );
     }
 
@@ -318,11 +320,11 @@ mod tests {
     fn clears_an_absent_table_but_keeps_an_unreachable_one() {
         let active = found(State::Active, Some("uid-1"));
         let (there, _) = after(&KvTableStatus::default(), Seen::Table(active, None));
-        let silent = Seen::Nothing(Reason::NodesNotAnswering, "why".into());
+        let silent = Seen::Nothing(Reason::NodesUnreachable, "why".into());
         let (unseen, events) = after(&there, silent);
         assert_eq!(
             (events, &unseen.table_id),
-            (vec!["NodesNotAnswering".to_owned()], &there.table_id)
+            (vec!["NodesUnreachable".to_owned()], &there.table_id)
         );
         let (gone, _) = after(&unseen, Seen::Absent);
         assert_eq!((gone.table_id, gone.origin), (None, None));

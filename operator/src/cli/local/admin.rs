@@ -1,0 +1,100 @@
+//! The commands that talk to a running local cluster.
+
+use std::path::Path;
+
+use super::{Error, operations, program, run, status};
+use crate::admin_client::{AdminClients, ObserveNodes, Targets};
+use crate::cli::commands::operation::{self, Operation};
+use crate::cli::commands::show::Format;
+use crate::cli::commands::split::{self, SplitTarget};
+use crate::cli::commands::top::{self, Kind};
+use crate::cli::commands::{ObservedCluster, manifest_file, plan};
+use crate::crd::KvCluster;
+use crate::model::Phase;
+use crate::platform::Observe;
+use crate::platform::local::dir::Dir;
+use crate::platform::local::{self, LocalPlatform, tls};
+
+/// Observes the cluster in the directory `root`.
+async fn observe(root: &Path) -> Result<(Dir, KvCluster, ObservedCluster), Error> {
+    let (dir, object) = status::open(root)?;
+    let inventory = LocalPlatform::reader(dir.clone()).observe().await?;
+    let mut targets = Targets::default();
+    if let Some(identity) = &inventory.identity {
+        targets.cluster_id.clone_from(&identity.cluster_id);
+    }
+    let alive = inventory
+        .nodes
+        .values()
+        .filter(|node| node.phase != Phase::Absent);
+    targets.addresses = alive
+        .map(|node| (node.id, node.addresses.peer.clone()))
+        .collect();
+    let mut clients = AdminClients::one_shot(tls::operator_paths(&dir));
+    let view = clients.observe(&targets).await;
+    let observed = ObservedCluster {
+        location: format!("in {}", dir.root().display()),
+        advice: format!("start it with `{} local -f FILE`", program()),
+        inventory,
+        view,
+        clients,
+    };
+    Ok((dir, object, observed))
+}
+
+/// Previews the effect of applying the manifest in `file`.
+///
+/// # Errors
+/// Fails if the manifest is invalid or no node responds.
+pub async fn plan(root: &Path, file: &Path, format: Format) -> Result<String, Error> {
+    let (dir, old, observed) = observe(root).await?;
+    let text = manifest_file::read(file)?;
+    let object = run::parse(file, &text, Some(&old))?;
+    let operations = operations::read(&dir)?;
+    Ok(plan::plan(
+        &observed,
+        &object,
+        local::DEFAULTS,
+        &operations,
+        format,
+    )?)
+}
+
+/// Prints the load once, or continuously in a terminal.
+///
+/// # Errors
+/// Fails if no node responds or the output cannot be written.
+pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<(), Error> {
+    let (_, _, observed) = observe(root).await?;
+    let refresh = async |_: Option<ObservedCluster>| Ok::<_, Error>(observe(root).await?.2);
+    top::top(observed, kind, limit, format, refresh).await
+}
+
+/// Requests a split, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the cluster rejects the split.
+pub async fn split(root: &Path, target: SplitTarget) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(split::split(&mut observed, target).await?)
+}
+
+/// Records an operation request, and returns the message to print.
+///
+/// # Errors
+/// Fails if the cluster or node does not exist, or no node responds.
+pub async fn operation(root: &Path, requested: Operation) -> Result<String, Error> {
+    let (dir, object, observed) = observe(root).await?;
+    let before = operations::read(&dir)?;
+    let prepared = operation::operation(&observed, &object, local::DEFAULTS, &before, requested)?;
+    operations::update(&dir, |operations| prepared.apply(operations))?;
+    let message = prepared.message;
+    if dir.operator().is_some() {
+        return Ok(message);
+    }
+    Ok(format!(
+        "{message}; no operator is running, so start one with `{} local -f FILE --dir {}`",
+        program(),
+        dir.root().display()
+    ))
+}
