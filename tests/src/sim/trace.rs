@@ -22,15 +22,21 @@ impl Trace {
     /// text is kept.
     pub fn note(&mut self, at_us: u64, numbers: &[u64], describe: impl FnOnce() -> String) {
         self.lines += 1;
-        for number in [at_us].iter().chain(numbers) {
-            self.hash = (self.hash ^ number)
-                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-                .rotate_left(29);
-        }
+        self.mix(&[at_us]);
+        self.mix(numbers);
         if let Some(text) = &mut self.text {
             let line = describe();
             // Writing to a `String` cannot fail.
             let _ = writeln!(text, "{:>12.6} {line}", at_us as f64 / 1e6);
+        }
+    }
+
+    /// Adds numbers to the checksum without adding a line.
+    pub fn mix(&mut self, numbers: &[u64]) {
+        for number in numbers {
+            self.hash = (self.hash ^ number)
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                .rotate_left(29);
         }
     }
 

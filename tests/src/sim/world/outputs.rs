@@ -23,6 +23,7 @@ use kv_core::wire;
 impl World {
     pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
         let at = self.at_us;
+        self.trace.mix(&fingerprint(&output));
         match output {
             Output::Send { to, lane: _, frame } => self.send(id, to, frame),
             Output::Append {
@@ -273,5 +274,31 @@ impl World {
                 ReadResult::Failed("a write is not read".to_owned())
             }
         })
+    }
+}
+
+/// The kind of an output and a number that tells it from others of its kind. The trace's checksum
+/// includes them, so that a refactoring cannot reorder outputs unnoticed.
+fn fingerprint(output: &Output) -> [u64; 2] {
+    match output {
+        Output::Send { frame, .. } => [1, frame.len() as u64],
+        Output::Append { sync, .. } => [2, u64::from(*sync)],
+        Output::Write(batch) => [3, batch.bytes() as u64],
+        Output::Read { id, .. } => [4, *id],
+        Output::Reply { token, .. } => [5, *token],
+        Output::MetaResponse { token, .. } => [6, *token],
+        Output::TransactResult { token, .. } => [7, *token],
+        Output::Flush(number) => [8, *number],
+        Output::OpenSnapshot { transfer, .. } => [9, *transfer],
+        Output::ReadSnapshot { transfer, .. } => [10, *transfer],
+        Output::CloseSnapshot(transfer) => [11, *transfer],
+        Output::Stage { stage, .. } => [12, *stage],
+        Output::Unstage(stage) => [13, *stage],
+        Output::Install { stage, .. } => [14, *stage],
+        Output::RecordVersion(version) => [15, u64::from(*version)],
+        Output::View(view) => [16, view.revision()],
+        Output::Measure { group, .. } => [17, group.0],
+        Output::SplitInit(_) => [18, 0],
+        Output::Fatal(_) => [19, 0],
     }
 }
