@@ -2,7 +2,7 @@
 //! binaries must not have.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
@@ -262,4 +262,82 @@ fn documents_name_files_that_exist() {
         }
     }
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// Returns the Rust files in a folder and its subfolders.
+fn rust_files(folder: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(folder).expect("the folder is readable");
+    let paths = entries.map(|entry| entry.expect("a folder entry").path());
+    let files = paths.flat_map(|path| match path.is_dir() {
+        true => rust_files(&path),
+        false => vec![path],
+    });
+    files
+        .filter(|path| path.extension().is_some_and(|end| end == "rs"))
+        .collect()
+}
+
+/// Returns the other top-level modules that each top-level module of a crate names in its code.
+/// Comments and unit tests do not count.
+fn module_imports(source: &Path) -> BTreeMap<String, BTreeSet<String>> {
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for path in rust_files(source) {
+        let relative = path
+            .strip_prefix(source)
+            .expect("a file of the crate")
+            .with_extension("");
+        let parts = relative.iter().filter_map(|part| part.to_str());
+        let parts: Vec<&str> = parts.filter(|part| *part != "mod").collect();
+        if parts == ["lib"]
+            || parts
+                .iter()
+                .any(|part| ["tests", "fixtures"].contains(part))
+        {
+            continue;
+        }
+        let text = std::fs::read_to_string(&path).expect("the file is readable");
+        let code = text
+            .split("#[cfg(test)]\nmod tests {")
+            .next()
+            .unwrap_or_default();
+        let names = imports.entry(parts[0].to_owned()).or_default();
+        for line in code
+            .lines()
+            .filter(|line| !line.trim_start().starts_with("//"))
+        {
+            let line = line.replace(&"super::".repeat(parts.len()), "crate::");
+            for rest in line.split("crate::").skip(1) {
+                let name: String = rest
+                    .chars()
+                    .take_while(|c| c.is_alphanumeric() || *c == '_')
+                    .collect();
+                assert!(
+                    !name.is_empty(),
+                    "{}: import one top-level module per `use`",
+                    path.display()
+                );
+                names.insert(name);
+            }
+        }
+        names.remove(parts[0]);
+    }
+    imports
+}
+
+#[test]
+fn core_modules_have_no_import_cycle() {
+    let mut imports = module_imports(&root().join("node/core/src"));
+    assert!(imports["reactor"].contains("context"), "imports are found");
+    // A module is on no cycle if it imports none of the others, or if none of them imports it.
+    while let Some(acyclic) = imports.iter().find_map(|(module, names)| {
+        let is_leaf = !names.iter().any(|name| imports.contains_key(name));
+        let is_root = !imports.values().any(|names| names.contains(module));
+        (is_leaf || is_root).then(|| module.clone())
+    }) {
+        imports.remove(&acyclic);
+    }
+    assert!(
+        imports.is_empty(),
+        "these modules of kv-core form an import cycle: {imports:#?}"
+    );
 }

@@ -13,9 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use kv_model::encoding::key::collection_start;
 use parking_lot::Mutex;
-
-use crate::meta::splits::collection_start;
 
 /// The number of rows in the sample. Under uniform load, the split key is then off by about 5%. A
 /// larger error would leave one half overloaded.

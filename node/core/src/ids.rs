@@ -45,3 +45,14 @@ pub struct Epoch {
     pub range: u64,
     pub member: u64,
 }
+
+/// Identifies a request across its retries. It is unique for as long as it can be kept for
+/// deduplication.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Message)]
+pub struct RequestId {
+    /// The node, incarnation and reactor that created the request.
+    #[prost(fixed64, tag = "1")]
+    pub origin: u64,
+    #[prost(fixed64, tag = "2")]
+    pub number: u64,
+}

@@ -3,20 +3,29 @@
 //!
 //! Start reading at [`reactor`]. Diagrams are in `node/DESIGN.md` and `node/core/DESIGN.md`.
 //!
+//! A module imports only those that are listed after it. A test checks that there is no cycle.
+//!
 //! | Module | Purpose |
 //! | --- | --- |
-//! | [`reactor`] | The reactor: one event loop per core, which drives all other components. |
-//! | [`consensus`] | Raft replicas, their logs and their leases. |
-//! | [`partition`] | The state machine of a partition. |
+//! | [`reactor`] | The event loop, one per core. It decides which component runs when. |
+//! | `reporting` | Reports of load, size and health to the metadata leader. |
+//! | `replica` | The lifecycle of replicas: splits, snapshots, membership and log truncation. |
+//! | `changefeed` | The consumers of the change log (indexes and streams), and TTL. |
 //! | [`transactions`] | Two-phase commit across partitions. |
-//! | [`meta`] | The cluster metadata and its state machine. |
-//! | [`scheduler`] | The scheduler, which places replicas and leaders and decides on splits. |
-//! | [`admission`] | Admission control. |
+//! | `meta_client` | Requests metadata changes and watches the metadata. |
+//! | `context` | The state that the components above share, with the inputs and outputs. |
+//! | `gateway` | Routes requests to the leaders of their partitions, and retries them. |
+//! | `meta_replica` | The replica of the metadata group, and the control loops of its leader. |
+//! | [`scheduler`] | Places replicas and leaders, and decides on splits. |
 //! | [`read`] | Reads of items and ranges from applied state. |
-//! | [`read_delegate`] | The read delegate, which lets other threads serve reads locally. |
-//! | [`heat`] | Load measurement per partition. |
-//! | [`api`], [`tables`] | The requests, responses and table descriptions that front ends use. |
+//! | [`partition`] | The state machine of a partition. It applies writes and splits. |
+//! | [`admission`] | Admission control. |
+//! | [`consensus`] | Raft groups, their logs and their leases. |
 //! | [`wire`] | Messages between nodes and their encoding. |
+//! | [`api`], [`tables`] | The requests, responses and table descriptions that front ends use. |
+//! | [`meta`] | The records of the cluster metadata, and the commands that change them. |
+//! | [`lease_read`] | Checks the lease of a strong read that bypasses the reactor. |
+//! | [`heat`] | Load measurement per partition. |
 //! | [`store`] | The storage interfaces. |
 //! | [`ids`], [`time`], [`version`] | Identifiers, clocks and cluster versions. |
 //! | [`mutants`] | Deliberate bugs that test the simulator. |
@@ -25,15 +34,22 @@
 
 pub mod admission;
 pub mod api;
+mod changefeed;
 pub mod consensus;
+mod context;
+mod gateway;
 pub mod heat;
 pub mod ids;
+pub mod lease_read;
 pub mod meta;
+mod meta_client;
+mod meta_replica;
 pub mod mutants;
 pub mod partition;
 pub mod reactor;
 pub mod read;
-pub mod read_delegate;
+mod replica;
+mod reporting;
 pub mod scheduler;
 pub mod store;
 pub mod tables;

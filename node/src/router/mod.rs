@@ -615,7 +615,7 @@ fn check_outcome(outcome: Outcome) -> Result<Outcome, Error> {
 #[cfg(test)]
 mod tests {
     use kv_core::ids::NodeId;
-    use kv_core::reactor::IndexPhases;
+    use kv_core::reactor::Tuning;
     use kv_core::store::memory::MemoryStore;
     use kv_core::version;
 
@@ -633,8 +633,7 @@ mod tests {
             seeds: Vec::new(),
             replicas_max: 0,
             buffer_scale: 1,
-            ttl_interval: Duration::ZERO,
-            index_phases: IndexPhases::default(),
+            tuning: Tuning::default(),
         });
         let store = Arc::new(MemoryStore::default());
         let fatal: OnFatal = Arc::new(|error| panic!("{error}"));

@@ -146,10 +146,9 @@ pub struct Config {
     pub replicas_max: u32,
     /// See [`reactor::Config::buffer_scale`].
     pub buffer_scale: usize,
-    /// The interval between scans for expired items. Zero selects the default.
-    pub ttl_interval: std::time::Duration,
-    /// The minimum duration of each phase of an index that is added to an existing table.
-    pub index_phases: reactor::IndexPhases,
+    /// The tuning of the reactors. The runtime replaces `flush_log_bytes` with a value that suits the
+    /// memory.
+    pub tuning: reactor::Tuning,
 }
 
 impl Config {
@@ -170,18 +169,11 @@ impl Config {
             version: self.version,
             seeds: self.seeds.clone(),
             replicas_max: self.replicas_max,
-            meta_page_bytes: kv_core::meta::watch::PAGE_BYTES,
-            flush_log_bytes,
             buffer_scale: self.buffer_scale,
-            ttl_interval_us: self.ttl_interval.as_micros() as u64,
-            tombstone_ms: 0,
-            stream_ms: 0,
-            backfill_page_bytes: 0,
-            index_phases: self.index_phases,
-            hot_requests: 0,
-            dedup_entries_max: 0,
-            balance_delay_us: 0,
-            low_space_backoff_us: 0,
+            tuning: reactor::Tuning {
+                flush_log_bytes,
+                ..self.tuning
+            },
             reservations,
             snapshot_bandwidth,
         }

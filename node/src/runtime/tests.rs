@@ -29,8 +29,7 @@ fn config() -> Config {
         seeds: Vec::new(),
         replicas_max: 0,
         buffer_scale: 1,
-        ttl_interval: Duration::ZERO,
-        index_phases: reactor::IndexPhases::default(),
+        tuning: reactor::Tuning::default(),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_core::ids::NodeId;
-use kv_core::reactor::IndexPhases;
+use kv_core::reactor::Tuning;
 use kv_core::wire::WIRE_VERSION;
 
 use super::Node;
@@ -57,8 +57,7 @@ impl Node {
             seeds,
             replicas_max,
             buffer_scale,
-            ttl_interval: Duration::ZERO,
-            index_phases: IndexPhases::default(),
+            tuning: Tuning::default(),
         };
         let prepared = Prepared::new(&runtime_config);
         let Disk {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::MetaState;
 use kv_core::meta::records::Node as NodeRecord;
-use kv_core::reactor::{IndexPhases, Input};
+use kv_core::reactor::{Input, Tuning};
 
 use super::Node;
 use super::disk::{Disk, Opened, open_dir};
@@ -83,6 +83,10 @@ impl Node {
         } = open_dir(path, None)?;
         let fresh = !dir.engine().exists();
         let disk = Disk::open(dir, space, buffer_scale)?;
+        let mut tuning = Tuning::default();
+        if !config.ttl_interval.is_zero() {
+            tuning.ttl_interval_us = config.ttl_interval.as_micros() as u64;
+        }
         let runtime_config = runtime::Config {
             node: NodeId(node),
             reactors: 1,
@@ -93,8 +97,7 @@ impl Node {
             seeds: vec![NodeId(node)],
             replicas_max: crate::machine::Memory::detect().replicas_max(),
             buffer_scale,
-            ttl_interval: config.ttl_interval,
-            index_phases: IndexPhases::default(),
+            tuning,
         };
         let prepared = Prepared::new(&runtime_config);
         let Disk {

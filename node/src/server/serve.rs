@@ -265,7 +265,11 @@ async fn monitor(
         let found = mailboxes.inspect(|reactor| {
             let clocks: Vec<(NodeId, i64)> = reactor.clocks().collect();
             (
-                (reactor.counts, reactor.replica_counts(), reactor.memory()),
+                (
+                    *reactor.counts(),
+                    reactor.replica_counts(),
+                    reactor.memory(),
+                ),
                 clocks,
             )
         });

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{
-    Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError, SnapshotBandwidth,
+    Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError,
+    SnapshotBandwidth, Tuning,
 };
 use kv_core::store::{KeyRange, Keyspace, LogStore as _, RecoveredLog, Snapshot, Store as _};
 use kv_core::time::TICK_US;
@@ -168,19 +169,9 @@ impl Node {
                 nonce: self.disk.nonce,
                 version: self.disk.version,
                 replicas_max: 0,
-                meta_page_bytes: META_PAGE_BYTES[self.id as usize % META_PAGE_BYTES.len()],
                 seeds: seeds.clone().map(NodeId).collect(),
-                flush_log_bytes: self.flush_log_bytes,
                 buffer_scale: 1,
-                ttl_interval_us: EXPIRE_US,
-                tombstone_ms: TOMBSTONE_MS,
-                stream_ms: STREAM_VISIBLE_MS,
-                backfill_page_bytes: self.backfill_page_bytes,
-                index_phases: VECTOR_PHASES,
-                hot_requests: HOT_REQUESTS,
-                dedup_entries_max: self.dedup_entries_max,
-                balance_delay_us: STEADY_US,
-                low_space_backoff_us: LOW_SPACE_US,
+                tuning: self.tuning(),
                 reservations: reservations.clone(),
                 snapshot_bandwidth: snapshot_bandwidth.clone(),
             };
@@ -195,6 +186,31 @@ impl Node {
             });
         }
         Ok(logs)
+    }
+
+    /// Limits that are low enough for a short run to reach them. A limit of 0 in the plan selects
+    /// the default.
+    fn tuning(&self) -> Tuning {
+        let default = Tuning::default();
+        Tuning {
+            flush_log_bytes: self.flush_log_bytes,
+            meta_page_bytes: META_PAGE_BYTES[self.id as usize % META_PAGE_BYTES.len()],
+            ttl_interval_us: EXPIRE_US,
+            tombstone_ms: TOMBSTONE_MS,
+            stream_ms: STREAM_VISIBLE_MS,
+            backfill_page_bytes: match self.backfill_page_bytes {
+                0 => default.backfill_page_bytes,
+                bytes => bytes,
+            },
+            index_phases: VECTOR_PHASES,
+            hot_requests: HOT_REQUESTS,
+            dedup_entries_max: match self.dedup_entries_max {
+                0 => default.dedup_entries_max,
+                entries => entries,
+            },
+            balance_delay_us: STEADY_US,
+            low_space_backoff_us: LOW_SPACE_US,
+        }
     }
 
     /// Kills the process and discards unsynced data.

@@ -4,8 +4,6 @@
 //! The back-off doubles each time that they are admitted and space runs out again. It is never
 //! permanent, because other data may have been deleted. Expanding the volume ends it immediately.
 
-/// The default for the first back-off, in µs.
-const PAUSE_US: u64 = 300_000_000;
 /// The longest back-off, as a multiple of the first.
 const PAUSES_MAX: u64 = 12;
 
@@ -18,18 +16,13 @@ pub struct SpaceBackoff {
 }
 
 impl SpaceBackoff {
-    /// Records whether the disk is low on space. `first_us` is the first back-off, or 0 for the
-    /// default.
+    /// Records whether the disk is low on space. `first_us` is the first back-off.
     pub fn note(&mut self, is_low: bool, first_us: u64, now_us: u64) {
-        let first = match first_us {
-            0 => PAUSE_US,
-            set => set,
-        };
-        let longest = PAUSES_MAX * first;
+        let longest = PAUSES_MAX * first_us;
         if is_low && !self.is_low && now_us >= self.until {
             self.pause_us = match now_us < self.until + longest {
-                true => (2 * self.pause_us).clamp(first, longest),
-                false => first,
+                true => (2 * self.pause_us).clamp(first_us, longest),
+                false => first_us,
             };
         }
         if self.is_low && !is_low {

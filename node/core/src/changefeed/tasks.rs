@@ -4,16 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
-use super::safe_point::SafePoint;
+use super::consumer::{JobKind, RequestOutcome};
+use super::index::safe_point::SafePoint;
 use crate::admission::background::Work;
 use crate::ids::GroupId;
 use crate::partition::consumers::Consumer;
 
-/// The bit that distinguishes the changefeed worker's request tokens from the runtime's.
-pub(super) const TOKEN: u64 = 1 << 63;
-/// The maximum number of batches in flight to one index. With only one, a slow batch would delay
-/// all later changes.
-const BATCHES_MAX: usize = 4;
 /// The minimum time between the starts of overlapping batches, in µs.
 const BATCH_INTERVAL_US: u64 = 10_000;
 /// The back-off before the second retry, in µs. It doubles each time. The first retry is immediate,
@@ -22,32 +18,11 @@ const PAUSE_US: u64 = 10_000;
 const PAUSE_MAX_US: u64 = 200_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Job {
-    Propagate,
-    Backfill,
-    TombstoneGc,
-    AwaitParent,
-    Trim,
-    Expire,
-}
-
-impl Job {
-    /// The kind of background work that the job is. The other jobs must keep up with client writes,
-    /// so the scheduler never delays them.
-    pub(super) fn work(self) -> Option<Work> {
-        match self {
-            Job::Backfill => Some(Work::IndexBuild),
-            Job::Expire => Some(Work::Expiry),
-            Job::Propagate | Job::TombstoneGc | Job::AwaitParent | Job::Trim => None,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TaskId {
     pub(super) group: GroupId,
-    pub(super) feed: u64,
-    pub(super) job: Job,
+    /// The id of the consumer, or 0 for a job that serves none.
+    pub(super) consumer: u64,
+    pub(super) job: JobKind,
 }
 
 /// The requests that were derived from one read.
@@ -75,10 +50,19 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// The replicated position of a backfill in a partition that begins at `start`.
-    pub(super) fn of_backfill(feed: &Consumer, start: &Bytes) -> Progress {
+    /// The replicated checkpoint of a consumer.
+    pub(super) fn of_checkpoint(consumer: &Consumer) -> Progress {
         Progress {
-            at: feed.backfill_watermark.clone().max(start.clone()),
+            at: consumer.checkpoint.clone(),
+            logged: consumer.logged_bytes,
+            ..Default::default()
+        }
+    }
+
+    /// The replicated position of a backfill in a partition that begins at `start`.
+    pub(super) fn of_backfill(consumer: &Consumer, start: &Bytes) -> Progress {
+        Progress {
+            at: consumer.backfill_watermark.clone().max(start.clone()),
             ..Default::default()
         }
     }
@@ -132,14 +116,30 @@ impl Task {
     }
 
     /// Whether the task may start a read now.
-    pub(super) fn is_free(&self, job: Job, now_us: u64) -> bool {
-        let may_join = job == Job::Propagate
-            && self.batches.len() < BATCHES_MAX
+    pub(super) fn is_free(&self, job: JobKind, now_us: u64) -> bool {
+        let may_join = self.batches.len() < job.get().batches_max()
             && now_us >= self.read_started_at + BATCH_INTERVAL_US;
         !self.reads
             && !self.failed
             && now_us >= self.not_before
             && (self.batches.is_empty() || may_join)
+    }
+
+    /// Records the outcome of a request of the batch at index `at`. Returns whether the batch is
+    /// now complete.
+    pub(super) fn complete_request(&mut self, at: usize, outcome: RequestOutcome) -> bool {
+        let Some(batch) = self.batches.get_mut(at) else {
+            return false;
+        };
+        batch.left -= 1;
+        match outcome {
+            RequestOutcome::Done => {}
+            RequestOutcome::Pause(us) => {
+                batch.next.pause_after_us = batch.next.pause_after_us.max(us)
+            }
+            RequestOutcome::Retry => (self.failed, batch.failed) = (true, true),
+        }
+        batch.left == 0
     }
 
     /// Advances past the completed batches in read order, so that all changes before a checkpoint
@@ -194,10 +194,6 @@ pub struct ChangefeedWorker {
 }
 
 impl ChangefeedWorker {
-    pub fn is_token(token: u64) -> bool {
-        token & TOKEN != 0
-    }
-
     pub fn is_read(&self, read: u64) -> bool {
         self.reads.contains_key(&read)
     }
@@ -226,12 +222,17 @@ impl ChangefeedWorker {
 
     /// Whether a step of `work` is in flight.
     pub fn is_running(&self, work: Work) -> bool {
-        self.running.iter().any(|id| id.job.work() == Some(work))
+        self.running
+            .iter()
+            .any(|id| id.job.get().work() == Some(work))
     }
 
     /// The number of partitions with a TTL scan in progress.
     pub(super) fn active_ttl_scans(&self) -> usize {
-        let scans = self.tasks.iter().filter(|(id, _)| id.job == Job::Expire);
+        let scans = self
+            .tasks
+            .iter()
+            .filter(|(id, _)| id.job == JobKind::Expire);
         scans.filter(|(_, task)| !task.done.at.is_empty()).count()
     }
 
@@ -239,7 +240,7 @@ impl ChangefeedWorker {
     /// or `None` if none are.
     pub(super) fn behind_since_ms(&self, is_read: impl Fn(TaskId) -> bool) -> Option<u64> {
         let tasks = self.tasks.iter();
-        let behind = tasks.filter(|(id, task)| id.job == Job::Propagate && task.behind_ms > 0);
+        let behind = tasks.filter(|(id, task)| id.job == JobKind::Propagate && task.behind_ms > 0);
         behind
             .filter(|(id, _)| is_read(**id))
             .map(|(_, task)| task.behind_ms)
@@ -254,7 +255,7 @@ impl ChangefeedWorker {
     }
 
     /// Drops the tasks of all groups except `groups`, which must be sorted.
-    pub(in crate::reactor) fn retain_groups(&mut self, groups: &[GroupId]) {
+    pub fn retain_groups(&mut self, groups: &[GroupId]) {
         let tasks = self.tasks.keys();
         let others = tasks.filter(|task| groups.binary_search(&task.group).is_err());
         for task in others.copied().collect::<Vec<_>>() {
@@ -266,23 +267,28 @@ impl ChangefeedWorker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::changefeed::index::propagate::BATCHES_MAX;
 
     #[test]
     fn lag_ignores_deleted_indexes() {
         let mut worker = ChangefeedWorker::default();
-        for (feed, job, behind_ms) in [
-            (7, Job::Propagate, 0),
-            (8, Job::Propagate, 200),
-            (9, Job::Propagate, 100),
-            (8, Job::Backfill, 50),
+        for (consumer, job, behind_ms) in [
+            (7, JobKind::Propagate, 0),
+            (8, JobKind::Propagate, 200),
+            (9, JobKind::Propagate, 100),
+            (8, JobKind::Backfill, 50),
         ] {
             let group = GroupId(2);
-            let id = TaskId { group, feed, job };
+            let id = TaskId {
+                group,
+                consumer,
+                job,
+            };
             worker.task(id, 1, Progress::default).behind_ms = behind_ms;
         }
         assert_eq!(worker.behind_since_ms(|_| true), Some(100));
-        assert_eq!(worker.behind_since_ms(|id| id.feed != 9), Some(200));
-        assert_eq!(worker.behind_since_ms(|id| id.feed == 7), None);
+        assert_eq!(worker.behind_since_ms(|id| id.consumer != 9), Some(200));
+        assert_eq!(worker.behind_since_ms(|id| id.consumer == 7), None);
     }
 
     fn batch(read: u64, left: usize) -> Batch {
@@ -317,25 +323,25 @@ mod tests {
         (task.failed, task.batches[1].failed) = (true, true);
         task.advance(9, 0);
         assert!(
-            !task.is_free(Job::Propagate, u64::MAX),
+            !task.is_free(JobKind::Propagate, u64::MAX),
             "a batch is in flight"
         );
         task.batches[0].left = 0;
         task.advance(9, 0);
         assert_eq!((task.done.logged, task.ahead().logged), (1, 1));
-        assert!(task.is_free(Job::Propagate, BATCH_INTERVAL_US));
+        assert!(task.is_free(JobKind::Propagate, BATCH_INTERVAL_US));
     }
 
     #[test]
     fn slow_batch_delays_next_batch_briefly() {
         let mut task = Task::default();
         task.batches.push_back(batch(1, 1));
-        assert!(!task.is_free(Job::Propagate, BATCH_INTERVAL_US - 1));
-        assert!(task.is_free(Job::Propagate, BATCH_INTERVAL_US));
-        assert!(!task.is_free(Job::Backfill, u64::MAX));
+        assert!(!task.is_free(JobKind::Propagate, BATCH_INTERVAL_US - 1));
+        assert!(task.is_free(JobKind::Propagate, BATCH_INTERVAL_US));
+        assert!(!task.is_free(JobKind::Backfill, u64::MAX));
         task.batches
             .extend((2..=BATCHES_MAX as u64).map(|read| batch(read, 1)));
-        assert!(!task.is_free(Job::Propagate, u64::MAX));
+        assert!(!task.is_free(JobKind::Propagate, u64::MAX));
     }
 
     #[test]

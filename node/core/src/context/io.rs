@@ -10,23 +10,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api;
+pub use crate::gateway::Request;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::wire::{Change, Outcome};
 use crate::partition::ReadResult;
 use crate::partition::split::SplitInit;
 use crate::store::{Batch, KeyRange, Keyspace, LogWrite};
-
-/// A client request, on the node that received it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Request {
-    /// Identifies the request in its response.
-    pub token: u64,
-    pub caller: api::Caller,
-    pub operation: api::Operation,
-    /// The deadline, in monotonic µs.
-    pub deadline_us: u64,
-}
 
 /// A write transaction. Either all of its writes happen or none does.
 #[derive(Clone, Debug, PartialEq)]
@@ -116,6 +106,12 @@ pub enum Input {
         id: u64,
         group: GroupId,
         result: ReadResult,
+    },
+    /// The result of a request that a consumer of the change log has sent to a destination outside
+    /// the cluster, and so not through the gateway.
+    Delivered {
+        token: u64,
+        result: Result<api::Response, api::Error>,
     },
     /// The flush with this number has completed.
     Flushed(u64),

@@ -15,8 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::Reactor;
-use super::io::{Lane, Output};
 use crate::ids::{GroupId, NodeId};
 use crate::time::Now;
 use crate::wire::RaftFrame;
@@ -27,7 +25,7 @@ const DELAY_US: u64 = 5_000;
 
 /// The delayed messages, at most one per node and group.
 #[derive(Debug, Default)]
-pub(super) struct Piggyback {
+pub struct Piggyback {
     delayed: BTreeMap<(NodeId, GroupId), Delayed>,
     /// The time by which the oldest message must be sent, in monotonic µs.
     due_us: Option<u64>,
@@ -42,7 +40,7 @@ struct Delayed {
 
 /// The highest index that a replica has acknowledged, and the term in which it did so.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct AcknowledgedIndex {
+pub struct AcknowledgedIndex {
     term: u64,
     index: u64,
 }
@@ -89,45 +87,32 @@ impl Piggyback {
         self.delayed.remove(&(to, group));
     }
 
+    /// Moves delayed messages into `frames`: all of them if the oldest is due, and otherwise those
+    /// for `receivers`.
+    pub fn add_to_frames(
+        &mut self,
+        frames: &mut BTreeMap<NodeId, RaftFrame>,
+        receivers: &BTreeSet<NodeId>,
+        now: Now,
+    ) {
+        let is_due = self.due_us.is_some_and(|due_us| due_us <= now.mono_us);
+        let due = self
+            .delayed
+            .extract_if(.., |(to, _), _| is_due || receivers.contains(to));
+        for ((to, group), delayed) in due {
+            let (sent_at, echo) = delayed.lease_times;
+            let frame = frames
+                .entry(to)
+                .or_insert_with(|| RaftFrame::new(now.wall_ms));
+            frame.push(group, sent_at, echo, &delayed.message);
+        }
+        if self.delayed.is_empty() {
+            self.due_us = None;
+        }
+    }
+
     pub fn next_time(&self) -> Option<u64> {
         self.due_us
-    }
-}
-
-impl Reactor {
-    /// Adds delayed messages to the frames of this step: all of them if the oldest is due, and
-    /// otherwise those for nodes to which a frame is sent anyway.
-    pub(super) fn add_piggyback(&mut self) {
-        let Some(due_us) = self.piggyback.due_us else {
-            return;
-        };
-        let is_due = due_us <= self.now.mono_us;
-        let sends = self.out.iter().filter_map(|output| match output {
-            Output::Send {
-                to,
-                lane: Lane::Small,
-                ..
-            } => Some(*to),
-            _ => None,
-        });
-        let receivers: BTreeSet<NodeId> = sends.chain(self.frames.keys().copied()).collect();
-        let goes = |to: &NodeId| is_due || receivers.contains(to);
-        let going = self.piggyback.delayed.extract_if(.., |(to, _), _| goes(to));
-        for (
-            (to, group),
-            Delayed {
-                message,
-                lease_times,
-            },
-        ) in going
-        {
-            let frame = self.frames.entry(to);
-            let frame = frame.or_insert_with(|| RaftFrame::new(self.now.wall_ms));
-            frame.push(group, lease_times.0, lease_times.1, &message);
-        }
-        if self.piggyback.delayed.is_empty() {
-            self.piggyback.due_us = None;
-        }
     }
 }
 

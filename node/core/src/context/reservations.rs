@@ -14,8 +14,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::ids::{GroupId, ReplicaId};
-use crate::partition::command::{Command, CommandKind, ReplicaState};
-use crate::store::{Reader, RecoveredLog};
+use crate::partition::command::ReplicaState;
 
 type Range = (Bytes, Bytes);
 
@@ -30,31 +29,10 @@ fn overlap(a: &Range, b: &Range) -> bool {
 }
 
 impl RangeReservations {
-    /// Recovers the reservations of the replicas on the disk. Call it once at startup, for all
-    /// reactors.
-    ///
-    /// # Errors
-    /// Fails if the engine cannot be read, or holds state that this version cannot decode.
-    pub fn recovered(
-        store: &dyn Reader,
-        logs: &[RecoveredLog],
-    ) -> Result<RangeReservations, super::RecoverError> {
-        let mut ranges = BTreeMap::new();
-        for log in logs {
-            let first = log.entries.first().filter(|entry| entry.index == 1);
-            let command = first.and_then(|entry| Command::decode_entry(&entry.data));
-            if let Some(CommandKind::Bootstrap(state)) = command.and_then(|command| command.kind) {
-                ranges.insert(log.replica, (state.start, state.end));
-            }
-        }
-        for (replica, state) in super::recover::read_states(store)? {
-            if holds_rows(&state) {
-                ranges.insert(replica, (state.start, state.end));
-            }
-        }
-        Ok(RangeReservations {
+    pub(crate) fn new(ranges: BTreeMap<ReplicaId, Range>) -> RangeReservations {
+        RangeReservations {
             ranges: Mutex::new(ranges),
-        })
+        }
     }
 
     /// Whether no other replica holds any row in `start..end`.
@@ -104,7 +82,7 @@ impl RangeReservations {
 }
 
 /// Whether a replica holds any rows.
-pub(super) fn holds_rows(state: &ReplicaState) -> bool {
+pub fn holds_rows(state: &ReplicaState) -> bool {
     state.group() != GroupId::META && state.applied_index > 0
 }
 

@@ -4,12 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use super::Reactor;
+use super::Context;
 use crate::ids::GroupId;
 
 /// The local groups, by the periodic work that they need.
 #[derive(Debug, Default)]
-pub(super) struct TickSets {
+pub struct TickSets {
     /// The groups that are not quiesced. Raft is ticked for them in every tick.
     pub awake: BTreeSet<GroupId>,
     /// Whether the lists below must be rebuilt.
@@ -20,11 +20,11 @@ pub(super) struct TickSets {
     pub intents: Vec<GroupId>,
 }
 
-impl Reactor {
-    /// Rebuilds the lists if they are stale.
-    pub(super) fn refresh_tick_sets(&mut self) {
+impl Context {
+    /// Rebuilds the lists if they are stale. Returns whether it did.
+    pub fn refresh_tick_sets(&mut self) -> bool {
         if !std::mem::take(&mut self.tick_sets.is_stale) {
-            return;
+            return false;
         }
         let (state, sets) = (&self.view.state, &mut self.tick_sets);
         sets.with_consumers.clear();
@@ -48,8 +48,6 @@ impl Reactor {
                 sets.intents.push(*id);
             }
         }
-        self.changefeed
-            .retain_groups(&self.tick_sets.with_consumers);
-        self.refresh_led_partitions();
+        true
     }
 }

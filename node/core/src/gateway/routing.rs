@@ -1,4 +1,4 @@
-//! The gateway: accepts client requests on any node and forwards them to the partition's leader.
+//! Routes a request to the leader of its partition, and retries it until its deadline.
 //!
 //! ```text
 //!   Request ─► route of the row ─► Forward to the presumed leader ─► response ─► client
@@ -19,10 +19,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::io::Request;
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
-use crate::api::{Error, Operation, Response};
+use crate::api::{Caller, Error, Operation, Response};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::GroupRecord;
@@ -37,8 +36,29 @@ const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
 const BACK_OFF_US: u64 = 10_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
 
+/// A request for a partition, on the node that received it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Request {
+    /// Identifies the request in its response.
+    pub token: u64,
+    pub caller: Caller,
+    pub operation: Operation,
+    /// The deadline, in monotonic µs.
+    pub deadline_us: u64,
+}
+
+/// The component that started a request, and gets its response. Each has its own tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requester {
+    /// A front end, through the runtime.
+    Client,
+    Changefeed,
+    Coordinator,
+}
+
 #[derive(Debug)]
 struct Pending {
+    requester: Requester,
     token: u64,
     forward: Forward,
     deadline_us: u64,
@@ -69,6 +89,7 @@ struct Pending {
 pub enum GatewayAction {
     Forward(NodeId, Forward),
     Reply {
+        requester: Requester,
         token: u64,
         result: Result<Response, Error>,
     },
@@ -86,6 +107,8 @@ pub struct Gateway {
     /// Routes that partitions have reported and that the view does not have yet.
     routes: RouteCache,
     clocks: PartitionClocks,
+    /// The last sequence number of the attempts that were sent to each node.
+    sequences: BTreeMap<NodeId, u64>,
 }
 
 impl Gateway {
@@ -112,6 +135,7 @@ impl Gateway {
     pub fn start(
         &mut self,
         id: RequestId,
+        requester: Requester,
         request: Request,
         expires: Option<HlcTimestamp>,
         reply_reactor: u32,
@@ -127,6 +151,7 @@ impl Gateway {
         } = request;
         if self.pending.len() >= REQUESTS_MAX {
             return actions.push(GatewayAction::Reply {
+                requester,
                 token,
                 result: Err(Error::Throttled(
                     "too many requests are in progress on this node".into(),
@@ -144,6 +169,7 @@ impl Gateway {
         self.pending.insert(
             id,
             Pending {
+                requester,
                 token,
                 forward,
                 deadline_us,
@@ -244,16 +270,24 @@ impl Gateway {
         actions.push(GatewayAction::Forward(target, forward));
     }
 
-    /// Forgets the requests with these tokens. They get no response and no further attempts. An
-    /// attempt that has been sent may still be applied.
+    /// Forgets the client requests with these tokens. They get no response and no further attempts.
+    /// An attempt that has been sent may still be applied.
     pub fn cancel(&mut self, tokens: &BTreeSet<u64>) {
         self.pending.retain(|id, pending| {
-            let is_cancelled = tokens.contains(&pending.token);
+            let is_cancelled =
+                pending.requester == Requester::Client && tokens.contains(&pending.token);
             if is_cancelled {
                 self.timers.remove(&(pending.until, *id));
             }
             !is_cancelled
         });
+    }
+
+    /// Numbers an attempt that is sent to another node, which can then detect a duplicated frame.
+    pub fn next_sequence(&mut self, to: NodeId) -> u64 {
+        let sequence = self.sequences.entry(to).or_default();
+        *sequence += 1;
+        *sequence
     }
 
     /// Called when the metadata view has changed.
@@ -304,13 +338,13 @@ impl Gateway {
             }
             return self.complete(id, Ok(answer), actions);
         }
-        let refusal = reply.rejection.and_then(|r| Rejection::try_from(r).ok());
+        let rejection = reply.rejection.and_then(|r| Rejection::try_from(r).ok());
         // A later attempt is in flight and may still succeed. Only a rejection that the partition
         // has made permanent counts then, as it does for every attempt but the first.
         let is_late = reply.attempt.saturating_add(1) < pending.sent;
         let is_final = reply.attempt > 0
             && matches!(
-                refusal,
+                rejection,
                 Some(
                     Rejection::ConditionFailed
                         | Rejection::Validation
@@ -325,7 +359,7 @@ impl Gateway {
             let (group, time) = (GroupId(reply.group), HlcTimestamp(reply.time));
             return self.on_clock_skew(id, group, time, view, now, actions);
         }
-        match refusal {
+        match rejection {
             Some(Rejection::ConditionFailed) => self.complete(
                 id,
                 Err(Error::ConditionFailed { item: reply.item }),
@@ -462,6 +496,7 @@ impl Gateway {
         if let Some(pending) = self.pending.remove(&id) {
             self.timers.remove(&(pending.until, id));
             actions.push(GatewayAction::Reply {
+                requester: pending.requester,
                 token: pending.token,
                 result,
             });
@@ -504,6 +539,7 @@ mod tests {
     /// A gateway with one request that has had `sent` attempts, the last to node 2.
     fn gateway(sent: u32) -> Gateway {
         let pending = Pending {
+            requester: Requester::Client,
             token: 9,
             forward: Forward {
                 id: ID,
@@ -526,11 +562,11 @@ mod tests {
         gateway
     }
 
-    fn responses_after(gateway: &mut Gateway, attempt: u32, refusal: Rejection) -> usize {
+    fn responses_after(gateway: &mut Gateway, attempt: u32, rejection: Rejection) -> usize {
         let reply = ForwardResponse {
             id: ID,
             attempt,
-            rejection: Some(refusal as i32),
+            rejection: Some(rejection as i32),
             ..Default::default()
         };
         let mut actions = Vec::new();
@@ -546,7 +582,7 @@ mod tests {
 
     #[test]
     fn ignores_late_rejection_of_first_attempt() {
-        for refusal in [
+        for rejection in [
             Rejection::ConditionFailed,
             Rejection::Validation,
             Rejection::Throttled,
@@ -554,7 +590,11 @@ mod tests {
             Rejection::NotLeader,
         ] {
             let mut gateway = gateway(2);
-            assert_eq!(responses_after(&mut gateway, 0, refusal), 0, "{refusal:?}");
+            assert_eq!(
+                responses_after(&mut gateway, 0, rejection),
+                0,
+                "{rejection:?}"
+            );
             assert_eq!(
                 gateway.pending[&ID].target,
                 Some(NodeId(2)),
@@ -624,7 +664,16 @@ mod tests {
             deadline_us: now.mono_us + 4_000_000,
         };
         let mut actions = Vec::new();
-        gateway.start(ID, request, expires, 0, &view(), now, &mut actions);
+        gateway.start(
+            ID,
+            Requester::Client,
+            request,
+            expires,
+            0,
+            &view(),
+            now,
+            &mut actions,
+        );
         deadline(&actions)
     }
 
@@ -640,7 +689,7 @@ mod tests {
     /// Makes the partition reject the last attempt and report its time, unless `time_ms` is 0.
     fn reject(
         gateway: &mut Gateway,
-        refusal: Rejection,
+        rejection: Rejection,
         time_ms: u64,
         now: Now,
     ) -> Vec<GatewayAction> {
@@ -648,7 +697,7 @@ mod tests {
             id: ID,
             group: 5,
             attempt: gateway.pending[&ID].sent - 1,
-            rejection: Some(refusal as i32),
+            rejection: Some(rejection as i32),
             time: HlcTimestamp::from_wall(time_ms).0,
             ..Default::default()
         };
@@ -781,6 +830,7 @@ mod tests {
         assert!(matches!(
             actions[..],
             [GatewayAction::Reply {
+                requester: Requester::Client,
                 token: 9,
                 result: Ok(_)
             }]
@@ -834,7 +884,16 @@ mod tests {
                 deadline_us: 4_000_000,
             };
             let (mut gateway, mut actions) = (Gateway::default(), Vec::new());
-            gateway.start(ID, request, None, 0, &view, now(0, 0), &mut actions);
+            gateway.start(
+                ID,
+                Requester::Client,
+                request,
+                None,
+                0,
+                &view,
+                now(0, 0),
+                &mut actions,
+            );
             actions.len()
         };
         assert_eq!((ends(5), ends(6)), (1, 0));

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::MetaState;
 use super::records::{KeyAttribute, Node, NodeState};
 use super::wire::{Change, MetaRequest, Outcome, TableName};
-use crate::wire::RequestId;
+use crate::ids::RequestId;
 
 /// Returns a cluster with one node, in which tables start with one partition.
 pub fn single_node_cluster() -> MetaState {

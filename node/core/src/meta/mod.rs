@@ -6,6 +6,7 @@
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
 //!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
 //! - [`capacity`] limits the number of replicas per node.
+//! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
 //! - [`view`] is the immutable snapshot that routing uses.
 //! - [`shared`] is the map that lets revisions share their records.
@@ -23,6 +24,7 @@ pub mod state;
 pub mod table_settings;
 mod topology;
 pub mod view;
+pub mod voters;
 pub mod watch;
 pub mod wire;
 

@@ -472,7 +472,7 @@ impl GroupRecord {
 #[derive(Clone, PartialEq, Message)]
 pub struct Reply {
     #[prost(message, required, tag = "1")]
-    pub id: crate::wire::RequestId,
+    pub id: crate::ids::RequestId,
     #[prost(bytes = "bytes", tag = "2")]
     pub outcome: Bytes,
 }
@@ -566,3 +566,8 @@ impl Record {
         }))
     }
 }
+
+/// The account of the table of transaction records. No client request can name it.
+pub const TRANSACTIONS_ACCOUNT: &str = "\u{1}ringkv";
+/// The name of the table of transaction records. No client request can name it.
+pub const TRANSACTIONS_TABLE: &str = "\u{1}transactions";

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kv_model::encoding::key::RowKey;
+use kv_model::encoding::key::collection_start;
 use kv_ring::{Token, initial_placement_token};
 
 use super::records::{GroupRecord, Member, Record, Split, TableState};
@@ -19,8 +19,6 @@ use crate::ids::{GroupId, ReplicaId};
 
 /// The maximum number of partitions of one table or index.
 const PARTITIONS_MAX: usize = 100_000;
-/// The length of the table id and token that precede the partition key in a row key, in bytes.
-const TOKEN_END: usize = 24;
 
 impl GroupRecord {
     /// Returns the pending split, unless the group's epoch has changed since it was planned.
@@ -41,15 +39,6 @@ impl BeginSplit {
             self.placement_token = Bytes::copy_from_slice(&position.0.to_be_bytes());
         }
         self
-    }
-}
-
-/// Returns the first row of the item collection that contains `row`. An incomplete row key lies
-/// between collections and is returned unchanged.
-pub fn collection_start(row: &[u8]) -> &[u8] {
-    match RowKey::parse(row) {
-        Ok(key) => &row[..TOKEN_END + key.partition_key.len()],
-        Err(_) => row,
     }
 }
 
@@ -246,9 +235,9 @@ mod tests {
     use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key};
 
     use super::*;
+    use crate::ids::RequestId;
     use crate::meta::records::{Role, Table};
     use crate::meta::wire::{ApplyReports, Change, MetaRequest};
-    use crate::wire::RequestId;
 
     fn state() -> MetaState {
         let mut state = MetaState::default();

@@ -22,9 +22,9 @@ use super::wire::{
     Change, CreateTable, MetaRejection, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
     UpdateTable,
 };
+use crate::ids::RequestId;
 use crate::ids::{GroupId, NodeId};
 use crate::version::{self, Feature};
-use crate::wire::RequestId;
 
 /// The number of responses that are kept for retried requests.
 const REPLIES_MAX: usize = 1024;
@@ -74,7 +74,7 @@ impl MetaState {
         replication_factor: u32,
         partitions_per_table: u32,
     ) -> MetaState {
-        let voters = crate::scheduler::voters::voters(nodes.iter(), &[], |_| true);
+        let voters = super::voters::voters(nodes.iter(), &[], |_| true);
         let mut state = MetaState::default();
         let next_node = nodes.iter().map(|n| n.id).max().unwrap_or(0) + 1;
         let members: Vec<Member> = voters
@@ -569,7 +569,7 @@ impl Edit<'_> {
         self.create_keyspace(&mut cluster, id, partitions)?;
         let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
         // Transactions on existing tables must keep working at the limit.
-        if new.table.account != crate::transactions::ACCOUNT {
+        if new.table.account != super::records::TRANSACTIONS_ACCOUNT {
             self.state
                 .check_new_partitions(self.state.cluster.next_group)?;
         }

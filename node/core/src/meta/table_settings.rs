@@ -533,7 +533,7 @@ mod tests {
                 ..Default::default()
             };
             let request = MetaRequest {
-                id: crate::wire::RequestId { origin: 1, number },
+                id: crate::ids::RequestId { origin: 1, number },
                 change: Some(Change::UpdateTable(change)),
                 ..Default::default()
             };

@@ -768,6 +768,9 @@ mod tests {
     #[cfg(feature = "next")]
     #[test]
     fn writes_new_fields_only_after_the_version_is_raised() {
+        use crate::ids::RequestId;
+        use crate::meta::wire::MetaRequest;
+
         let mut state = cluster(1);
         register(&mut state, 1, 1, 2);
         let signed = |state: &mut MetaState, number| {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::records::{GroupRecord, Index, Node, NodeState, TableState};
 use super::state::MetaState;
 use crate::ids::{GroupId, NodeId};
-use crate::read_delegate::ReadDelegate;
+use crate::lease_read::ReadDelegate;
 use crate::version::Feature;
 
 /// The routing information of a partition.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::records::{Index, KeyAttribute, Stream, TtlSettings};
 use super::table_settings::TableSettingsChange;
-use crate::wire::RequestId;
+use crate::ids::RequestId;
 
 /// A command for the metadata group.
 #[derive(Clone, PartialEq, prost::Oneof)]

@@ -3,8 +3,10 @@
 //! [`meta::watch`](crate::meta::watch) defines the protocol. This module decides when to send a
 //! request, and to which node.
 
-use super::Reactor;
-use super::io::Lane;
+use super::MetadataClient;
+use super::requests::has_live_metadata_replica;
+use crate::context::Context;
+use crate::context::io::Lane;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::watch::{Download, Received};
 use crate::meta::wire::MetaEvents;
@@ -25,51 +27,63 @@ pub(super) struct Watch {
     asked_at_us: u64,
 }
 
-impl Reactor {
-    pub(super) fn on_meta_events(&mut self, from: NodeId, events: MetaEvents) {
+impl MetadataClient {
+    /// Handles a page of the watch. Unless the page is ignored, the caller must publish a complete
+    /// state and then call [`Self::request_next_page`].
+    pub fn on_events(&mut self, cx: &mut Context, events: &MetaEvents) -> Received {
         if events.leader > 0 {
-            self.meta_hint = Some(NodeId(events.leader));
+            self.leader_hint = Some(NodeId(events.leader));
         }
-        if self.has_live_metadata_replica() || self.config.reactor != 0 {
-            return;
+        if has_live_metadata_replica(cx) || cx.config.reactor != 0 {
+            return Received::Ignored;
         }
-        match self.watch.download.receive(&self.view.state, &events) {
-            Received::Ignored => return,
-            Received::Partial if events.snapshot => self.counts.meta_snapshot_pages += 1,
-            Received::Partial => self.counts.meta_history_pages += 1,
-            Received::Complete(state) => self.publish(*state),
+        let received = self.watch.download.receive(&cx.view.state, events);
+        match received {
+            Received::Partial if events.snapshot => cx.counts.meta_snapshot_pages += 1,
+            Received::Partial => cx.counts.meta_history_pages += 1,
+            Received::Ignored | Received::Complete(_) => {}
         }
-        self.watch.source = Some((from, self.now.mono_us));
-        if self.view.revision() < events.latest {
-            self.request_events(from);
+        received
+    }
+
+    /// Asks the sender of a page for the next one, if the view is still behind.
+    pub fn request_next_page(&mut self, cx: &mut Context, from: NodeId, events: &MetaEvents) {
+        self.watch.source = Some((from, cx.now.mono_us));
+        if cx.view.revision() < events.latest {
+            self.request_events(cx, from);
         }
     }
 
-    pub(super) fn tick_watch(&mut self) {
-        let now_us = self.now.mono_us;
+    pub fn tick_watch(&mut self, cx: &mut Context) {
+        let now_us = cx.now.mono_us;
         if let Some((source, heard_us)) = self.watch.source
             && self.watch.download.is_active()
             && now_us < heard_us + SOURCE_SILENT_US
         {
             if now_us >= self.watch.asked_at_us + PAGE_RETRY_US {
-                self.request_events(source);
+                self.request_events(cx, source);
             }
             return;
         }
-        let turn = match self.ticks % WATCH_TICKS {
-            1 => self.ticks / WATCH_TICKS,
-            _ if !self.view.state.is_loaded() => self.ticks,
+        let turn = match cx.ticks % WATCH_TICKS {
+            1 => cx.ticks / WATCH_TICKS,
+            _ if !cx.view.state.is_loaded() => cx.ticks,
             _ => return,
         };
-        let target = self.meta_target(turn as u32);
-        if let Some(to) = target.filter(|to| *to != self.config.node) {
-            self.request_events(to);
+        let target = self.target(cx, turn as u32);
+        if let Some(to) = target.filter(|to| *to != cx.config.node) {
+            self.request_events(cx, to);
         }
     }
 
-    fn request_events(&mut self, to: NodeId) {
-        self.watch.asked_at_us = self.now.mono_us;
-        let request = PeerMessage::MetaWatch(self.watch.download.request(&self.view.state));
-        self.send(to, Target::Group(GroupId::META), Lane::Small, request);
+    fn request_events(&mut self, cx: &mut Context, to: NodeId) {
+        self.watch.asked_at_us = cx.now.mono_us;
+        let request = PeerMessage::MetaWatch(self.watch.download.request(&cx.view.state));
+        cx.send(to, Target::Group(GroupId::META), Lane::Small, request);
+    }
+
+    /// Ends the watch, because views come from the local replica.
+    pub fn stop_watch(&mut self) {
+        self.watch = Watch::default();
     }
 }

@@ -309,7 +309,7 @@ impl Metadata {
         };
         let before = self.state.revision();
         for entry in entries {
-            if !crate::scheduler::membership::apply(&mut self.replica, group, entry) {
+            if !crate::partition::membership::apply(&mut self.replica, group, entry) {
                 self.apply_entry(entry, batch, now, sends);
             }
             self.replica.applied_index = entry.index;

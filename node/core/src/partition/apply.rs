@@ -36,7 +36,7 @@ impl Partition {
     pub fn apply(&mut self, group: &mut RaftGroup, entries: &[Entry], fx: &mut Effects) {
         let Some(last) = entries.last() else { return };
         for entry in entries {
-            if !crate::scheduler::membership::apply(&mut self.state, group, entry) {
+            if !super::membership::apply(&mut self.state, group, entry) {
                 self.apply_entry(group, entry, fx);
             }
             self.state.applied_index = entry.index;

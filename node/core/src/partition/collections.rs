@@ -14,8 +14,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::meta::splits::collection_start;
+use kv_model::encoding::key::collection_start;
 
 /// The size in bytes at which a collection may no longer grow.
 pub const BYTES_MAX: u64 = 10 << 30;

@@ -18,7 +18,7 @@ use crate::time::HlcTimestamp;
 use crate::wire::RequestId;
 
 /// The number of IDs at which a leader throttles writes until some are evicted.
-const IDS_MAX: usize = 400_000;
+pub const IDS_MAX: usize = 400_000;
 /// The size of the table, in bytes, at which a leader throttles writes.
 const BYTES_MAX: usize = 64 << 20;
 /// The estimated memory overhead per ID, in bytes.

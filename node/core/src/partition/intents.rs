@@ -35,8 +35,23 @@ use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
 use crate::store::{Batch, Keyspace};
 use crate::time::{HlcTimestamp, Now};
-use crate::transactions::record::AttemptStatus;
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
+
+/// How long an attempt may take to commit, in milliseconds. If its coordinator fails, its items
+/// stay locked for about this long.
+pub const ATTEMPT_TIMEOUT_MS: u64 = 5_000;
+
+/// The status of an attempt according to its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AttemptStatus {
+    Committed,
+    /// The attempt can never commit.
+    Aborted,
+    /// The attempt may still commit.
+    Pending,
+    /// The record could not be read.
+    Unknown,
+}
 
 /// The number of intents at which a leader throttles new prepares.
 const INTENTS_MAX: usize = 20_000;

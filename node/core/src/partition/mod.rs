@@ -16,6 +16,7 @@
 //! | [`intents`] | Stores and resolves the write intents of transactions. |
 //! | [`latch`] | Serializes writes to one row. |
 //! | `logging` | Decides how much of a write goes into the change log. |
+//! | [`membership`] | Applies membership changes to a replica's state. |
 //! | `reads` | Serves eventual reads, lease reads and ReadIndex reads. |
 //! | `responses` | Builds error responses. |
 //! | [`dedup`] | Deduplicates retried requests. |
@@ -74,6 +75,7 @@ pub mod evaluate;
 pub mod intents;
 pub mod latch;
 mod logging;
+pub mod membership;
 mod reads;
 mod responses;
 pub mod split;

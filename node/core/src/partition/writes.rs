@@ -11,6 +11,7 @@ use prost::Message;
 
 use super::command::{Command, CommandKind, Outcome, RowChange, RowWrite};
 use super::counts::Count;
+use super::intents::ATTEMPT_TIMEOUT_MS;
 use super::intents::{Intent, PrepareRow};
 use super::latch::Acquired;
 use super::logging::Needed;
@@ -26,7 +27,6 @@ use crate::api::{
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
 use crate::time::{HlcTimestamp, Now};
-use crate::transactions::ATTEMPT_TIMEOUT_MS;
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 /// Returns whether the request deletes an item whose TTL has expired.

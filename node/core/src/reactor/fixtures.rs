@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{Config, IndexPhases};
+use super::{Config, Tuning};
 use crate::ids::NodeId;
 use crate::version;
+
+pub const FLUSH_LOG_BYTES: usize = 1 << 20;
 
 pub fn config() -> Config {
     Config {
@@ -16,19 +18,12 @@ pub fn config() -> Config {
         nonce: 1,
         version: version::FIRST,
         replicas_max: 0,
-        meta_page_bytes: crate::meta::watch::PAGE_BYTES,
         seeds: Vec::new(),
-        flush_log_bytes: 1 << 20,
         buffer_scale: 1,
-        ttl_interval_us: 0,
-        tombstone_ms: 0,
-        stream_ms: 0,
-        backfill_page_bytes: 0,
-        index_phases: IndexPhases::default(),
-        hot_requests: 0,
-        dedup_entries_max: 0,
-        balance_delay_us: 0,
-        low_space_backoff_us: 0,
+        tuning: Tuning {
+            flush_log_bytes: FLUSH_LOG_BYTES,
+            ..Tuning::default()
+        },
         reservations: Arc::default(),
         snapshot_bandwidth: Arc::default(),
     }

@@ -1,65 +1,118 @@
-//! Connects a reactor's background work to its [scheduler](crate::admission::background).
+//! The periodic work of a reactor, and the share of time that its background work may use.
 
 use super::Reactor;
 use crate::admission::background::Work;
-use crate::scheduler::plan;
+use crate::meta_client::requests::has_live_metadata_replica;
+use crate::replica::heartbeats::tick_groups;
+use crate::replica::membership::drive_members;
+use crate::replica::metadata::{expire_metadata_state, run_control_loops};
+use crate::replica::split::parent::drive_splits;
+use crate::reporting::reports::report_pending_tables;
+use crate::time::TICK_US;
+
+/// Ticks between attempts to transfer leadership away from a node that is low on disk space.
+const LOW_SPACE_TRANSFER_TICKS: u64 = 300;
+/// Ticks between a reactor's reports to the metadata leader.
+const REPORT_TICKS: u64 = 10;
 
 impl Reactor {
-    /// The percentage of time that each kind of background work may currently use.
-    pub fn background_share_percent(&self) -> u32 {
-        self.background.share_percent()
+    /// Runs the periodic work. The groups that it marks dirty are driven later in the same step.
+    pub(super) fn on_tick(&mut self) {
+        // An early tick would shorten the election timeouts that leases depend on.
+        if self.cx.now.mono_us < self.last_tick + TICK_US && self.cx.ticks > 0 {
+            return;
+        }
+        // This measures how late the tick is, and sets the share for the work below.
+        self.tick_background(self.cx.now.mono_us.saturating_sub(self.last_tick + TICK_US));
+        self.last_tick = self.cx.now.mono_us;
+        self.cx.ticks += 1;
+        // Heartbeats precede other messages, and the work below sees role changes.
+        tick_groups(&mut self.cx);
+        // Transfer leadership only occasionally for low disk space. If all disks are full, it would
+        // otherwise circulate forever.
+        let is_full = self.cx.admission.reject_writes
+            && self.cx.ticks.is_multiple_of(LOW_SPACE_TRANSFER_TICKS);
+        self.cx.compare_clocks();
+        if self.cx.admission.clock_ahead || self.cx.is_shutting_down || is_full {
+            self.cx.transfer_all_leaders();
+        }
+        if self.lifecycle.end_deferral(&self.cx) {
+            self.reapply_view();
+        }
+        self.tick_meta();
+        // Applying a view makes the tick sets stale, and the work below reads them.
+        if self.cx.refresh_tick_sets() {
+            self.changefeed
+                .retain_groups(&self.cx.tick_sets.with_consumers);
+            self.reporter.refresh_led_partitions(&self.cx);
+        }
+        self.changefeed.tick(&mut self.cx);
+        self.coordinator.tick(&mut self.cx);
+        self.cx.expire_dedup_entries();
+        drive_members(&mut self.cx);
+        drive_splits(&mut self.cx);
+        self.reporter.tick_sizes(&mut self.cx);
+        self.reporter
+            .tick_heat(&mut self.cx, &self.snapshots, &self.meta_client);
+        self.follower_leases.tick(&mut self.cx);
+        self.snapshots.tick(&mut self.cx);
+        self.flush
+            .maybe_flush(&mut self.cx, self.lifecycle.waits_for_flush());
+    }
+
+    /// Runs the metadata client, the metadata leader's control loops and the reports.
+    fn tick_meta(&mut self) {
+        self.meta_client.retry_requests(&mut self.cx);
+        // Reactor 0 hosts the node's metadata replica, or watches the metadata in its place.
+        if self.cx.config.reactor == 0 {
+            expire_metadata_state(&mut self.cx);
+            if has_live_metadata_replica(&self.cx) {
+                self.meta_client.stop_watch();
+                run_control_loops(&mut self.cx);
+            } else {
+                self.meta_client.tick_watch(&mut self.cx);
+            }
+            self.meta_client.register(&mut self.cx);
+        }
+        report_pending_tables(&mut self.cx, &self.meta_client);
+        if self.cx.ticks % REPORT_TICKS == 1 {
+            self.lifecycle.expire_replica_tombstones(&mut self.cx);
+            self.reporter
+                .report(&mut self.cx, &self.snapshots, &self.meta_client);
+        }
     }
 
     /// Charges the work that was in flight since the previous step of the reactor.
     pub(super) fn charge_background(&mut self) {
-        self.background
-            .advance(self.now.mono_us, |work| match work {
+        self.cx
+            .background
+            .advance(self.cx.now.mono_us, |work| match work {
                 Work::IndexBuild | Work::Expiry => {
                     100 * u32::from(self.changefeed.is_running(work))
                 }
-                Work::Rebalance => self.senders.busy_percent(),
+                Work::Rebalance => self.snapshots.senders.busy_percent(),
             });
-        self.pause_moves();
+        self.snapshots.pause_moves(&self.cx);
     }
 
     /// Adjusts the share of background work. `delay_us` is how late this tick is.
-    pub(super) fn tick_background(&mut self, delay_us: u64) {
-        let settings = self.view.state.cluster.settings.as_ref();
+    fn tick_background(&mut self, delay_us: u64) {
+        let settings = self.cx.view.state.cluster.settings.as_ref();
         let guaranteed = settings.map_or(0, |settings| settings.background_share_percent);
         // Followers count too, because they serve eventually consistent reads.
         let has_served_reads = || {
             let delegates = self
+                .cx
                 .replicas
                 .keys()
-                .filter_map(|id| self.view.read_delegate(*id));
+                .filter_map(|id| self.cx.view.read_delegate(*id));
             delegates
                 .filter(|delegate| delegate.meter.take_served())
                 .count()
                 > 0
         };
-        self.background.tick(delay_us, guaranteed, has_served_reads);
-    }
-
-    /// Resumes the snapshots that wait for the scheduler or for the node's bandwidth limit.
-    pub(super) fn throttle_moves(&mut self) {
-        let state = &self.view.state;
-        let sends = self.senders.is_limited();
-        self.repairs =
-            sends && plan::in_progress(state).any(|group| plan::needs_repair(state, group));
-        let settings = state.cluster.settings.as_ref();
-        let limit = settings.map_or(0, |settings| settings.move_bytes_per_second);
-        let (reactor, reactors) = (self.config.reactor, self.config.reactors);
-        let part = self
-            .config
-            .snapshot_bandwidth
-            .part(limit, reactor, reactors, sends);
-        self.pause_moves();
-        self.senders.throttle(part, self.now, &mut self.out);
-    }
-
-    /// Moves never pause while a partition is under-replicated, because its data is at risk.
-    fn pause_moves(&mut self) {
-        let is_admitted = self.repairs || self.background.admits(Work::Rebalance);
-        self.senders.set_paused(!is_admitted);
+        self.cx
+            .background
+            .tick(delay_us, guaranteed, has_served_reads);
     }
 }

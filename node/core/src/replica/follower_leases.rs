@@ -12,8 +12,9 @@
 
 use std::collections::BTreeMap;
 
-use super::Reactor;
-use super::io::Lane;
+use crate::changefeed::ChangefeedWorker;
+use crate::context::Context;
+use crate::context::io::Lane;
 use crate::ids::{GroupId, NodeId};
 use crate::time::TICK_US;
 use crate::wire::{FollowerLeaseGrant, FollowerLeaseRequest, PeerMessage, Target};
@@ -29,7 +30,9 @@ const HOT_DIVISOR: f64 = 10.0;
 
 /// The local followers that receive many strong reads.
 #[derive(Debug, Default)]
-pub(super) struct LeaseCandidates(BTreeMap<GroupId, LeaseCandidate>);
+pub struct FollowerLeases {
+    candidates: BTreeMap<GroupId, LeaseCandidate>,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct LeaseCandidate {
@@ -38,90 +41,96 @@ struct LeaseCandidate {
     index: u64,
 }
 
-impl Reactor {
-    pub(super) fn tick_follower_leases(&mut self) {
-        if self.ticks.is_multiple_of(SAMPLE_TICKS) {
-            self.sample_strong_reads();
+impl FollowerLeases {
+    pub fn tick(&mut self, cx: &mut Context) {
+        if cx.ticks.is_multiple_of(SAMPLE_TICKS) {
+            self.sample_strong_reads(cx);
         }
-        let ids: Vec<GroupId> = self.lease_candidates.0.keys().copied().collect();
+        let ids: Vec<GroupId> = self.candidates.keys().copied().collect();
         for id in ids {
-            if let Some((leader, borrow)) = self.lease_request(id) {
-                self.send(
+            if let Some((leader, request)) = self.lease_request(cx, id) {
+                cx.send(
                     leader,
                     Target::Group(id),
                     Lane::Small,
-                    PeerMessage::FollowerLeaseRequest(borrow),
+                    PeerMessage::FollowerLeaseRequest(request),
                 );
             }
         }
     }
 
-    fn sample_strong_reads(&mut self) {
-        let threshold = self.hot_requests() / HOT_DIVISOR * (SAMPLE_TICKS * TICK_US) as f64 / 1e6;
-        let known = std::mem::take(&mut self.lease_candidates.0);
-        for (id, replica) in &self.replicas {
-            let delegate = self.view.read_delegate(*id);
+    fn sample_strong_reads(&mut self, cx: &mut Context) {
+        let hot_requests = f64::from(cx.config.tuning.hot_requests);
+        let threshold = hot_requests / HOT_DIVISOR * (SAMPLE_TICKS * TICK_US) as f64 / 1e6;
+        let known = std::mem::take(&mut self.candidates);
+        for (id, replica) in &cx.replicas {
+            let delegate = cx.view.read_delegate(*id);
             let asked = delegate.map_or(0, |delegate| delegate.take_strong_reads());
             if asked as f64 >= threshold && !replica.group.is_leader() {
                 let mut candidate = known.get(id).copied().unwrap_or_default();
                 candidate.busy_samples = BUSY_SAMPLES_MIN.min(candidate.busy_samples + 1);
-                self.lease_candidates.0.insert(*id, candidate);
+                self.candidates.insert(*id, candidate);
             }
         }
     }
 
     /// The lease request that a follower should send now, if any. It includes the reads served
     /// since the last tick, because they still count as load of the partition.
-    fn lease_request(&mut self, id: GroupId) -> Option<(NodeId, FollowerLeaseRequest)> {
-        let replica = self.replicas.get_mut(&id);
+    fn lease_request(
+        &mut self,
+        cx: &mut Context,
+        id: GroupId,
+    ) -> Option<(NodeId, FollowerLeaseRequest)> {
+        let replica = cx.replicas.get_mut(&id);
         let replica = replica.filter(|replica| !replica.group.is_leader())?;
-        let candidate = self.lease_candidates.0.get_mut(&id)?;
-        let served = self.view.read_delegate(id)?.meter.take_reads();
+        let candidate = self.candidates.get_mut(&id)?;
+        let served = cx.view.read_delegate(id)?.meter.take_reads();
         let index = replica.group.last_index();
         let is_still = std::mem::replace(&mut candidate.index, index) == index;
         let is_wanted =
-            candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !self.is_shutting_down;
+            candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !cx.is_shutting_down;
         // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {
             return None;
         }
-        let (leader, borrow) = replica.group.request_follower_lease(self.now)?;
+        let (leader, request) = replica.group.request_follower_lease(cx.now)?;
         let served = Some(served);
-        Some((leader, FollowerLeaseRequest { served, ..borrow }))
+        Some((leader, FollowerLeaseRequest { served, ..request }))
     }
+}
 
-    pub(super) fn on_lease_request(&mut self, from: NodeId, borrow: &FollowerLeaseRequest) {
-        let id = GroupId(borrow.group);
-        let Some(replica) = self.replicas.get_mut(&id) else {
-            return;
-        };
-        let Some(partition) = replica.partition().filter(|p| p.is_serving()) else {
-            return;
-        };
-        if let Some((delegate, served)) = self.view.read_delegate(id).zip(borrow.served.as_ref()) {
-            delegate.meter.add_reads(served);
-        }
-        let lease_until = partition.lease_until(&replica.group);
-        if let Some(loan) = replica
-            .group
-            .grant_follower_lease(borrow, lease_until, self.now)
-        {
-            self.counts.follower_leases += 1;
-            self.send(
-                from,
-                Target::Group(id),
-                Lane::Small,
-                PeerMessage::FollowerLeaseGrant(loan),
-            );
-        }
+pub fn on_lease_request(cx: &mut Context, from: NodeId, request: &FollowerLeaseRequest) {
+    let id = GroupId(request.group);
+    let Some(replica) = cx.replicas.get_mut(&id) else {
+        return;
+    };
+    let Some(partition) = replica.partition().filter(|p| p.is_serving()) else {
+        return;
+    };
+    if let Some((delegate, served)) = cx.view.read_delegate(id).zip(request.served.as_ref()) {
+        delegate.meter.add_reads(served);
     }
+    let lease_until = partition.lease_until(&replica.group);
+    if let Some(grant) = replica
+        .group
+        .grant_follower_lease(request, lease_until, cx.now)
+    {
+        cx.counts.follower_leases += 1;
+        cx.send(
+            from,
+            Target::Group(id),
+            Lane::Small,
+            PeerMessage::FollowerLeaseGrant(grant),
+        );
+    }
+}
 
-    pub(super) fn on_lease_grant(&mut self, loan: &FollowerLeaseGrant) {
-        let id = GroupId(loan.group);
-        if let Some(replica) = self.replicas.get_mut(&id) {
-            replica.group.accept_follower_lease(loan);
-            self.publish_read_delegate(id);
-        }
+pub fn on_lease_grant(cx: &mut Context, changefeed: &ChangefeedWorker, grant: &FollowerLeaseGrant) {
+    let id = GroupId(grant.group);
+    if let Some(replica) = cx.replicas.get_mut(&id) {
+        replica.group.accept_follower_lease(grant);
+        let has_index_lag = changefeed.has_index_lag(cx, id);
+        cx.publish_read_delegate(id, has_index_lag);
     }
 }
 
@@ -132,11 +141,11 @@ mod tests {
     use super::*;
     use crate::consensus::GroupLog;
     use crate::consensus::group::follower_leases::FOLLOWER_LEASE_US;
+    use crate::context::replicas::StateMachine;
     use crate::ids::ReplicaId;
     use crate::partition::Partition;
     use crate::partition::command::ReplicaState;
-    use crate::reactor::fixtures;
-    use crate::reactor::ready::StateMachine;
+    use crate::reactor::{Reactor, fixtures};
     use crate::store::memory::MemoryStore;
     use crate::time::Now;
     use crate::wire::RaftMessage;
@@ -152,9 +161,13 @@ mod tests {
             ..Default::default()
         };
         let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
-        let places = (1..=2).map(|n| (ReplicaId(n), NodeId(n))).collect();
+        let locations = (1..=2).map(|n| (ReplicaId(n), NodeId(n))).collect();
         let machine = StateMachine::Partition(Box::new(Partition::new(ReplicaState::default())));
-        assert!(reactor.add_replica(GROUP, ReplicaId(1), log, places, false, machine));
+        assert!(
+            reactor
+                .cx
+                .add_replica(GROUP, ReplicaId(1), log, locations, false, machine)
+        );
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgHeartbeat);
         (message.from, message.to, message.term) = (2, 1, 1);
@@ -164,7 +177,7 @@ mod tests {
             echo: 0,
             message,
         };
-        let group = &mut reactor.replicas.get_mut(&GROUP).unwrap().group;
+        let group = &mut reactor.cx.replicas.get_mut(&GROUP).unwrap().group;
         group.step(NodeId(2), heartbeat, now);
         reactor
     }
@@ -174,12 +187,12 @@ mod tests {
         let now = Now::default();
         let mut reactor = follower(now);
         assert_eq!(reactor.dependent_groups(), 0);
-        let group = &mut reactor.replicas.get_mut(&GROUP).unwrap().group;
+        let group = &mut reactor.cx.replicas.get_mut(&GROUP).unwrap().group;
         // The leader's writes wait for the follower whether or not the response arrives.
         group.request_follower_lease(now).unwrap();
-        reactor.now.mono_us = FOLLOWER_LEASE_US - 1;
+        reactor.cx.now.mono_us = FOLLOWER_LEASE_US - 1;
         assert_eq!(reactor.dependent_groups(), 1);
-        reactor.now.mono_us = FOLLOWER_LEASE_US;
+        reactor.cx.now.mono_us = FOLLOWER_LEASE_US;
         assert_eq!(reactor.dependent_groups(), 0);
     }
 }

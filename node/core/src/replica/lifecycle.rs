@@ -3,55 +3,94 @@
 
 use std::collections::BTreeMap;
 
-use raft::eraftpb::Entry;
+use raft::eraftpb::{Entry, HardState};
 
-use super::Reactor;
-use super::io::Output;
-use super::metadata::Metadata;
-use super::ready::{Replica, StateMachine};
-use crate::consensus::{GroupLog, RaftGroup};
+use super::snapshot::Snapshots;
+use super::split::SplitState;
+use crate::consensus::GroupLog;
+use crate::context::Context;
+use crate::context::io::Output;
+use crate::context::replicas::StateMachine;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
+use crate::meta::records::GroupRecord;
+use crate::meta_replica::Metadata;
 use crate::partition::Partition;
 use crate::partition::command::{
     Command, CommandKind, ReplicaLocation, ReplicaState, replica_key, replica_ranges,
 };
-use crate::store::{Batch, Keyspace, LogWrite};
+use crate::store::{Batch, DISMISSED, Keyspace, LogWrite, RecoveredLog};
+use crate::time::Now;
 use crate::wire::RaftMessage;
 
 /// For this many ticks, the first replica of a new group campaigns until the others exist and a
 /// leader is elected.
 pub(super) const CAMPAIGN_TICKS: u32 = 10;
+/// How long the tombstone of a cancelled learner is kept, in µs.
+const REPLICA_TOMBSTONE_US: u64 = 600_000_000;
 
-impl Reactor {
-    /// Whether a group may run. Partitions stay inactive until this start of the node is
-    /// registered.
-    pub(super) fn is_active(&self, group: GroupId) -> bool {
-        group == GroupId::META || self.registered
+/// What a reactor knows about replicas that do not exist yet, or no longer exist.
+#[derive(Debug, Default)]
+pub struct Lifecycle {
+    /// Logs found at startup whose group is not known yet.
+    pub(super) unclaimed_logs: BTreeMap<ReplicaId, RecoveredLog>,
+    /// The last metadata replica that was removed from this node. No replica with this or a lower
+    /// id is created again. Partitions need no such tombstone, because their replicas are created
+    /// only from a view that is at least as new as this start of the node. A metadata replica must
+    /// be able to start before there is a view.
+    pub(super) metadata_tombstone: Option<ReplicaId>,
+    /// Partition learners that the metadata has cancelled, with the time of cancellation in µs.
+    /// They are never created again. The leader may have added one just before the cancellation,
+    /// and relies on the entries that it sent. The metadata then lists the learner again until the
+    /// leader has removed it.
+    pub(super) replica_tombstones: BTreeMap<ReplicaId, u64>,
+    /// Replica state found at startup without a log: either an interrupted removal or a lost log.
+    pub(super) leftover_states: BTreeMap<GroupId, ReplicaState>,
+    /// Replicas that are being destroyed, with the number of the append that removes the log and
+    /// the batch that then deletes the data.
+    pub(super) destroying: BTreeMap<GroupId, (u64, ReplicaId, Batch)>,
+    pub(super) splitting: SplitState,
+    /// When the reactor started, in monotonic µs.
+    pub(super) started_us: u64,
+    /// Whether the creation of new replicas is waiting for the replay of splits.
+    pub(super) has_deferred_replicas: bool,
+}
+
+impl Lifecycle {
+    pub fn new(now: Now) -> Lifecycle {
+        Lifecycle {
+            started_us: now.mono_us,
+            ..Lifecycle::default()
+        }
     }
 
     /// Creates an uninitialized metadata replica for a message to one that does not exist yet.
     /// Returns whether it was created.
-    pub(super) fn create_metadata_replica(&mut self, message: &RaftMessage) -> bool {
-        if message.group != GroupId::META || self.config.reactor != 0 || message.message.to == 0 {
+    pub(super) fn create_metadata_replica(
+        &mut self,
+        cx: &mut Context,
+        message: &RaftMessage,
+    ) -> bool {
+        if message.group != GroupId::META || cx.config.reactor != 0 || message.message.to == 0 {
             return false;
         }
         // A registered node's view is recent enough to tell whether the replica id is obsolete.
         let replica = ReplicaId(message.message.to);
-        let past = self.view.group(GroupId::META).is_some_and(|group| {
-            let me = self.config.node;
-            self.registered
+        let past = cx.view.group(GroupId::META).is_some_and(|group| {
+            let me = cx.config.node;
+            cx.registered
                 && group.replica_on(me).or_else(|| group.target_replica_on(me)) != Some(replica)
         });
         !past
             && self.metadata_tombstone < Some(replica)
             && !self.destroying.contains_key(&GroupId::META)
-            && self.create_uninitialized_replica(GroupId::META, replica)
+            && self.create_uninitialized_replica(cx, GroupId::META, replica)
     }
 
     /// Creates a replica that knows nothing except possibly its vote. Its leader initializes it.
     pub(super) fn create_uninitialized_replica(
         &mut self,
+        cx: &mut Context,
         group: GroupId,
         replica: ReplicaId,
     ) -> bool {
@@ -61,7 +100,7 @@ impl Reactor {
             ..Default::default()
         };
         // Delete the data of an earlier replica before this one receives any.
-        self.delete_leftover_state(group);
+        self.delete_leftover_state(cx, group);
         let unclaimed = self.unclaimed_logs.remove(&replica);
         let restarted = unclaimed.is_some();
         let log = match unclaimed {
@@ -79,41 +118,134 @@ impl Reactor {
         } else {
             StateMachine::Partition(Box::new(Partition::new(state)))
         };
-        let added = self.add_replica(group, replica, log, BTreeMap::new(), restarted, machine);
-        self.deliver_early_votes(group);
+        let added = cx.add_replica(group, replica, log, BTreeMap::new(), restarted, machine);
+        self.deliver_early_votes(cx, group);
         added
     }
 
-    pub(super) fn add_replica(
+    /// Destroys a replica whose group was deleted or has removed it. The log is removed before the
+    /// data. Otherwise a crash could bring back a replica that serves reads from deleted data.
+    pub(super) fn destroy_replica(
         &mut self,
+        cx: &mut Context,
+        snapshots: &mut Snapshots,
         id: GroupId,
-        replica: ReplicaId,
-        log: GroupLog,
-        places: BTreeMap<ReplicaId, NodeId>,
-        restarted: bool,
-        machine: StateMachine,
-    ) -> bool {
-        match RaftGroup::new(
-            id,
+    ) {
+        let Some(replica) = cx.replicas.remove(&id) else {
+            return;
+        };
+        cx.tick_sets.is_stale = true;
+        let mut batch = Batch::default();
+        // An uninitialized replica has no range.
+        if replica.state().applied_index > 0 {
+            for range in replica_ranges(replica.state()) {
+                batch.delete_range(range);
+            }
+        }
+        batch.delete(Keyspace::State, replica_key(id, replica.group.replica));
+        let replica_id = replica.group.replica;
+        let is_metadata = id == GroupId::META;
+        // Replica ids only grow, so one tombstone covers all earlier ones.
+        if is_metadata && let Some(replica) = self.metadata_tombstone.replace(replica_id) {
+            cx.log.push(LogWrite {
+                replica,
+                remove: true,
+                ..Default::default()
+            });
+        }
+        let write = if !is_metadata && replica.state().member_version == 0 {
+            self.tombstone_replica(cx, replica_id)
+        } else {
+            LogWrite {
+                replica: replica_id,
+                reset: is_metadata.then_some(crate::store::LEFT),
+                remove: !is_metadata,
+                ..Default::default()
+            }
+        };
+        cx.log.push_synced(write);
+        self.destroying
+            .insert(id, (cx.log.next_number(), replica_id, batch));
+        if let Some(delegate) = cx.view.read_delegate(id) {
+            delegate.close();
+        }
+        snapshots.receivers.forget(id, &mut cx.outbox.outputs);
+        cx.dirty.remove(&id);
+    }
+
+    /// Deletes the data of the replicas whose logs were durably removed by the appends up to this
+    /// number. Returns whether the view must be applied again, because it may have placed a new
+    /// replica of such a group on this node in the meantime.
+    #[must_use]
+    pub fn finish_destroying(&mut self, cx: &mut Context, append: u64) -> bool {
+        let done: Vec<GroupId> = self
+            .destroying
+            .iter()
+            .filter(|(_, (number, ..))| *number <= append)
+            .map(|(id, _)| *id)
+            .collect();
+        for id in &done {
+            if let Some((_, replica, batch)) = self.destroying.remove(id) {
+                cx.outbox.push(Output::Write(batch));
+                self.queue_range_release(replica);
+            }
+        }
+        !done.is_empty()
+    }
+
+    /// Deletes what an interrupted removal left in the engine.
+    pub(super) fn delete_leftover_state(&mut self, cx: &mut Context, id: GroupId) {
+        let Some(state) = self.leftover_states.remove(&id) else {
+            return;
+        };
+        let mut batch = Batch::default();
+        if state.applied_index > 0 {
+            replica_ranges(&state)
+                .into_iter()
+                .for_each(|range| batch.delete_range(range));
+        }
+        batch.delete(Keyspace::State, replica_key(id, ReplicaId(state.replica)));
+        cx.outbox.push(Output::Write(batch));
+        self.queue_range_release(ReplicaId(state.replica));
+    }
+
+    /// Marks a replica as no longer wanted, so that it is never created again. Returns the log
+    /// write that makes the tombstone durable.
+    #[must_use]
+    pub(super) fn tombstone_replica(&mut self, cx: &Context, replica: ReplicaId) -> LogWrite {
+        self.replica_tombstones.insert(replica, cx.now.mono_us);
+        LogWrite {
             replica,
-            log,
-            places,
-            self.config.seed ^ id.0.rotate_left(17),
-            restarted,
-            self.now,
-        ) {
-            Ok(group) => {
-                self.replicas.insert(id, Replica::new(group, machine));
-                self.dirty.insert(id);
-                true
-            }
-            Err(error) => {
-                let why =
-                    format!("the log of replica {replica} of group {id} is unusable: {error}");
-                self.out
-                    .push(Output::Fatal(super::Fatal::Inconsistent(why)));
-                false
-            }
+            reset: Some(DISMISSED),
+            ..Default::default()
+        }
+    }
+
+    /// Removes the tombstones that are old enough for every leader to know of the cancellation.
+    pub fn expire_replica_tombstones(&mut self, cx: &mut Context) {
+        let now = cx.now.mono_us;
+        let is_old = |since: &u64| now > since.saturating_add(REPLICA_TOMBSTONE_US);
+        let old = self
+            .replica_tombstones
+            .extract_if(.., |_, since| is_old(since));
+        for (replica, _) in old {
+            cx.log.push(LogWrite {
+                replica,
+                remove: true,
+                ..Default::default()
+            });
+        }
+    }
+
+    /// Releases a replica's range once the outputs of this step have been executed.
+    pub(super) fn queue_range_release(&mut self, replica: ReplicaId) {
+        self.splitting.releases.push(replica);
+    }
+
+    /// Releases the ranges queued by the previous step, whose outputs have now been executed.
+    pub fn release_queued_ranges(&mut self, cx: &mut Context) {
+        for replica in std::mem::take(&mut self.splitting.releases) {
+            cx.config.reservations.release(replica);
         }
     }
 
@@ -121,15 +253,16 @@ impl Reactor {
     /// and is the same on all replicas.
     pub(super) fn create_replica(
         &mut self,
-        record: &crate::meta::records::GroupRecord,
+        cx: &mut Context,
+        record: &GroupRecord,
         replica: ReplicaId,
         consumers: Vec<String>,
     ) {
         // If a split child already holds part of the range, this replica must start from a snapshot
         // of the smaller range.
-        let reservations = &self.config.reservations;
+        let reservations = &cx.config.reservations;
         if !reservations.reserve(replica, &record.start, &record.end) {
-            self.create_uninitialized_replica(record.group(), replica);
+            self.create_uninitialized_replica(cx, record.group(), replica);
             return;
         }
         let initial = ReplicaState {
@@ -156,19 +289,18 @@ impl Reactor {
             data: command.encode_entry(),
             ..Default::default()
         };
-        let hard_state = raft::eraftpb::HardState {
+        let hard_state = HardState {
             term: 1,
             commit: 1,
             ..Default::default()
         };
-        self.writes.push(LogWrite {
+        cx.log.push_synced(LogWrite {
             replica,
             entries: vec![entry.clone()],
             hard_state: Some(hard_state.clone()),
             ..Default::default()
         });
-        self.sync = true;
-        if self.start_from_bootstrap_entry(replica, vec![entry], hard_state, false) {
+        if start_from_bootstrap_entry(cx, replica, vec![entry], hard_state, false) {
             // A different member campaigns first in each partition of a table, which spreads the
             // leaders.
             let turn = (record.id % record.members.len().max(1) as u64) as usize;
@@ -176,111 +308,45 @@ impl Reactor {
                 .members
                 .get(turn)
                 .is_some_and(|m| m.replica == replica.0);
-            if let Some(created) = self.replicas.get_mut(&record.group()).filter(|_| first) {
+            if let Some(created) = cx.replicas.get_mut(&record.group()).filter(|_| first) {
                 created.campaign_ticks = CAMPAIGN_TICKS;
-                created.group.campaign(self.now);
+                created.group.campaign(cx.now);
             }
         }
     }
+}
 
-    /// Starts a replica from a log whose first entry holds its initial state.
-    pub(super) fn start_from_bootstrap_entry(
-        &mut self,
-        replica: ReplicaId,
-        entries: Vec<Entry>,
-        hard_state: raft::eraftpb::HardState,
-        restarted: bool,
-    ) -> bool {
-        let first = entries.first().and_then(|e| Command::decode_entry(&e.data));
-        let Some(Command {
-            kind: Some(CommandKind::Bootstrap(mut state)),
-            ..
-        }) = first
-        else {
-            return false;
-        };
-        state.replica = replica.0;
-        (state.applied_index, state.applied_term) = (1, 1);
-        let places = state
-            .locations
-            .iter()
-            .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
-            .collect();
-        let log = GroupLog::new((0, 0), entries, hard_state, state.conf_state(), (1, 1));
-        let id = state.group();
-        self.add_replica(
-            id,
-            replica,
-            log,
-            places,
-            restarted,
-            StateMachine::Partition(Box::new(Partition::new(state))),
-        )
-    }
-
-    /// Destroys a replica whose group was deleted or has removed it. The log is removed before the
-    /// data. Otherwise a crash could bring back a replica that serves reads from deleted data.
-    pub(super) fn destroy_replica(&mut self, id: GroupId) {
-        let Some(replica) = self.replicas.remove(&id) else {
-            return;
-        };
-        self.tick_sets.is_stale = true;
-        let mut batch = Batch::default();
-        // An uninitialized replica has no range.
-        if replica.state().applied_index > 0 {
-            for range in replica_ranges(replica.state()) {
-                batch.delete_range(range);
-            }
-        }
-        batch.delete(Keyspace::State, replica_key(id, replica.group.replica));
-        let replica_id = replica.group.replica;
-        let is_metadata = id == GroupId::META;
-        // Replica ids only grow, so one tombstone covers all earlier ones.
-        if is_metadata && let Some(replica) = self.metadata_tombstone.replace(replica_id) {
-            self.writes.push(LogWrite {
-                replica,
-                remove: true,
-                ..Default::default()
-            });
-        }
-        if !is_metadata && replica.state().member_version == 0 {
-            self.tombstone_replica(replica_id);
-        } else {
-            self.writes.push(LogWrite {
-                replica: replica_id,
-                reset: is_metadata.then_some(crate::store::LEFT),
-                remove: !is_metadata,
-                ..Default::default()
-            });
-        }
-        self.sync = true;
-        self.destroying
-            .insert(id, (self.append + 1, replica_id, batch));
-        if let Some(delegate) = self.view.read_delegate(id) {
-            delegate.close();
-        }
-        self.receivers.forget(id, &mut self.out);
-        self.dirty.remove(&id);
-    }
-
-    /// Deletes the data of the replicas whose logs were durably removed by the appends up to this
-    /// number.
-    pub(super) fn finish_destroying(&mut self, append: u64) {
-        let done: Vec<GroupId> = self
-            .destroying
-            .iter()
-            .filter(|(_, (number, ..))| *number <= append)
-            .map(|(id, _)| *id)
-            .collect();
-        for id in &done {
-            if let Some((_, replica, batch)) = self.destroying.remove(id) {
-                self.out.push(Output::Write(batch));
-                self.queue_range_release(replica);
-            }
-        }
-        if !done.is_empty() {
-            // The view may have placed a new replica of the group on this node in the meantime.
-            self.on_view(self.view.clone());
-        }
-    }
+/// Starts a replica from a log whose first entry holds its initial state.
+pub(super) fn start_from_bootstrap_entry(
+    cx: &mut Context,
+    replica: ReplicaId,
+    entries: Vec<Entry>,
+    hard_state: HardState,
+    restarted: bool,
+) -> bool {
+    let first = entries.first().and_then(|e| Command::decode_entry(&e.data));
+    let Some(Command {
+        kind: Some(CommandKind::Bootstrap(mut state)),
+        ..
+    }) = first
+    else {
+        return false;
+    };
+    state.replica = replica.0;
+    (state.applied_index, state.applied_term) = (1, 1);
+    let locations = state
+        .locations
+        .iter()
+        .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
+        .collect();
+    let log = GroupLog::new((0, 0), entries, hard_state, state.conf_state(), (1, 1));
+    let id = state.group();
+    cx.add_replica(
+        id,
+        replica,
+        log,
+        locations,
+        restarted,
+        StateMachine::Partition(Box::new(Partition::new(state))),
+    )
 }

@@ -6,20 +6,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Reactor;
+use super::Reporter;
 use crate::api::{Operation, Response};
+use crate::context::Context;
 use crate::heat::{LoadDistribution, Rates, divides_load};
-use crate::ids::{GroupId, ReplicaId};
+use crate::ids::GroupId;
+use crate::lease_read::ReadDelegate;
 use crate::meta::wire::Heat;
-use crate::partition::{Partition, ReadResult};
-use crate::read_delegate::ReadDelegate;
-use crate::wire::{Forward, TransferLeader};
+use crate::meta_client::MetadataClient;
+use crate::partition::ReadResult;
+use crate::replica::snapshot::Snapshots;
+use crate::wire::Forward;
 
 /// Ticks between halvings of the counts in the row samples.
 const DECAY_TICKS: u64 = 10;
-/// The default threshold for a hot partition, in small requests per second. Larger requests count
-/// proportionally more.
-const HOT_REQUESTS: u32 = 500;
 /// Load is reported immediately once it exceeds the last reported load times this factor, plus the
 /// sampling threshold.
 const GROWTH_FACTOR: f64 = 1.5;
@@ -50,64 +50,13 @@ pub(super) struct HeatTracker {
     led: BTreeMap<GroupId, LedPartition>,
 }
 
-impl Reactor {
-    /// Records a request to a local leader.
-    pub(super) fn meter(&self, group: GroupId, forward: &Forward) {
-        let leads = |id| self.replicas.get(&id).is_some_and(|r| r.group.is_leader());
-        let Some(delegate) = self.view.read_delegate(group).filter(|_| leads(group)) else {
-            return;
-        };
-        let meter = &delegate.meter;
-        match &forward.operation {
-            Some(operation @ (Operation::Write(_) | Operation::Prepare(_))) => {
-                if let Some(write) = operation.write() {
-                    meter.record_write(&write.row, prost::Message::encoded_len(write));
-                }
-            }
-            Some(Operation::Entries(entries)) => {
-                for entry in &entries.entries {
-                    meter.record_write(&entry.row, entry.record.len());
-                }
-            }
-            Some(Operation::Get(get)) => meter.record_read(&get.row, 0),
-            Some(Operation::Page(page)) => meter.record_read(&page.start, 0),
-            Some(Operation::Finish(_) | Operation::Rows(_)) | None => {}
-        }
-    }
-
-    /// Records the bytes returned by a read, which was counted when it arrived.
-    pub(super) fn meter_read_result(&self, group: GroupId, result: &ReadResult) {
-        let bytes = match result {
-            ReadResult::Response(Response::Get(got)) => {
-                got.item.as_ref().map_or(0, |item| item.len())
-            }
-            ReadResult::Response(Response::Page(paged)) => paged.bytes as usize,
-            _ => return,
-        };
-        if let Some(delegate) = self.view.read_delegate(group) {
-            delegate.meter.add_read_bytes(bytes);
-        }
-    }
-
-    /// The rate of small requests per second at which a partition may be too hot for its node.
-    pub(super) fn hot_requests(&self) -> f64 {
-        f64::from(match self.config.hot_requests {
-            0 => HOT_REQUESTS,
-            set => set,
-        })
-    }
-
-    /// The rate of requests per second at which a partition's load is analyzed row by row.
-    fn sampling_threshold(&self) -> f64 {
-        self.hot_requests() / 5.0
-    }
-
+impl Reporter {
     /// Updates the set of tracked partitions after leaders or terms may have changed.
-    pub(super) fn refresh_led_partitions(&mut self) {
+    pub fn refresh_led_partitions(&mut self, cx: &Context) {
         let mut known = std::mem::take(&mut self.heats.led);
-        for (id, replica) in &self.replicas {
+        for (id, replica) in &cx.replicas {
             let leads = replica.group.is_leader() && replica.partition().is_some();
-            let Some(delegate) = self.view.read_delegate(*id).filter(|_| leads) else {
+            let Some(delegate) = cx.view.read_delegate(*id).filter(|_| leads) else {
                 continue;
             };
             let term = replica.group.term();
@@ -115,60 +64,45 @@ impl Reactor {
             let led = led.unwrap_or_else(|| LedPartition {
                 term,
                 delegate: delegate.clone(),
-                rates: Rates::new(&delegate.meter, self.now.mono_us),
+                rates: Rates::new(&delegate.meter, cx.now.mono_us),
                 ..LedPartition::default()
             });
             self.heats.led.insert(*id, led);
         }
     }
 
-    pub(super) fn tick_heat(&mut self) {
-        let now = self.now.mono_us;
-        let sampling_threshold = self.sampling_threshold();
+    pub fn tick_heat(
+        &mut self,
+        cx: &mut Context,
+        snapshots: &Snapshots,
+        meta_client: &MetadataClient,
+    ) {
+        let now = cx.now.mono_us;
+        let sampling_threshold = sampling_threshold(cx);
         let mut grown = Vec::new();
         let mut led = std::mem::take(&mut self.heats.led);
-        let all = self.ticks.is_multiple_of(IDLE_TICKS);
+        let all = cx.ticks.is_multiple_of(IDLE_TICKS);
         for (id, known) in &mut led {
             if !all && known.rates.cost() < IDLE_REQUESTS {
                 continue;
             }
             known.rates.update(&known.delegate.meter, now);
-            if self.ticks.is_multiple_of(DECAY_TICKS) {
+            if cx.ticks.is_multiple_of(DECAY_TICKS) {
                 known.delegate.meter.decay();
             }
             let has_grown =
                 known.rates.cost() > known.reported * GROWTH_FACTOR + sampling_threshold;
             let is_sampled = known.rates.cost() >= sampling_threshold;
-            let is_new = self.update_split_key(*id, known, is_sampled);
+            let is_new = update_split_key(cx, *id, known, is_sampled);
             if (has_grown || is_new) && grown.len() < REPORTS_PER_TICK_MAX {
                 grown.push(*id);
             }
         }
         self.heats.led = led;
         for id in grown {
-            self.report_group(id);
+            self.report_group(cx, snapshots, meta_client, id);
             self.note_heat_reported(id);
         }
-    }
-
-    /// Finds the key that halves the load, and checks whether the previous one still divides it.
-    /// Returns whether the split key has just become stable.
-    fn update_split_key(&self, id: GroupId, led: &mut LedPartition, is_sampled: bool) -> bool {
-        let was_steady = led.is_steady;
-        if !is_sampled {
-            (led.cut, led.is_steady) = (None, false);
-            return false;
-        }
-        let now = self.now.mono_us;
-        let is_due = |(_, at): &(Bytes, u64)| now >= at + STEADY_US;
-        if led.cut.as_ref().is_none_or(is_due)
-            && let Some((rows, shape)) = self.shape_of(id)
-        {
-            let cut = led.cut.take();
-            led.is_steady = cut.is_some_and(|(cut, _)| divides_load(&rows, &cut));
-            led.cut = shape.split_key.map(|cut| (cut, now));
-        }
-        led.is_steady && !was_steady
     }
 
     /// Notes that a group's load was reported to the metadata leader.
@@ -179,7 +113,7 @@ impl Reactor {
     }
 
     /// The load to report for a group that this reactor leads.
-    pub(super) fn heat_of(&self, id: GroupId) -> Option<Heat> {
+    pub(super) fn heat_of(&self, cx: &Context, id: GroupId) -> Option<Heat> {
         let led = self.heats.led.get(&id)?;
         let rates = led.rates;
         let mut heat = Heat {
@@ -188,8 +122,8 @@ impl Reactor {
             bytes_per_second: rates.bytes,
             ..Default::default()
         };
-        if rates.cost() >= self.sampling_threshold() {
-            let (_, shape) = self.shape_of(id).unwrap_or_default();
+        if rates.cost() >= sampling_threshold(cx) {
+            let (_, shape) = shape_of(cx, id).unwrap_or_default();
             heat.split_key = shape
                 .split_key
                 .filter(|_| led.is_steady)
@@ -203,38 +137,74 @@ impl Reactor {
         }
         Some(heat)
     }
+}
 
-    /// The most requested rows, and the distribution of load that they imply.
-    fn shape_of(&self, id: GroupId) -> Option<(Vec<(Bytes, u64)>, LoadDistribution)> {
-        let rows = self.view.read_delegate(id)?.meter.rows();
-        let record = self.view.group(id)?;
-        let state = &self.view.state;
-        let shape = LoadDistribution::from_sample(&rows, |row| state.split_point(record, row));
-        Some((rows, shape))
-    }
-
-    /// Handles the metadata leader's request for a leader transfer.
-    pub(super) fn on_transfer_request(&mut self, lead: &TransferLeader) {
-        let (id, to) = (GroupId(lead.group), ReplicaId(lead.replica));
-        let now = self.now;
-        let Some(replica) = self.replicas.get_mut(&id) else {
-            return;
-        };
-        let is_splitting = replica.partition().is_some_and(Partition::is_splitting);
-        let group = &replica.group;
-        let may = group.is_leader()
-            && group.term() == lead.term
-            && !group.is_changing_membership()
-            && group.voters().contains(&to.0)
-            && group.is_caught_up(to, now)
-            && !is_splitting
-            // The catch-up log exists only on this leader, so a transfer would restart the
-            // snapshot.
-            && !self.catch_up_logs.exists(id);
-        if may {
-            self.counts.load_leader_transfers += 1;
-            replica.group.transfer_leader(to);
-            self.dirty.insert(id);
+/// Records a request to a local leader.
+pub fn meter(cx: &Context, group: GroupId, forward: &Forward) {
+    let leads = |id| cx.replicas.get(&id).is_some_and(|r| r.group.is_leader());
+    let Some(delegate) = cx.view.read_delegate(group).filter(|_| leads(group)) else {
+        return;
+    };
+    let meter = &delegate.meter;
+    match &forward.operation {
+        Some(operation @ (Operation::Write(_) | Operation::Prepare(_))) => {
+            if let Some(write) = operation.write() {
+                meter.record_write(&write.row, prost::Message::encoded_len(write));
+            }
         }
+        Some(Operation::Entries(entries)) => {
+            for entry in &entries.entries {
+                meter.record_write(&entry.row, entry.record.len());
+            }
+        }
+        Some(Operation::Get(get)) => meter.record_read(&get.row, 0),
+        Some(Operation::Page(page)) => meter.record_read(&page.start, 0),
+        Some(Operation::Finish(_) | Operation::Rows(_)) | None => {}
     }
+}
+
+/// Records the bytes returned by a read, which was counted when it arrived.
+pub fn meter_read_result(cx: &Context, group: GroupId, result: &ReadResult) {
+    let bytes = match result {
+        ReadResult::Response(Response::Get(got)) => got.item.as_ref().map_or(0, |item| item.len()),
+        ReadResult::Response(Response::Page(paged)) => paged.bytes as usize,
+        _ => return,
+    };
+    if let Some(delegate) = cx.view.read_delegate(group) {
+        delegate.meter.add_read_bytes(bytes);
+    }
+}
+
+/// The rate of requests per second at which a partition's load is analyzed row by row.
+fn sampling_threshold(cx: &Context) -> f64 {
+    f64::from(cx.config.tuning.hot_requests) / 5.0
+}
+
+/// Finds the key that halves the load, and checks whether the previous one still divides it.
+/// Returns whether the split key has just become stable.
+fn update_split_key(cx: &Context, id: GroupId, led: &mut LedPartition, is_sampled: bool) -> bool {
+    let was_steady = led.is_steady;
+    if !is_sampled {
+        (led.cut, led.is_steady) = (None, false);
+        return false;
+    }
+    let now = cx.now.mono_us;
+    let is_due = |(_, at): &(Bytes, u64)| now >= at + STEADY_US;
+    if led.cut.as_ref().is_none_or(is_due)
+        && let Some((rows, shape)) = shape_of(cx, id)
+    {
+        let cut = led.cut.take();
+        led.is_steady = cut.is_some_and(|(cut, _)| divides_load(&rows, &cut));
+        led.cut = shape.split_key.map(|cut| (cut, now));
+    }
+    led.is_steady && !was_steady
+}
+
+/// The most requested rows, and the distribution of load that they imply.
+fn shape_of(cx: &Context, id: GroupId) -> Option<(Vec<(Bytes, u64)>, LoadDistribution)> {
+    let rows = cx.view.read_delegate(id)?.meter.rows();
+    let record = cx.view.group(id)?;
+    let state = &cx.view.state;
+    let shape = LoadDistribution::from_sample(&rows, |row| state.split_point(record, row));
+    Some((rows, shape))
 }

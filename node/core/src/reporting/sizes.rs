@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::Reactor;
-use super::io::Output;
+use super::Reporter;
+use crate::context::Context;
+use crate::context::io::Output;
 use crate::ids::GroupId;
 use crate::meta::capacity::ReplicaCounts;
 use crate::meta::records::GroupRecord;
 use crate::meta::wire::{BeginSplit, Change};
-use crate::partition::Partition;
-use crate::partition::collections::{self, Collections};
+use crate::partition::collections::Collections;
 use crate::partition::consumers::{ConsumerKind, key_at, log_end};
+use crate::partition::{Partition, collections};
 use crate::scheduler::split_size::SplitSize;
 use crate::store::{KeyRange, Keyspace};
 
@@ -36,7 +37,7 @@ const SPLIT_TIMEOUT_US: u64 = 3_000_000;
 
 /// The measured sizes of the partitions that this reactor leads.
 #[derive(Debug, Default)]
-pub(super) struct Sizes {
+pub struct Sizes {
     /// The partition that is being measured, and since when, in monotonic µs.
     measuring: Option<(GroupId, u64)>,
     /// No measurement is due before this time, in monotonic µs.
@@ -75,17 +76,11 @@ impl Sizes {
     }
 }
 
-impl Reactor {
-    /// The number of partitions in the table or global index that a partition belongs to.
-    fn siblings(&self, id: GroupId) -> usize {
-        let count = |group: &GroupRecord| self.view.state.groups_of(group.table).count();
-        self.view.group(id).map_or(0, count)
-    }
-
+impl Reporter {
     /// Starts measuring the partition that is most overdue.
-    pub(super) fn tick_sizes(&mut self) {
-        let now = self.now.mono_us;
-        if !self.registered
+    pub fn tick_sizes(&mut self, cx: &mut Context) {
+        let now = cx.now.mono_us;
+        if !cx.registered
             || now < self.sizes.paused_until
             || self
                 .sizes
@@ -94,18 +89,18 @@ impl Reactor {
         {
             return;
         }
-        let replicas = &self.replicas;
+        let replicas = &cx.replicas;
         let leads = |id: &GroupId| replicas.get(id).is_some_and(|r| r.group.is_leader());
         self.sizes.known.retain(|id, _| leads(id));
-        let led = self.replicas.iter().filter(|(_, r)| r.group.is_leader());
+        let led = cx.replicas.iter().filter(|(_, r)| r.group.is_leader());
         let led = led.filter_map(|(id, r)| Some((*id, r.partition()?)));
-        let split_size = SplitSize::of(&self.view.state);
+        let split_size = SplitSize::of(&cx.view.state);
         let due_us = |id, partition: &Partition| {
             self.sizes.known.get(&id).map_or(0, |size| {
                 // A partition that is too large is waiting for its split, or the threshold has
                 // fallen.
                 let is_settled = (size.applied, size.flushes)
-                    == (partition.state.applied_index, self.counts.flushes)
+                    == (partition.state.applied_index, cx.counts.flushes)
                     && size.bytes <= split_size.bytes(size.siblings);
                 size.at_us
                     + if is_settled {
@@ -127,20 +122,20 @@ impl Reactor {
         };
         // Without a stream the change log is soon trimmed. The space that the engine has yet to
         // reclaim would then look like a change in size.
-        let mut feeds = partition.state.consumers.iter();
-        let is_kept = feeds.any(|feed| feed.kind() == ConsumerKind::Stream);
+        let mut consumers = partition.state.consumers.iter();
+        let is_kept = consumers.any(|consumer| consumer.kind() == ConsumerKind::Stream);
         let log = is_kept.then(|| KeyRange {
             keyspace: Keyspace::ChangeLog,
             start: key_at(id, &[]),
             end: log_end(id),
         });
-        let threshold = split_size.bytes(self.siblings(id));
-        let cut_above = match self.view.state.may_split_collections(partition.state.table) {
+        let threshold = split_size.bytes(siblings(cx, id));
+        let cut_above = match cx.view.state.may_split_collections(partition.state.table) {
             true => threshold,
             false => threshold.min(collections::CHECKED_FROM_BYTES),
         };
         self.sizes.measuring = Some((id, now));
-        self.out.push(Output::Measure {
+        cx.outbox.push(Output::Measure {
             group: id,
             range,
             log,
@@ -149,28 +144,36 @@ impl Reactor {
     }
 
     /// Handles a measurement. If the partition is too large, `cuts` divides it into roughly equal
-    /// parts.
-    pub(super) fn on_measured(&mut self, id: GroupId, bytes: u64, log_bytes: u64, cuts: &[Bytes]) {
-        let now = self.now.mono_us;
+    /// parts. Returns the split to request, with its deadline in monotonic µs.
+    #[must_use]
+    pub fn on_measured(
+        &mut self,
+        cx: &mut Context,
+        id: GroupId,
+        bytes: u64,
+        log_bytes: u64,
+        cuts: &[Bytes],
+    ) -> Option<(Change, u64)> {
+        let now = cx.now.mono_us;
         self.sizes
             .measuring
             .take_if(|(measuring, _)| *measuring == id);
-        let siblings = self.siblings(id);
-        let partition = self.replicas.get_mut(&id).and_then(|r| r.partition_mut());
+        let siblings = siblings(cx, id);
+        let partition = cx.replicas.get_mut(&id).and_then(|r| r.partition_mut());
         let size = Size {
             bytes,
             log_bytes,
             siblings,
             at_us: now,
             applied: partition.as_ref().map_or(0, |p| p.state.applied_index),
-            flushes: self.counts.flushes,
+            flushes: cx.counts.flushes,
         };
         self.sizes.known.insert(id, size);
-        let state = &self.view.state;
+        let state = &cx.view.state;
         if let Some(partition) = partition.filter(|p| !state.may_split_collections(p.state.table)) {
             partition.collections = Collections::estimate(bytes, cuts, collections::BYTES_MAX);
         }
-        let paused = self
+        let paused = cx
             .view
             .state
             .cluster
@@ -178,29 +181,24 @@ impl Reactor {
             .as_ref()
             .is_some_and(|settings| settings.split_paused);
         if bytes <= SplitSize::of(state).bytes(siblings) || paused {
-            return;
+            return None;
         }
-        let leads = self.replicas.get(&id).is_some_and(|r| r.group.is_leader());
-        let Some(record) = self.view.group(id).filter(|_| leads) else {
-            return;
-        };
+        let leads = cx.replicas.get(&id).is_some_and(|r| r.group.is_leader());
+        let record = cx.view.group(id).filter(|_| leads)?;
         // Let a move finish first, or its data would be copied again.
         if record.split.is_some() || !record.target.is_empty() {
-            return;
+            return None;
         }
         let is_early = bytes <= SplitSize::of(state).bytes_max;
         if is_early && !ReplicaCounts::of(state).allows_early_split(state, record) {
-            return;
+            return None;
         }
         let middle = cuts.len() / 2;
         let mut nearest: Vec<usize> = (0..cuts.len()).collect();
         nearest.sort_by_key(|cut| cut.abs_diff(middle));
         let at = nearest
             .into_iter()
-            .find_map(|cut| self.view.state.split_point(record, &cuts[cut]));
-        let Some(at) = at else {
-            return;
-        };
+            .find_map(|cut| cx.view.state.split_point(record, &cuts[cut]))?;
         let split = BeginSplit {
             group: id.0,
             at,
@@ -208,14 +206,20 @@ impl Reactor {
             member_version: record.member_version,
             ..Default::default()
         };
-        self.request_meta_change(None, Change::BeginSplit(split), now + SPLIT_TIMEOUT_US);
+        Some((Change::BeginSplit(split), now + SPLIT_TIMEOUT_US))
     }
+}
+
+/// The number of partitions in the table or global index that a partition belongs to.
+fn siblings(cx: &Context, id: GroupId) -> usize {
+    let count = |group: &GroupRecord| cx.view.state.groups_of(group.table).count();
+    cx.view.group(id).map_or(0, count)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reactor::fixtures;
+    use crate::reactor::{Reactor, fixtures};
     use crate::store::memory::MemoryStore;
     use crate::time::Now;
 
@@ -224,7 +228,12 @@ mod tests {
         let (store, now) = (MemoryStore::default(), Now::default());
         let mut reactor =
             Reactor::start(fixtures::config(), &store, &[], now).expect("the reactor starts");
-        reactor.on_measured(GroupId(3), 5, 70, &[]);
-        assert_eq!(reactor.sizes.bytes(GroupId(3)), 75);
+        assert_eq!(
+            reactor
+                .reporter
+                .on_measured(&mut reactor.cx, GroupId(3), 5, 70, &[]),
+            None
+        );
+        assert_eq!(reactor.reporter.sizes.bytes(GroupId(3)), 75);
     }
 }

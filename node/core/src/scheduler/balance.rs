@@ -19,11 +19,11 @@ use kv_ring::{Ring, Token};
 use super::plan::desired;
 use super::reports::Reports;
 use super::split_size::SplitSize;
-use super::voters;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::meta::capacity::ReplicaCounts;
 use crate::meta::records::{GroupRecord, Node, NodeState, Role};
+use crate::meta::voters;
 
 /// How long bytes must be uneven before they are moved, and how long moves are held at most, in
 /// microseconds. The other intervals of this module are fractions of it.

@@ -7,7 +7,6 @@
 //! | `fixtures` | Builds clusters for tests. |
 //! | [`fallback`] | Chooses fallback nodes for nodes that are low on space. |
 //! | [`leaders`] | Evens out the number of leaders per node. |
-//! | [`membership`] | Applies membership changes to a replica's state. |
 //! | [`split_cooldown`] | Enforces cooldowns between load-based splits. |
 //! | [`restart_lock`] | Checks whether a node can be restarted or removed safely. |
 //! | [`split_placement`] | Chooses the placement token for the child of a load-based split. |
@@ -16,8 +15,6 @@
 //! | [`load`] | Transfers leaders and splits partitions to even out load. |
 //! | [`reports`] | Holds the latest reports of the nodes and group leaders. |
 //! | [`split_size`] | Computes the size at which a partition splits. |
-//! | [`step`] | Computes a group leader's next membership change. |
-//! | [`voters`] | Chooses the voters of the metadata group. |
 
 pub mod balance;
 pub mod fallback;
@@ -25,7 +22,6 @@ pub mod fallback;
 pub mod fixtures;
 pub mod leaders;
 pub mod load;
-pub mod membership;
 pub mod plan;
 pub mod progress;
 pub mod reports;
@@ -34,4 +30,3 @@ pub mod split_cooldown;
 pub mod split_placement;
 pub mod split_size;
 pub mod step;
-pub mod voters;

@@ -12,10 +12,10 @@ use kv_ring::{Ring, Token};
 
 use super::fallback::{fallback_nodes, ring_with_space};
 use super::reports::Reports;
-use super::voters;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::meta::records::{GroupRecord, Member, Node, NodeState, Role};
+use crate::meta::voters;
 use crate::time::Now;
 
 /// The default number of replicas that may be moving to one node at a time.

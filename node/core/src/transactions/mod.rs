@@ -2,7 +2,7 @@
 //! outcome.
 //!
 //! This module defines the internal table of transaction records, and [`record`] defines their
-//! format and the writes to them. The coordinator is in `reactor/transactions`, and intents are in
+//! format and the writes to them. The coordinator is in `coordinator`, and intents are in
 //! [`crate::partition::intents`].
 //!
 //! ```text
@@ -21,19 +21,12 @@
 //! transactions, strong single-item reads and writes. A leader that finds an expired intent aborts
 //! the attempt in the record, unless it has committed.
 
+pub(crate) mod coordinator;
 pub mod record;
 
 use crate::meta::records::{KeyAttribute, TtlSettings};
+pub use crate::meta::records::{TRANSACTIONS_ACCOUNT as ACCOUNT, TRANSACTIONS_TABLE as TABLE};
 use crate::meta::wire::{CreateTable, TableName};
-
-/// The account of the table of transaction records. No client request can name it.
-pub const ACCOUNT: &str = "\u{1}ringkv";
-/// The name of the table of transaction records. No client request can name it.
-pub const TABLE: &str = "\u{1}transactions";
-
-/// How long an attempt may take to commit, in milliseconds. If its coordinator fails, its items
-/// stay locked for about this long.
-pub const ATTEMPT_TIMEOUT_MS: u64 = 5_000;
 
 /// Returns the request that creates the table of transaction records. The table is created before
 /// the first transaction, and splits and moves like any other table.

@@ -31,6 +31,7 @@ use prost::Message;
 
 use crate::api::{Action, Attempt, Consistency, Entry, Expression, Get, Page, Write};
 use crate::partition::encode_record;
+use crate::partition::intents::AttemptStatus;
 use crate::time::HlcTimestamp;
 
 pub const KEY: &str = "k";
@@ -53,18 +54,6 @@ const ABORTED_TTL_S: u64 = 3600;
 const ORPHANED_AFTER_MS: u64 = 10_000;
 /// The page size of the scan for orphaned records, in bytes.
 const PAGE_BYTES: u64 = 256 << 10;
-
-/// The status of an attempt according to its record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AttemptStatus {
-    Committed,
-    /// The attempt can never commit.
-    Aborted,
-    /// The attempt may still commit.
-    Pending,
-    /// The record could not be read.
-    Unknown,
-}
 
 /// The location of an item that a transaction includes.
 #[derive(Clone, PartialEq, Eq, Message)]

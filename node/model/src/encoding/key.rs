@@ -213,3 +213,15 @@ fn chunk<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], bool), Error> {
         other => Err(Error::Escape(other)),
     }
 }
+
+/// The length of the table id and token that precede the partition key in a row key, in bytes.
+const TOKEN_END: usize = 24;
+
+/// Returns the first row of the item collection that contains `row`. An incomplete row key lies
+/// between collections and is returned unchanged.
+pub fn collection_start(row: &[u8]) -> &[u8] {
+    match RowKey::parse(row) {
+        Ok(key) => &row[..TOKEN_END + key.partition_key.len()],
+        Err(_) => row,
+    }
+}

@@ -20,10 +20,10 @@ use crate::sim::workload::caller;
 use bytes::Bytes;
 use kv_core::api;
 use kv_core::ids::GroupId;
+use kv_core::lease_read::ReadGuard;
 use kv_core::meta::View;
 use kv_core::reactor::Input;
 use kv_core::reactor::Request;
-use kv_core::read_delegate::ReadGuard;
 use kv_model::encoding::record::Record;
 
 impl World {

@@ -67,7 +67,7 @@ impl World {
             .node(id)
             .slots
             .iter()
-            .map(|c| c.reactor.counts)
+            .map(|c| *c.reactor.counts())
             .collect();
         cores.iter().for_each(|core| self.counts.add_core(core));
         let mut random = self.random.fork();

@@ -50,8 +50,8 @@ use bytes::Bytes;
 use event_queue::EventQueue;
 use kv_core::api::Operation;
 use kv_core::ids::GroupId;
+use kv_core::lease_read::ReadGuard;
 use kv_core::reactor::Input;
-use kv_core::read_delegate::ReadGuard;
 use kv_core::store::Batch;
 use kv_core::store::Error;
 use kv_core::store::KeyRange;
@@ -365,7 +365,7 @@ impl World {
     pub(super) fn outcome(mut self) -> Outcome {
         for node in &mut self.nodes {
             for slot in &node.slots {
-                self.counts.add_core(&slot.reactor.counts);
+                self.counts.add_core(slot.reactor.counts());
             }
             self.counts.torn_tails += kv_core::store::memory::MemoryLog::torn_tails(&node.disk.log);
         }

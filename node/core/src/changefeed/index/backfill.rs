@@ -1,67 +1,159 @@
 //! Schedules the backfill of new global indexes, and reports its progress.
 
-use super::Reactor;
-use super::tasks::{Job, Progress, TaskId};
+use bytes::Bytes;
+
+use super::entries::{entries_of_items, group_entries};
 use crate::admission::background::Work;
+use crate::api::{Error, RequestClass, Response, Rows, RowsResponse};
+use crate::changefeed::ChangefeedWorker;
+use crate::changefeed::changes::{rows_from, successor};
+use crate::changefeed::consumer::{Job, JobKind, Plan, RequestOutcome};
+use crate::changefeed::tasks::{Progress, TaskId};
+use crate::context::Context;
 use crate::meta::wire::BackfillReport;
+use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
 
+/// An index whose page has failed yields to others for this multiple of the time that the page
+/// took.
+const FAILING_PAUSE_FACTOR: u64 = 7;
 /// A row key starts with the table's id, which is followed by the token of the partition key.
 const TABLE_BYTES: usize = 8;
 const TOKEN_BYTES: usize = 16;
 
-impl Reactor {
+/// Sends the index entries of the items that predate an index, at the items' versions.
+pub struct Backfill;
+
+impl Job for Backfill {
+    fn next_read(&self, cx: &Context, partition: &Partition, at: &Bytes) -> Option<Rows> {
+        Some(Rows {
+            max_bytes: cx.config.tuning.backfill_page_bytes,
+            ..rows_from(partition, at.clone())
+        })
+    }
+
+    fn plan(
+        &self,
+        _: &ChangefeedWorker,
+        cx: &Context,
+        id: TaskId,
+        partition: &Partition,
+        read: RowsResponse,
+    ) -> Option<Plan> {
+        let definition = partition.definition()?;
+        let entries = entries_of_items(definition, definition.index(id.consumer)?, &read.rows)?;
+        let at = match &read.last {
+            Some(last) if !active(Mutant::BackfillsOnePage) => successor(last),
+            _ => partition.state.end.clone(),
+        };
+        Some(Plan {
+            operations: group_entries(cx, id.consumer, entries, false)?,
+            next: Progress {
+                at,
+                ..Default::default()
+            },
+        })
+    }
+
+    fn on_response(
+        &self,
+        _: &mut ChangefeedWorker,
+        cx: &mut Context,
+        _: TaskId,
+        result: Result<Response, Error>,
+    ) -> RequestOutcome {
+        cx.counts.index_entries += u64::from(result.is_ok());
+        RequestOutcome::retry_on_error(&result)
+    }
+
+    /// A rejected page delays the other backfills too. The disk of the index's leader may be nearly
+    /// full, and they would all read their pages in vain.
+    fn after_batch(
+        &self,
+        worker: &mut ChangefeedWorker,
+        cx: &mut Context,
+        id: TaskId,
+        took_us: u64,
+    ) {
+        if let Some(task) = worker.tasks.get(&id) {
+            worker.backfill_not_before = task.not_before;
+            if task.failures > 0 {
+                let until_us = cx.now.mono_us + FAILING_PAUSE_FACTOR * took_us;
+                worker.failing_until.insert(id.consumer, until_us);
+            }
+        }
+        worker.continue_backfill(cx);
+    }
+
+    fn class(&self) -> RequestClass {
+        RequestClass::Backfill
+    }
+
+    fn work(&self) -> Option<Work> {
+        Some(Work::IndexBuild)
+    }
+}
+
+impl ChangefeedWorker {
     /// Starts the next page of a backfill. A reactor has one page in flight, which bounds its
     /// memory. Partitions and indexes take turns, so that a large build does not hold up a small
     /// one.
-    pub(super) fn continue_backfill(&mut self) {
-        let is_ready = |reactor: &Reactor| {
-            reactor.background.admits(Work::IndexBuild)
-                && !reactor.changefeed.is_running(Work::IndexBuild)
-                && reactor.now.mono_us >= reactor.changefeed.backfill_not_before
+    pub fn continue_backfill(&mut self, cx: &mut Context) {
+        let is_ready = |worker: &ChangefeedWorker, cx: &Context| {
+            cx.background.admits(Work::IndexBuild)
+                && !worker.is_running(Work::IndexBuild)
+                && cx.now.mono_us >= worker.backfill_not_before
         };
-        if !is_ready(self) {
+        if !is_ready(self, cx) {
             return;
         }
-        let tasks = self.changefeed.tasks.keys().copied();
-        let mut waiting: Vec<TaskId> = tasks.filter(|id| id.job == Job::Backfill).collect();
-        let served = waiting.partition_point(|id| Some(*id) <= self.changefeed.last_backfill);
+        let tasks = self.tasks.keys().copied();
+        let mut waiting: Vec<TaskId> = tasks.filter(|id| id.job == JobKind::Backfill).collect();
+        let served = waiting.partition_point(|id| Some(*id) <= self.last_backfill);
         waiting.rotate_left(served);
-        let failing = &mut self.changefeed.failing_until;
-        failing.retain(|_, until_us| self.now.mono_us < *until_us);
-        waiting.sort_by_key(|id| failing.contains_key(&id.feed));
+        let failing = &mut self.failing_until;
+        failing.retain(|_, until_us| cx.now.mono_us < *until_us);
+        waiting.sort_by_key(|id| failing.contains_key(&id.consumer));
         for id in waiting {
-            self.start_page(id);
-            if !is_ready(self) {
-                self.changefeed.last_backfill = Some(id);
+            self.start_page(cx, id);
+            if !is_ready(self, cx) {
+                self.last_backfill = Some(id);
                 return;
             }
         }
     }
 
     /// Starts a page if the task has one left. Forgets the task once its completion is replicated.
-    fn start_page(&mut self, id: TaskId) {
-        let incomplete = self.leading(id.group).and_then(|(term, partition)| {
+    fn start_page(&mut self, cx: &mut Context, id: TaskId) {
+        let incomplete = cx.leading(id.group).and_then(|(term, partition)| {
             let state = &partition.state;
-            let feed = state.consumers.iter().find(|feed| feed.id == id.feed)?;
-            let begin = Progress::of_backfill(feed, &state.start);
-            (!feed.is_backfilled(&state.end)).then(|| (term, begin, state.end.clone()))
+            let consumer = state
+                .consumers
+                .iter()
+                .find(|consumer| consumer.id == id.consumer)?;
+            let begin = Progress::of_backfill(consumer, &state.start);
+            (!consumer.is_backfilled(&state.end)).then(|| (term, begin, state.end.clone()))
         });
         match incomplete {
-            Some((term, begin, end)) => self.start_task(id, term, || begin, |done| done.at < end),
-            None => self.changefeed.forget(id),
+            Some((term, begin, end)) => {
+                self.start_task(cx, id, term, || begin, |done| done.at < end)
+            }
+            None => self.forget(id),
         }
     }
 }
 
 /// The progress of the indexes that are being built from a partition.
-pub(in crate::reactor) fn backfill_reports(partition: &Partition) -> Vec<BackfillReport> {
+pub fn backfill_reports(partition: &Partition) -> Vec<BackfillReport> {
     let state = &partition.state;
     let indexes = partition.definition().into_iter();
     let indexes = indexes.flat_map(|definition| &definition.record.indexes);
     let reports = indexes.filter(|i| i.backfilling).filter_map(|index| {
-        let feed = state.consumers.iter().find(|feed| feed.id == index.id)?;
-        let done = fraction(&state.start, &feed.backfill_watermark, &state.end);
+        let consumer = state
+            .consumers
+            .iter()
+            .find(|consumer| consumer.id == index.id)?;
+        let done = fraction(&state.start, &consumer.backfill_watermark, &state.end);
         Some(BackfillReport {
             index: index.id,
             done_ppm: (done * 1e6) as u32,
@@ -94,8 +186,8 @@ fn token(table: &[u8], key: &[u8]) -> u128 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{GROUP, feed, leader};
     use super::*;
+    use crate::changefeed::fixtures::{GROUP, consumer, leader};
     use crate::partition::consumers::ConsumerKind;
 
     #[test]
@@ -116,8 +208,9 @@ mod tests {
 
     #[test]
     fn builds_take_turns_with_one_page_in_flight() {
-        let mut reactor = leader([7, 8, 9].map(|id| feed(id, ConsumerKind::Index)).into());
+        let mut reactor = leader([7, 8, 9].map(|id| consumer(id, ConsumerKind::Index)).into());
         let replica = reactor
+            .cx
             .replicas
             .get_mut(&GROUP)
             .expect("the replica exists");
@@ -126,10 +219,10 @@ mod tests {
             .expect("the replica is a partition")
             .state
             .end = "z".into();
-        reactor.start_changefeed_jobs(GROUP);
+        reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
         let turns = [(); 5].map(|()| {
-            reactor.continue_backfill();
-            reactor.continue_backfill();
+            reactor.changefeed.continue_backfill(&mut reactor.cx);
+            reactor.changefeed.continue_backfill(&mut reactor.cx);
             let id = reactor
                 .changefeed
                 .running
@@ -142,15 +235,15 @@ mod tests {
                 .get_mut(&id)
                 .expect("the task exists")
                 .reads = false;
-            id.feed
+            id.consumer
         });
         assert_eq!(turns, [7, 8, 9, 7, 8]);
 
         // An index whose pages time out loses its turn.
         reactor.changefeed.failing_until.insert(9, u64::MAX);
-        reactor.continue_backfill();
+        reactor.changefeed.continue_backfill(&mut reactor.cx);
         assert_eq!(
-            reactor.changefeed.running.first().map(|id| id.feed),
+            reactor.changefeed.running.first().map(|id| id.consumer),
             Some(7)
         );
     }

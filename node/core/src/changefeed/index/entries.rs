@@ -8,8 +8,15 @@ use kv_model::encoding::record::Record;
 use kv_model::index::IndexSchema;
 
 use crate::api::{Entries, Entry, Operation, Row};
-use crate::partition::TableDefinition;
+use crate::context::Context;
+use crate::ids::GroupId;
 use crate::partition::command::ChangeRecord;
+use crate::partition::{TableDefinition, encode_record, encode_tombstone};
+use crate::time::HlcTimestamp;
+
+/// The maximum number of index entries in one request.
+const ENTRIES_MAX: usize = 256;
+const ENTRIES_BYTES: usize = 512 << 10;
 
 /// By index row: the version and the projected item, or `None` if the entry is deleted.
 pub type ByRow = BTreeMap<Bytes, (u64, Option<Bytes>)>;
@@ -73,4 +80,49 @@ pub fn entries_of_items(
         }
     }
     Some(rows)
+}
+
+/// Groups index entries into requests by index partition. Returns `None` if one of the
+/// partitions is not known here yet.
+pub(super) fn group_entries(
+    cx: &Context,
+    keyspace: u64,
+    entries: ByRow,
+    purge: bool,
+) -> Option<Vec<Operation>> {
+    let mut by_group: BTreeMap<GroupId, Vec<Entry>> = BTreeMap::new();
+    for (row, (version, item)) in entries {
+        if purge && item.is_some() {
+            continue;
+        }
+        let group = cx.gateway.group_of(&cx.view, keyspace, &row)?;
+        let record = match item {
+            Some(item) => encode_record(HlcTimestamp(version), &item),
+            None => encode_tombstone(HlcTimestamp(version)),
+        };
+        let entry = Entry {
+            row,
+            record,
+            purge,
+            expected_version: 0,
+        };
+        by_group.entry(group).or_default().push(entry);
+    }
+    let mut operations = Vec::new();
+    for entries in by_group.into_values() {
+        let mut part = Vec::new();
+        let mut bytes = 0;
+        for entry in entries {
+            bytes += entry.row.len() + entry.record.len();
+            part.push(entry);
+            if part.len() >= ENTRIES_MAX || bytes >= ENTRIES_BYTES {
+                operations.push(entries_to(keyspace, std::mem::take(&mut part)));
+                bytes = 0;
+            }
+        }
+        if !part.is_empty() {
+            operations.push(entries_to(keyspace, part));
+        }
+    }
+    Some(operations)
 }

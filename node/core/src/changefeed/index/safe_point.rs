@@ -11,7 +11,7 @@ const SAFE_POINT_STEPS: u64 = 240;
 #[derive(Debug, Default)]
 pub struct SafePoint {
     /// The safe point, as a value of
-    /// [`ReplicaState::logged`](crate::partition::command::ReplicaState::logged).
+    /// [`ReplicaState::logged_bytes`](crate::partition::command::ReplicaState::logged_bytes).
     pub logged: u64,
     /// Future safe points, with the time at which each takes effect, in ms. Small steps avoid a
     /// burst of work.

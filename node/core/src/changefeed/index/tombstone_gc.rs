@@ -1,5 +1,5 @@
-//! Keeps the change log short if only indexes consume it, and their entries are only inserted or
-//! updated in place.
+//! Purges the tombstones of global indexes. It also keeps the change log short if only indexes
+//! consume it, and their entries are only inserted or updated in place.
 //!
 //! ```text
 //!   change log  ├── trimmed ──┼── sent, without tombstones ──┼── not sent ──►
@@ -15,13 +15,21 @@
 //! current term. If another pass over them produced a tombstone and this one did not, an entry of
 //! this pass replaces it, because a later change in the same batch restored the row.
 
-use kv_model::encoding::record::Record;
+use prost::Message as _;
 
-use super::Reactor;
-use super::tasks::{Job, Progress, TaskId};
-use crate::api::Operation;
+use super::entries::{entries_of_changes, group_entries};
+use crate::api::{Error, Response, Row, RowsResponse};
+use crate::changefeed::ChangefeedWorker;
+use crate::changefeed::changes::{GC_PAUSE_US, POSITION_AT, changes_until};
+use crate::changefeed::consumer::{
+    ChangeLogConsumer, Job, JobKind, LedPartition, Plan, RequestOutcome,
+};
+use crate::changefeed::tasks::{Progress, TaskId};
+use crate::context::Context;
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
+use crate::partition::Partition;
+use crate::partition::command::ChangeRecord;
 use crate::partition::consumers::{Consumer, ConsumerKind, TOMBSTONE_GC_ID};
 
 /// Ticks between trims of a change log. Trims are infrequent, because reads of the log must skip
@@ -30,49 +38,154 @@ const TRIM_TICKS: u64 = 50;
 /// A log is trimmed sooner once tombstone GC has passed this many bytes.
 const TRIM_BYTES: u64 = 256 << 10;
 
-pub(super) fn has_tombstone(operations: &[Operation]) -> bool {
-    let mut entries = operations.iter().flat_map(|operation| match operation {
-        Operation::Entries(entries) => &entries.entries[..],
-        _ => &[],
-    });
-    entries.any(|entry| Record::parse(&entry.record).is_ok_and(|record| record.tombstone))
+/// The consumer that trails all indexes of a partition.
+pub struct TombstoneGc;
+
+impl ChangeLogConsumer for TombstoneGc {
+    fn checkpoint_job(&self) -> JobKind {
+        JobKind::TombstoneGc
+    }
+
+    fn start_jobs(
+        &self,
+        worker: &mut ChangefeedWorker,
+        cx: &mut Context,
+        led: &LedPartition,
+        state: &Consumer,
+    ) {
+        if state.parent_group > 0 {
+            let id = led.task(state.id, JobKind::AwaitParent);
+            return worker.query_parent(cx, id, led.term, state.parent_group);
+        }
+        let indexes = led
+            .consumers
+            .iter()
+            .filter(|c| c.kind() == ConsumerKind::Index);
+        let slowest = indexes.map(|index| index.logged_bytes).min().unwrap_or(0);
+        let checkpoint = || Progress::of_checkpoint(state);
+        let gc = worker.task(
+            led.task(state.id, JobKind::TombstoneGc),
+            led.term,
+            checkpoint,
+        );
+        // The task may have started for an index that has since been deleted.
+        if gc.done.at < state.checkpoint {
+            gc.done = checkpoint();
+        }
+        let (now_ms, kept_ms) = (cx.now.mono_us / 1000, cx.config.tuning.tombstone_ms);
+        gc.safe_point.advance(slowest, now_ms, kept_ms);
+        let until = match active(Mutant::PurgesTombstonesEarly) {
+            true => slowest,
+            false => gc.safe_point.logged,
+        };
+        worker.follow_log(cx, led, state, JobKind::TombstoneGc, until);
+    }
+
+    fn before_checkpoint(&self, worker: &mut ChangefeedWorker, cx: &Context, group: GroupId) {
+        worker.skip_changes_without_tombstones(cx, group);
+    }
+}
+
+/// Purges the tombstones of the changes that all indexes have had for the retention period.
+pub struct PurgeTombstones;
+
+impl Job for PurgeTombstones {
+    fn plan(
+        &self,
+        worker: &ChangefeedWorker,
+        cx: &Context,
+        id: TaskId,
+        partition: &Partition,
+        read: RowsResponse,
+    ) -> Option<Plan> {
+        let definition = partition.definition()?;
+        let task = worker.tasks.get(&id)?;
+        let safe_point = match active(Mutant::PurgesTombstonesEarly) {
+            true => u64::MAX,
+            false => task.safe_point.logged,
+        };
+        let consumers = partition.state.consumers.iter();
+        let indexes = consumers.filter(|c| c.kind() == ConsumerKind::Index);
+        let slowest = indexes.map(|index| &index.checkpoint).min()?;
+        let is_fresh = |row: &Row| {
+            ChangeRecord::decode(row.value.clone())
+                .is_ok_and(|change| change.logged_bytes > safe_point)
+        };
+        let within = |row: &Row| row.key[POSITION_AT..] <= slowest[..] && !is_fresh(row);
+        let rows = read.rows.into_iter().take_while(within).collect();
+        let read = RowsResponse { rows, ..read };
+        let (changes, next) = changes_until(&read, u64::MAX, task.ahead());
+        let mut operations = Vec::new();
+        for index in &definition.global {
+            let kv_model::index::Place::Global(keyspace) = index.place else {
+                continue;
+            };
+            let entries = entries_of_changes(definition, index, &changes)?;
+            operations.extend(group_entries(cx, keyspace, entries, true)?);
+        }
+        Some(Plan {
+            operations,
+            next: next.with_idle_pause(GC_PAUSE_US),
+        })
+    }
+
+    fn on_response(
+        &self,
+        _: &mut ChangefeedWorker,
+        cx: &mut Context,
+        _: TaskId,
+        result: Result<Response, Error>,
+    ) -> RequestOutcome {
+        cx.counts.tombstones_purged += u64::from(result.is_ok());
+        RequestOutcome::retry_on_error(&result)
+    }
+
+    /// No client waits for tombstone GC, so it pauses for as long as it has run.
+    fn after_batch(
+        &self,
+        worker: &mut ChangefeedWorker,
+        cx: &mut Context,
+        id: TaskId,
+        took_us: u64,
+    ) {
+        if let Some(task) = worker.tasks.get_mut(&id) {
+            task.not_before = task.not_before.max(cx.now.mono_us + took_us);
+        }
+    }
 }
 
 fn gc_task_of(group: GroupId) -> TaskId {
     TaskId {
         group,
-        feed: TOMBSTONE_GC_ID,
-        job: Job::TombstoneGc,
+        consumer: TOMBSTONE_GC_ID,
+        job: JobKind::TombstoneGc,
     }
 }
 
-impl Reactor {
+impl ChangefeedWorker {
     /// Advances tombstone GC to the slowest index if no change between them produced a tombstone.
-    pub(super) fn skip_changes_without_tombstones(&mut self, id: GroupId) {
-        if let Some(to) = self.gc_skip_target(id)
-            && let Some(gc) = self.changefeed.tasks.get_mut(&gc_task_of(id))
+    fn skip_changes_without_tombstones(&mut self, cx: &Context, id: GroupId) {
+        if let Some(to) = self.gc_skip_target(cx, id)
+            && let Some(gc) = self.tasks.get_mut(&gc_task_of(id))
         {
             gc.done = to;
         }
     }
 
-    fn gc_skip_target(&self, id: GroupId) -> Option<Progress> {
-        let (term, partition) = self.leading(id)?;
-        let task = |id| {
-            self.changefeed
-                .tasks
-                .get(&id)
-                .filter(|task| task.term == term)
-        };
+    fn gc_skip_target(&self, cx: &Context, id: GroupId) -> Option<Progress> {
+        let (term, partition) = cx.leading(id)?;
+        let task = |id| self.tasks.get(&id).filter(|task| task.term == term);
         let gc = task(gc_task_of(id)).filter(|gc| gc.is_idle())?;
-        let feeds = partition.state.consumers.iter();
-        let mut indexes = feeds.filter(|feed| feed.kind() == ConsumerKind::Index);
-        let slowest = indexes.clone().min_by_key(|feed| &feed.checkpoint)?;
-        let has_no_tombstones = |feed: &Consumer| {
+        let consumers = partition.state.consumers.iter();
+        let mut indexes = consumers.filter(|consumer| consumer.kind() == ConsumerKind::Index);
+        let slowest = indexes
+            .clone()
+            .min_by_key(|consumer| &consumer.checkpoint)?;
+        let has_no_tombstones = |consumer: &Consumer| {
             let propagated = task(TaskId {
                 group: id,
-                feed: feed.id,
-                job: Job::Propagate,
+                consumer: consumer.id,
+                job: JobKind::Propagate,
             });
             propagated.is_some_and(|propagated| propagated.last_tombstone <= gc.done.logged)
                 || active(Mutant::TruncatesPastTombstones)
@@ -85,10 +198,10 @@ impl Reactor {
     }
 
     /// Whether a log with consumed changes should be trimmed now. If so, records the trim.
-    pub(super) fn should_trim_change_log(&mut self, id: GroupId) -> bool {
+    pub fn should_trim_change_log(&mut self, cx: &Context, id: GroupId) -> bool {
         // The periodic trim also covers consumers that have become idle.
-        let is_due = self.ticks.is_multiple_of(TRIM_TICKS);
-        let Some(gc) = self.changefeed.tasks.get_mut(&gc_task_of(id)) else {
+        let is_due = cx.ticks.is_multiple_of(TRIM_TICKS);
+        let Some(gc) = self.tasks.get_mut(&gc_task_of(id)) else {
             return is_due;
         };
         let is_time = is_due || gc.done.logged >= gc.trimmed_at + TRIM_BYTES;
@@ -101,9 +214,10 @@ impl Reactor {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{GROUP, feed, leader};
     use super::*;
+    use crate::changefeed::fixtures::{GROUP, consumer, leader};
     use crate::partition::consumers::log_position;
+    use crate::reactor::Reactor;
 
     /// A leader with tombstone GC at offset 70 and indexes at 80 and 90. `last_tombstone` holds the
     /// offset of each index's last tombstone.
@@ -111,18 +225,25 @@ mod tests {
         let index = |id: u64| Consumer {
             checkpoint: log_position(1, id, 0),
             logged_bytes: 10 * id,
-            ..feed(id, ConsumerKind::Index)
+            ..consumer(id, ConsumerKind::Index)
         };
         let mut reactor = leader(vec![
             index(8),
             index(9),
-            feed(TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
+            consumer(TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
         ]);
-        reactor.start_changefeed_jobs(GROUP);
-        let (term, _) = reactor.leading(GROUP).expect("the replica is the leader");
-        for (feed, last_tombstone) in [8, 9].into_iter().zip(last_tombstone) {
-            let (group, job) = (GROUP, Job::Propagate);
-            let id = TaskId { group, feed, job };
+        reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
+        let (term, _) = reactor
+            .cx
+            .leading(GROUP)
+            .expect("the replica is the leader");
+        for (consumer, last_tombstone) in [8, 9].into_iter().zip(last_tombstone) {
+            let (group, job) = (GROUP, JobKind::Propagate);
+            let id = TaskId {
+                group,
+                consumer,
+                job,
+            };
             reactor
                 .changefeed
                 .task(id, term, Progress::default)
@@ -132,7 +253,9 @@ mod tests {
     }
 
     fn gc_offset(mut reactor: Reactor) -> u64 {
-        reactor.skip_changes_without_tombstones(GROUP);
+        reactor
+            .changefeed
+            .skip_changes_without_tombstones(&reactor.cx, GROUP);
         reactor.changefeed.tasks[&gc_task_of(GROUP)].done.logged
     }
 
@@ -147,7 +270,7 @@ mod tests {
     fn does_not_skip_changes_of_earlier_leader() {
         let mut reactor = propagated([0, 0]);
         reactor.changefeed.tasks.clear();
-        reactor.start_changefeed_jobs(GROUP);
+        reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
         assert_eq!(gc_offset(reactor), 70);
     }
 
@@ -155,14 +278,43 @@ mod tests {
     fn trims_periodically_and_by_size() {
         let mut reactor = propagated([0, 0]);
         let mut is_trimmed = |ticks, logged| {
-            reactor.ticks = ticks;
+            reactor.cx.ticks = ticks;
             let gc = reactor.changefeed.tasks.get_mut(&gc_task_of(GROUP));
             gc.expect("the GC task exists").done.logged = logged;
-            reactor.should_trim_change_log(GROUP)
+            reactor
+                .changefeed
+                .should_trim_change_log(&reactor.cx, GROUP)
         };
         assert!(!is_trimmed(1, 69 + TRIM_BYTES));
         assert!(is_trimmed(2, 70 + TRIM_BYTES));
         assert!(!is_trimmed(3, 71 + TRIM_BYTES));
         assert!(is_trimmed(TRIM_TICKS, 71 + TRIM_BYTES));
+    }
+
+    #[test]
+    fn tombstone_gc_starts_at_its_checkpoint() {
+        let consumers = vec![
+            consumer(8, ConsumerKind::Index),
+            consumer(TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
+        ];
+        let mut reactor = leader(consumers);
+        let (term, _) = reactor
+            .cx
+            .leading(GROUP)
+            .expect("the replica is the leader");
+        let id = TaskId {
+            group: GROUP,
+            consumer: TOMBSTONE_GC_ID,
+            job: JobKind::TombstoneGc,
+        };
+        let of_another = || Progress {
+            at: log_position(1, 3, 0),
+            logged: 30,
+            ..Default::default()
+        };
+        reactor.changefeed.task(id, term, of_another);
+        reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
+        let done = &reactor.changefeed.tasks[&id].done;
+        assert_eq!((&done.at, done.logged), (&log_position(1, 7, 0), 70));
     }
 }

@@ -1,10 +1,10 @@
 use prost::Message as _;
 
 use super::*;
+use crate::ids::RequestId;
 use crate::meta::fixtures::{attribute, single_node_cluster};
 use crate::meta::table_settings::{TableSettingsChange, Tag};
 use crate::meta::wire::{Change, CreateTable, MetaRequest, TableName};
-use crate::wire::RequestId;
 
 const PAGE: usize = 2_000;
 const TAG_BYTES: usize = 500;

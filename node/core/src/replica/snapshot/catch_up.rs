@@ -19,16 +19,18 @@ use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
 use raft::{Progress, ProgressState};
 
-use super::Reactor;
-use super::io::Output;
-use super::ready::Replica;
+use super::Snapshots;
 use crate::consensus::RaftGroup;
+use crate::context::Context;
+use crate::context::io::Output;
+use crate::context::replicas::Replica;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::View;
 use crate::mutants::{Mutant, active};
-use crate::store::{self, Batch, KeyRange, Keyspace, Reader};
+use crate::store;
+use crate::store::{Batch, KeyRange, Keyspace, Reader};
 use crate::time::Now;
-use crate::wire::{codec, reactor_of};
+use crate::wire::codec;
 
 /// The size of a page of entries, in bytes.
 const PAGE_BYTES: usize = 512 << 10;
@@ -40,14 +42,6 @@ const STALL_TIMEOUT_US: u64 = 60_000_000;
 /// The maximum size of a catch-up log, as a multiple of the flush limit. Beyond that, the snapshot
 /// restarts. From half that size, the group's transfers ignore the bandwidth limit.
 const LOGS_MAX: u64 = 128;
-
-/// The catch-up logs of the groups that this reactor leads.
-#[derive(Debug, Default)]
-pub(super) struct CatchUpLogs {
-    by_group: BTreeMap<GroupId, CatchUpLog>,
-    /// By transfer id: the group and receiver of each page that is being read.
-    reads: BTreeMap<u64, (GroupId, ReplicaId)>,
-}
 
 #[derive(Debug)]
 struct CatchUpLog {
@@ -76,18 +70,6 @@ struct Receiver {
     is_paged: bool,
     /// The index before the last page, and when that page was read, in µs.
     page: (u64, u64),
-}
-
-/// The next action for a receiver.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Next {
-    Wait,
-    /// Read the page after this index.
-    Read(u64),
-    /// The receiver no longer needs the catch-up log.
-    Done,
-    /// The receiver needs a new snapshot, or is unreachable.
-    Fail,
 }
 
 impl Receiver {
@@ -121,6 +103,18 @@ impl Receiver {
     }
 }
 
+/// The next action for a receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Next {
+    Wait,
+    /// Read the page after this index.
+    Read(u64),
+    /// The receiver no longer needs the catch-up log.
+    Done,
+    /// The receiver needs a new snapshot, or is unreachable.
+    Fail,
+}
+
 /// The last index that a replica is assumed to have while Raft wants a snapshot for it. Entries
 /// that were sent but are not yet applied here say nothing about that.
 fn assumed_match(progress: &Progress) -> u64 {
@@ -150,6 +144,14 @@ fn rows(group: GroupId, from: u64) -> KeyRange {
 fn row(group: GroupId, index: u64) -> Bytes {
     let (group, index) = (group.0.to_be_bytes(), index.to_be_bytes());
     [&b"t"[..], &group, &index].concat().into()
+}
+
+/// The catch-up logs of the groups that this reactor leads.
+#[derive(Debug, Default)]
+pub struct CatchUpLogs {
+    by_group: BTreeMap<GroupId, CatchUpLog>,
+    /// By transfer id: the group and receiver of each page that is being read.
+    reads: BTreeMap<u64, (GroupId, ReplicaId)>,
 }
 
 impl CatchUpLogs {
@@ -207,23 +209,28 @@ impl CatchUpLogs {
     }
 }
 
-impl Reactor {
+impl Snapshots {
     /// Starts a catch-up log for a replica that is being sent a snapshot of the current applied
     /// state.
-    pub(super) fn start_catch_up(&mut self, id: GroupId, to: ReplicaId) {
-        let replica = self.replicas.get(&id);
+    pub(super) fn start_catch_up(&mut self, cx: &Context, id: GroupId, to: ReplicaId) {
+        let replica = cx.replicas.get(&id);
         if let Some(state) = replica.map(Replica::state)
             && !active(Mutant::KeepsNoCatchUpLog)
         {
             let applied = (state.applied_index, state.applied_term);
-            self.catch_up_logs.begin(id, to, applied, self.now.mono_us);
+            self.catch_up_logs.begin(id, to, applied, cx.now.mono_us);
         }
     }
 
     /// Sends a replica the entries that it lacks instead of the snapshot that Raft requested.
     /// Returns false if the catch-up log does not have them.
-    pub(super) fn catch_up_instead_of_snapshot(&mut self, id: GroupId, to: ReplicaId) -> bool {
-        let replica = self.replicas.get(&id);
+    pub(super) fn catch_up_instead_of_snapshot(
+        &mut self,
+        cx: &Context,
+        id: GroupId,
+        to: ReplicaId,
+    ) -> bool {
+        let replica = cx.replicas.get(&id);
         let progress = replica.and_then(|replica| replica.group.progress(to));
         let from = progress.map_or(0, assumed_match);
         let catch_up = self.catch_up_logs.by_group.get_mut(&id);
@@ -232,7 +239,7 @@ impl Reactor {
         let Some(catch_up) = catch_up.filter(|_| !self.senders.is_sending(id, to)) else {
             return false;
         };
-        let now_us = self.now.mono_us;
+        let now_us = cx.now.mono_us;
         let receiver = catch_up.receivers.entry(to).or_insert_with(|| Receiver {
             progressed_at: now_us,
             ..Default::default()
@@ -242,10 +249,10 @@ impl Reactor {
         true
     }
 
-    pub(super) fn tick_catch_up(&mut self) {
+    pub(super) fn tick_catch_up(&mut self, cx: &mut Context) {
         let groups: Vec<GroupId> = self.catch_up_logs.by_group.keys().copied().collect();
         for id in groups {
-            self.advance_catch_up(id);
+            self.advance_catch_up(cx, id);
             if let Some(catch_up) = self.catch_up_logs.by_group.get_mut(&id) {
                 catch_up.span.ticked = catch_up.span.last.0;
             }
@@ -253,30 +260,30 @@ impl Reactor {
     }
 
     /// Advances the receivers of a catch-up log, and deletes the log once none needs it.
-    pub(super) fn advance_catch_up(&mut self, id: GroupId) {
-        let limit_bytes = LOGS_MAX * self.flush_limit() as u64;
+    pub fn advance_catch_up(&mut self, cx: &mut Context, id: GroupId) {
+        let limit_bytes = LOGS_MAX * cx.config.tuning.flush_log_bytes as u64;
         let Some(catch_up) = self.catch_up_logs.by_group.get_mut(&id) else {
             return;
         };
         // On a disk that is low on space, client writes are rejected. Little is added to the Raft
         // log, so a new snapshot soon catches up.
-        let is_kept = catch_up.bytes <= limit_bytes && !self.admission.reject_writes;
-        let replica = self.replicas.get_mut(&id);
+        let is_kept = catch_up.bytes <= limit_bytes && !cx.admission.reject_writes;
+        let replica = cx.replicas.get_mut(&id);
         let replica = replica.filter(|replica| is_kept && replica.group.is_leader());
         let Some(replica) = replica else {
-            return self.end_catch_up(id);
+            return self.end_catch_up(cx, id);
         };
         if catch_up.bytes > limit_bytes / 2 {
             self.senders.exempt_from_limit(id);
         }
-        let (span, now_us) = (catch_up.span, self.now.mono_us);
+        let (span, now_us) = (catch_up.span, cx.now.mono_us);
         let mut reads = Vec::new();
         catch_up.receivers.retain(|to, receiver| {
             let Some(progress) = replica.group.progress(*to) else {
                 return false;
             };
             let is_busy = self.senders.is_sending(id, *to)
-                || may_install(&replica.group, *to, &self.view, self.now);
+                || may_install(&replica.group, *to, &cx.view, cx.now);
             let next = receiver.next(progress, is_busy, span, now_us);
             match next {
                 Next::Wait | Next::Done => {}
@@ -286,48 +293,49 @@ impl Reactor {
             matches!(next, Next::Wait | Next::Read(_))
         });
         if catch_up.receivers.is_empty() {
-            return self.end_catch_up(id);
+            return self.end_catch_up(cx, id);
         }
         for (to, from) in reads {
-            self.read_catch_up_page(id, to, from);
+            self.read_catch_up_page(cx, id, to, from);
         }
     }
 
-    fn end_catch_up(&mut self, id: GroupId) {
+    fn end_catch_up(&mut self, cx: &mut Context, id: GroupId) {
         let Some(catch_up) = self.catch_up_logs.by_group.remove(&id) else {
             return;
         };
         // Raft is waiting for these receivers as if they were receiving a snapshot.
         let receivers = catch_up.receivers.iter();
         let paged = receivers.filter(|(_, receiver)| receiver.is_paged);
-        if let Some(replica) = self.replicas.get_mut(&id) {
+        if let Some(replica) = cx.replicas.get_mut(&id) {
             paged.for_each(|(to, _)| replica.group.snapshot_failed(*to));
         }
         if catch_up.bytes > 0 {
             let mut batch = Batch::default();
             batch.delete_range(rows(id, 0));
-            self.out.push(Output::Write(batch));
+            cx.outbox.push(Output::Write(batch));
         }
     }
 
-    fn read_catch_up_page(&mut self, id: GroupId, to: ReplicaId, from: u64) {
-        let origin = self.origin();
+    fn read_catch_up_page(&mut self, cx: &mut Context, id: GroupId, to: ReplicaId, from: u64) {
+        let origin = cx.origin();
         let transfer = self.senders.number(origin);
         self.catch_up_logs.reads.insert(transfer, (id, to));
-        self.out.push(Output::OpenSnapshot {
+        cx.outbox.push(Output::OpenSnapshot {
             transfer,
             ranges: vec![rows(id, from + 1)],
         });
-        self.out.push(Output::ReadSnapshot {
+        cx.outbox.push(Output::ReadSnapshot {
             transfer,
             max_bytes: PAGE_BYTES,
         });
-        self.out.push(Output::CloseSnapshot(transfer));
+        cx.outbox.push(Output::CloseSnapshot(transfer));
     }
 
     /// Sends a page that was read. Returns false if the piece belongs to a snapshot instead.
     pub(super) fn send_catch_up_page(
         &mut self,
+        cx: &mut Context,
         transfer: u64,
         pairs: &[(Keyspace, Bytes, Bytes)],
     ) -> bool {
@@ -335,44 +343,44 @@ impl Reactor {
             return false;
         };
         let kept = pairs.iter().map_while(|(.., row)| codec::message(row).ok());
-        let replica = self.replicas.get(&id);
+        let replica = cx.replicas.get(&id);
         let replica = replica.filter(|replica| replica.group.is_leader());
         let append = replica.and_then(|replica| replica.group.catch_up_append(to, kept.collect()));
         if let Some(append) = append {
-            self.counts.catch_up_pages_sent += 1;
-            self.send_raft(id, vec![append]);
+            cx.counts.catch_up_pages_sent += 1;
+            cx.send_raft_message(id, append);
         }
         true
     }
+}
 
-    /// Deletes the catch-up logs found at startup, because their receivers are no longer known.
-    pub(super) fn delete_catch_up_logs(&mut self, store: &dyn Reader) -> store::Result<()> {
-        let mut batch = Batch::default();
-        let mut left = KeyRange {
-            keyspace: Keyspace::State,
-            start: Bytes::from_static(b"t"),
-            end: Bytes::from_static(b"u"),
+/// Deletes the catch-up logs found at startup, because their receivers are no longer known.
+pub fn delete_catch_up_logs(cx: &mut Context, store: &dyn Reader) -> store::Result<()> {
+    let mut batch = Batch::default();
+    let mut left = KeyRange {
+        keyspace: Keyspace::State,
+        start: Bytes::from_static(b"t"),
+        end: Bytes::from_static(b"u"),
+    };
+    loop {
+        let mut found = None;
+        store.scan(&left, false, &mut |key, _| {
+            found = key.get(1..9).and_then(|id| id.try_into().ok());
+            false
+        })?;
+        let Some(group) = found.map(|id| GroupId(u64::from_be_bytes(id))) else {
+            break;
         };
-        loop {
-            let mut found = None;
-            store.scan(&left, false, &mut |key, _| {
-                found = key.get(1..9).and_then(|id| id.try_into().ok());
-                false
-            })?;
-            let Some(group) = found.map(|id| GroupId(u64::from_be_bytes(id))) else {
-                break;
-            };
-            let kept = rows(group, 0);
-            left.start = kept.end.clone();
-            if reactor_of(group, self.config.reactors) == self.config.reactor {
-                batch.delete_range(kept);
-            }
+        let kept = rows(group, 0);
+        left.start = kept.end.clone();
+        if cx.owns(group) {
+            batch.delete_range(kept);
         }
-        if !batch.is_empty() {
-            self.out.push(Output::Write(batch));
-        }
-        Ok(())
     }
+    if !batch.is_empty() {
+        cx.outbox.push(Output::Write(batch));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -383,19 +391,22 @@ mod tests {
 
     use super::*;
     use crate::consensus::GroupLog;
+    use crate::context::replicas::StateMachine;
     use crate::ids::NodeId;
     use crate::meta::MetaState;
     use crate::meta::records::Node;
     use crate::partition::Partition;
     use crate::partition::command::ReplicaState;
-    use crate::reactor::fixtures;
-    use crate::reactor::ready::StateMachine;
+    use crate::reactor::{Reactor, fixtures};
+    use crate::replica::flush::truncate;
     use crate::store::memory::MemoryStore;
     use crate::store::{Op, Store as _};
     use crate::wire::RaftMessage;
 
     const GROUP: GroupId = GroupId(3);
+
     const LEARNER: ReplicaId = ReplicaId(2);
+
     const NOW: Now = Now {
         mono_us: 0,
         wall_ms: 0,
@@ -443,9 +454,14 @@ mod tests {
             ..Default::default()
         };
         let machine = StateMachine::Partition(Box::new(Partition::new(state)));
-        let places = BTreeMap::from([(LEARNER, NodeId(2))]);
-        assert!(reactor.add_replica(GROUP, ReplicaId(1), log(9), places, false, machine));
+        let locations = BTreeMap::from([(LEARNER, NodeId(2))]);
+        assert!(
+            reactor
+                .cx
+                .add_replica(GROUP, ReplicaId(1), log(9), locations, false, machine)
+        );
         reactor
+            .cx
             .replicas
             .get_mut(&GROUP)
             .unwrap()
@@ -457,19 +473,23 @@ mod tests {
     #[test]
     fn truncates_past_learner_only_with_catch_up_log() {
         let mut reactor = leader();
-        let truncate = |reactor: &mut Reactor| {
-            reactor.truncate(GROUP, 8);
-            reactor.replicas[&GROUP].group.log().base().0
+        let truncated_to = |reactor: &mut Reactor| {
+            truncate(&mut reactor.cx, &reactor.snapshots, GROUP, 8);
+            reactor.cx.replicas[&GROUP].group.log().base().0
         };
-        assert_eq!(truncate(&mut reactor), 1);
-        reactor.start_catch_up(GROUP, LEARNER);
-        assert_eq!(truncate(&mut reactor), 8);
+        assert_eq!(truncated_to(&mut reactor), 1);
+        reactor
+            .snapshots
+            .start_catch_up(&reactor.cx, GROUP, LEARNER);
+        assert_eq!(truncated_to(&mut reactor), 8);
     }
 
     #[test]
     fn retains_catch_up_log_during_install() {
         let mut reactor = leader();
-        reactor.start_catch_up(GROUP, LEARNER);
+        reactor
+            .snapshots
+            .start_catch_up(&reactor.cx, GROUP, LEARNER);
         let mut holds = |down_since_ms| {
             let mut state = MetaState::default();
             let node = Node {
@@ -477,10 +497,10 @@ mod tests {
                 ..Default::default()
             };
             state.nodes.insert(2, node);
-            reactor.view = Arc::new(View::default().next(state, None));
-            reactor.now.mono_us += STALL_TIMEOUT_US + 1;
-            reactor.tick_catch_up();
-            reactor.catch_up_logs.exists(GROUP)
+            reactor.cx.view = Arc::new(View::default().next(state, None));
+            reactor.cx.now.mono_us += STALL_TIMEOUT_US + 1;
+            reactor.snapshots.tick_catch_up(&mut reactor.cx);
+            reactor.snapshots.catch_up_logs.exists(GROUP)
         };
         assert!(holds(0) && holds(0));
         assert!(!holds(1), "its node is down");

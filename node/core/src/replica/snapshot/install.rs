@@ -1,115 +1,43 @@
-//! Connects snapshot transfers to replicas: starts them when Raft asks, admits incoming ones,
-//! installs them, and rebuilds the in-memory state.
+//! Admits incoming snapshots, installs them, and rebuilds the in-memory state of their replicas.
 
 use prost::Message as _;
-use raft::eraftpb::Message;
+use raft::eraftpb::HardState;
 
-use super::Reactor;
-use super::io::{Lane, Output};
-use super::ready::StateMachine;
-use super::snapshots::Received;
+use super::Snapshots;
+use super::receive::Received;
+use crate::context::Context;
+use crate::context::io::{Lane, Output};
+use crate::context::replicas::StateMachine;
+use crate::context::reservations::holds_rows;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::Role;
-use crate::partition::command::{DedupEntry, replica_key, replica_ranges};
-use crate::partition::dedup::DedupTable;
-use crate::partition::intents::{Intent, Intents};
+use crate::partition::command::{replica_key, replica_ranges};
+use crate::replica::recover::{dedup_table_of, intents_of};
 use crate::scheduler::plan;
 use crate::store::{Batch, Keyspace, LogWrite};
 use crate::version;
 use crate::wire::{PeerMessage, RaftMessage, SnapshotAck, SnapshotChunk, Target};
 
-fn index_of_request(key: &[u8]) -> Option<u64> {
-    (key.first() == Some(&b'q')).then(|| key.get(9..17)?.try_into().ok().map(u64::from_be_bytes))?
-}
-
-/// Builds the dedup table from a group's state rows, which must be in key order.
-pub(super) fn dedup_table_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> DedupTable {
-    let mut table = DedupTable::default();
-    for (keyspace, key, value) in pairs {
-        if let (Keyspace::State, Some(index)) = (keyspace, index_of_request(key)) {
-            if let Ok(remembered) = DedupEntry::decode(value.clone()) {
-                table.load(index, remembered);
-            }
-        }
-    }
-    table
-}
-
-/// Builds the intents from a group's state rows.
-pub(super) fn intents_of(pairs: &[(Keyspace, bytes::Bytes, bytes::Bytes)]) -> Intents {
-    let mut intents = Intents::default();
-    for (keyspace, key, value) in pairs {
-        if *keyspace == Keyspace::State
-            && key.first() == Some(&b'i')
-            && let Ok(intent) = Intent::decode(value.clone())
-        {
-            intents.load(key.slice(1..), intent);
-        }
-    }
-    intents
-}
-
-impl Reactor {
-    pub(super) fn send_snapshot(&mut self, id: GroupId, message: Message, to: NodeId) {
-        let Some(replica) = self.replicas.get(&id) else {
-            return;
-        };
-        let target = ReplicaId(message.to);
-        let state = replica.state().clone();
-        if self.catch_up_instead_of_snapshot(id, target) {
-            return;
-        }
-        self.counts.snapshots_sent += 1;
-        let origin = self.origin();
-        if self
-            .senders
-            .begin(message, to, &state, origin, self.now, &mut self.out)
-        {
-            self.start_catch_up(id, target);
-        } else if let Some(replica) = self.replicas.get_mut(&id) {
-            replica.group.snapshot_failed(target);
-        }
-    }
-
-    /// A prefix that makes transfer and stage ids unique across reactors and restarts.
-    pub(super) fn origin(&self) -> u64 {
-        u64::from(self.config.reactor) << 24 | self.config.incarnation & 0xff_ffff
-    }
-
-    pub(super) fn on_snapshot_piece(
+impl Snapshots {
+    /// Stages a chunk. After the last one, offers the snapshot to Raft and returns its group. The
+    /// caller must then drive the group and call [`Self::discard_if_ignored`].
+    #[must_use]
+    pub fn on_chunk(
         &mut self,
-        transfer: u64,
-        pairs: Vec<(Keyspace, bytes::Bytes, bytes::Bytes)>,
-        done: bool,
-    ) {
-        if self.send_catch_up_page(transfer, &pairs) {
-            return;
-        }
-        let current = self
-            .senders
-            .group_of(transfer)
-            .and_then(|g| self.replicas.get(&g))
-            .map(|r| r.state().clone())
-            .unwrap_or_default();
-        let (reactor, now) = (self.config.reactor, self.now);
-        let out = &mut self.out;
-        let sent = self
-            .senders
-            .on_piece(transfer, pairs, done, &current, reactor, now, out);
-        self.execute_sender_actions(sent);
-    }
-
-    pub(super) fn on_chunk(&mut self, from: NodeId, chunk: SnapshotChunk) {
+        cx: &mut Context,
+        from: NodeId,
+        chunk: SnapshotChunk,
+    ) -> Option<GroupId> {
         let id = GroupId(chunk.group);
         let (reactor, to) = (chunk.reply_reactor, ReplicaId(chunk.to));
-        let mine = self
+        let mine = cx
             .replicas
             .get(&id)
             .is_some_and(|r| r.group.replica == to && !r.group.is_installing());
-        if !mine || !self.is_active(id) {
-            return;
+        if !mine || !cx.is_active(id) {
+            return None;
         }
-        if self.is_new_learner(id, to) && !self.has_space_for_learner(id) {
+        if is_new_learner(cx, id, to) && !has_space_for_learner(cx, id) {
             let ack = SnapshotAck {
                 group: chunk.group,
                 transfer: chunk.transfer,
@@ -117,36 +45,33 @@ impl Reactor {
                 ..Default::default()
             };
             let kind = PeerMessage::SnapshotAck(ack);
-            return self.send(from, Target::Reactor(reactor), Lane::Small, kind);
+            cx.send(from, Target::Reactor(reactor), Lane::Small, kind);
+            return None;
         }
         // Do not respond to a lagging replica's snapshot. After a rejection the leader would resend
         // it immediately, instead of after a timeout.
-        if self.admission.reject_entries && id != GroupId::META {
-            return;
+        if cx.admission.reject_entries && id != GroupId::META {
+            return None;
         }
-        let origin = self.origin();
-        if !chunk.end.is_empty()
-            && !self
-                .config
-                .reservations
-                .is_free(to, &chunk.start, &chunk.end)
-        {
+        let origin = cx.origin();
+        if !chunk.end.is_empty() && !cx.config.reservations.is_free(to, &chunk.start, &chunk.end) {
             let ack = SnapshotAck {
                 group: chunk.group,
                 transfer: chunk.transfer,
                 ..Default::default()
             };
-            return self.reject_snapshot(from, reactor, ack);
+            self.reject_snapshot(cx, from, reactor, ack);
+            return None;
         }
         match self
             .receivers
-            .on_chunk(from, chunk, origin, self.now, &mut self.out)
+            .on_chunk(from, chunk, origin, cx.now, &mut cx.outbox.outputs)
         {
-            Received::Staged(ack, Some(_)) if !self.reserve_snapshot_range(id, to) => {
-                self.reject_snapshot(from, reactor, ack);
+            Received::Staged(ack, Some(_)) if !self.reserve_snapshot_range(cx, id, to) => {
+                self.reject_snapshot(cx, from, reactor, ack);
             }
             Received::Staged(ack, message) => {
-                self.send(
+                cx.send(
                     from,
                     Target::Reactor(reactor),
                     Lane::Small,
@@ -159,23 +84,12 @@ impl Reactor {
                         echo: 0,
                         message,
                     };
-                    if let Some(replica) = self.replicas.get_mut(&id) {
-                        replica.group.step(from, raft, self.now);
-                        self.drive(id);
-                    }
-                    // Raft ignored the snapshot, because the replica already had its entries.
-                    if !self
-                        .replicas
-                        .get(&id)
-                        .is_some_and(|r| r.group.is_installing())
-                    {
-                        self.receivers.forget(id, &mut self.out);
-                        self.restore_reservation(id);
-                    }
+                    cx.replicas.get_mut(&id)?.group.step(from, raft, cx.now);
+                    return Some(id);
                 }
             }
             Received::Rejected(ack) => {
-                self.send(
+                cx.send(
                     from,
                     Target::Reactor(reactor),
                     Lane::Small,
@@ -184,42 +98,64 @@ impl Reactor {
             }
             Received::Ignored => {}
         }
+        None
     }
 
-    /// Whether the disk has space for a new learner. A repair may use the space that is reserved
-    /// from client writes.
-    fn has_space_for_learner(&self, id: GroupId) -> bool {
-        let (state, now_us) = (&self.view.state, self.now.mono_us);
-        let is_missing = || { self.view.group(id) }.is_some_and(|g| plan::needs_repair(state, g));
-        !self.low_space_backoff.is_in_effect(now_us)
-            || !self.full_disk_backoff.is_in_effect(now_us) && is_missing()
-    }
-
-    /// Discards the staged snapshots of the learners for which there is no longer enough space.
-    pub(super) fn reject_learners(&mut self) {
-        let here = self.replicas.iter();
-        let rejected = here.filter(|(id, replica)| {
-            self.is_new_learner(**id, replica.group.replica) && !self.has_space_for_learner(**id)
-        });
-        for id in rejected.map(|(id, _)| *id).collect::<Vec<_>>() {
-            self.receivers.forget(id, &mut self.out);
+    /// Discards a snapshot that Raft has ignored, because the replica already had its entries.
+    pub fn discard_if_ignored(&mut self, cx: &mut Context, id: GroupId) {
+        if !cx
+            .replicas
+            .get(&id)
+            .is_some_and(|r| r.group.is_installing())
+        {
+            self.receivers.forget(id, &mut cx.outbox.outputs);
+            restore_reservation(cx, id);
         }
     }
 
-    /// Whether a replica is being added to a partition. A voter that has only fallen behind is not:
-    /// the group relies on it, and its snapshot replaces existing data.
-    fn is_new_learner(&self, id: GroupId, replica: ReplicaId) -> bool {
-        let members = self.view.group(id).map_or(&[][..], |group| &group.members);
-        let mut voters = members.iter().filter(|m| m.role() == Role::Voter);
-        id != GroupId::META && !voters.any(|member| member.replica == replica.0)
+    /// Rejects a snapshot because another local replica holds some of its rows. The leader retries
+    /// later.
+    fn reject_snapshot(&mut self, cx: &mut Context, from: NodeId, reactor: u32, ack: SnapshotAck) {
+        cx.counts.snapshots_overlapping += 1;
+        self.receivers
+            .forget(GroupId(ack.group), &mut cx.outbox.outputs);
+        let ack = SnapshotAck {
+            rejected: true,
+            ..ack
+        };
+        let kind = PeerMessage::SnapshotAck(ack);
+        cx.send(from, Target::Reactor(reactor), Lane::Small, kind);
+    }
+
+    /// Reserves the range of a fully received snapshot. Returns false if another replica holds some
+    /// of it.
+    fn reserve_snapshot_range(&mut self, cx: &Context, id: GroupId, replica: ReplicaId) -> bool {
+        let Some(state) = self.receivers.state_of(id) else {
+            return false;
+        };
+        id == GroupId::META || {
+            let reservations = &cx.config.reservations;
+            reservations.reserve(replica, &state.start, &state.end)
+        }
+    }
+
+    /// Discards the staged snapshots of the learners for which there is no longer enough space.
+    pub fn reject_learners(&mut self, cx: &mut Context) {
+        let here = cx.replicas.iter();
+        let rejected = here.filter(|(id, replica)| {
+            is_new_learner(cx, **id, replica.group.replica) && !has_space_for_learner(cx, **id)
+        });
+        for id in rejected.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.receivers.forget(id, &mut cx.outbox.outputs);
+        }
     }
 
     /// Replaces a replica's data with the staged snapshot, which Raft has accepted.
-    pub(super) fn install(&mut self, id: GroupId, hard_state: Option<raft::eraftpb::HardState>) {
+    pub fn install(&mut self, cx: &mut Context, id: GroupId, hard_state: Option<HardState>) {
         let Some(received) = self.receivers.take(id) else {
             return;
         };
-        let Some(replica) = self.replicas.get_mut(&id) else {
+        let Some(replica) = cx.replicas.get_mut(&id) else {
             return;
         };
         let Some(mut state) = received.state else {
@@ -249,12 +185,12 @@ impl Reactor {
             hard_state,
             ..Default::default()
         });
-        let places = state
+        let locations = state
             .locations
             .iter()
             .map(|p| (ReplicaId(p.replica), NodeId(p.node)))
             .collect();
-        replica.group.set_members(places);
+        replica.group.set_members(locations);
         replica.group.applied_by_snapshot(at.0, at.1);
         let mut raised = version::FIRST;
         match &mut replica.machine {
@@ -267,51 +203,67 @@ impl Reactor {
                 raised = metadata.state.cluster.cluster_version;
             }
         }
-        self.learn_version(raised);
-        if let Some(delegate) = self.view.read_delegate(id) {
+        cx.learn_version(raised);
+        if let Some(delegate) = cx.view.read_delegate(id) {
             delegate.close();
         }
-        self.out.push(Output::Install {
+        cx.outbox.push(Output::Install {
             group: id,
             stage: received.stage,
             clear,
             batch,
         });
     }
+}
 
-    pub(super) fn on_installed(&mut self, id: GroupId) {
-        let Some(replica) = self.replicas.get_mut(&id) else {
-            return;
-        };
-        let Some(write) = replica.installing.take() else {
-            return;
-        };
-        self.counts.snapshots_installed += 1;
-        let state = replica.state();
-        let replica_id = ReplicaId(state.replica);
-        if id != GroupId::META {
-            self.config
-                .reservations
-                .shrink(replica_id, &state.start, &state.end);
-        }
-        replica.group.installed(self.append + 1);
-        self.writes.push(write);
-        self.groups_written.insert(id);
-        self.sync = true;
-        self.dirty.insert(id);
-        if id == GroupId::META {
-            self.publish_own_metadata();
-        }
-        // The table may have been deleted, or the replica removed, during the installation.
-        // Destroying the replica had to wait, or the snapshot's rows would have been written after
-        // their deletion.
-        let is_named = self.view.group(id).is_some_and(|group| {
-            let mut named = group.members.iter().chain(&group.target);
-            named.any(|member| member.replica == replica_id.0)
-        });
-        if !is_named {
-            self.on_view(self.view.clone());
-        }
+/// Whether the disk has space for a new learner. A repair may use the space that is reserved
+/// from client writes.
+fn has_space_for_learner(cx: &Context, id: GroupId) -> bool {
+    let (state, now_us) = (&cx.view.state, cx.now.mono_us);
+    let is_missing = || { cx.view.group(id) }.is_some_and(|g| plan::needs_repair(state, g));
+    !cx.low_space_backoff.is_in_effect(now_us)
+        || !cx.full_disk_backoff.is_in_effect(now_us) && is_missing()
+}
+
+/// Whether a replica is being added to a partition. A voter that has only fallen behind is not:
+/// the group relies on it, and its snapshot replaces existing data.
+fn is_new_learner(cx: &Context, id: GroupId, replica: ReplicaId) -> bool {
+    let members = cx.view.group(id).map_or(&[][..], |group| &group.members);
+    let mut voters = members.iter().filter(|m| m.role() == Role::Voter);
+    id != GroupId::META && !voters.any(|member| member.replica == replica.0)
+}
+
+/// Resets the log of a replica whose snapshot is now durable. Returns the replica's id, or
+/// `None` if no installation was in progress.
+pub fn finish_install(cx: &mut Context, id: GroupId) -> Option<ReplicaId> {
+    let replica = cx.replicas.get_mut(&id)?;
+    let write = replica.installing.take()?;
+    cx.counts.snapshots_installed += 1;
+    let state = replica.state();
+    let replica_id = ReplicaId(state.replica);
+    if id != GroupId::META {
+        cx.config
+            .reservations
+            .shrink(replica_id, &state.start, &state.end);
+    }
+    replica.group.installed(cx.log.next_number());
+    cx.log.push_for(id, write);
+    cx.dirty.insert(id);
+    Some(replica_id)
+}
+
+/// Restores a replica's reservation after Raft has ignored a snapshot.
+fn restore_reservation(cx: &Context, id: GroupId) {
+    let Some(replica) = cx.replicas.get(&id).filter(|_| id != GroupId::META) else {
+        return;
+    };
+    let (replica_id, state) = (replica.group.replica, replica.state());
+    match holds_rows(state) {
+        true => cx
+            .config
+            .reservations
+            .shrink(replica_id, &state.start, &state.end),
+        false => cx.config.reservations.release(replica_id),
     }
 }
 
@@ -320,21 +272,24 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use raft::eraftpb::{ConfState, HardState};
+    use raft::eraftpb::ConfState;
 
     use super::*;
     use crate::consensus::GroupLog;
+    use crate::context::io::Input;
     use crate::meta::MetaState;
     use crate::meta::records::{GroupRecord, Member, Node};
     use crate::partition::Partition;
     use crate::partition::command::ReplicaState;
-    use crate::reactor::{Config, Input, fixtures};
+    use crate::reactor::{Reactor, fixtures};
     use crate::store::memory::MemoryStore;
     use crate::time::Now;
     use crate::wire::Pair;
 
     const GROUP: GroupId = GroupId(10);
+
     const REPLICA: ReplicaId = ReplicaId(7);
+
     /// How long learners are rejected after the disk was low on space, in µs.
     const PAUSE_US: u64 = 100;
 
@@ -346,12 +301,10 @@ mod tests {
     }
 
     fn start() -> Reactor {
-        let config = Config {
-            low_space_backoff_us: PAUSE_US,
-            ..fixtures::config()
-        };
+        let mut config = fixtures::config();
+        config.tuning.low_space_backoff_us = PAUSE_US;
         let mut reactor = Reactor::start(config, &MemoryStore::default(), &[], at(0)).unwrap();
-        reactor.registered = true;
+        reactor.cx.registered = true;
         reactor
     }
 
@@ -371,7 +324,7 @@ mod tests {
         state.cluster.replication_factor = wanted;
         state.nodes.insert(1, Node::default());
         state.groups.insert(GROUP.0, group);
-        reactor.view = Arc::new(reactor.view.next(state, None));
+        reactor.cx.view = Arc::new(reactor.cx.view.next(state, None));
     }
 
     /// Whether the replica accepts the first chunk of a snapshot.
@@ -387,16 +340,21 @@ mod tests {
             pairs: vec![pair],
             ..Default::default()
         };
-        reactor.now = now;
-        reactor.out.clear();
-        reactor.on_chunk(NodeId(2), chunk);
-        let mut outputs = reactor.out.iter();
+        reactor.cx.now = now;
+        reactor.cx.outbox.outputs.clear();
+        assert_eq!(
+            reactor
+                .snapshots
+                .on_chunk(&mut reactor.cx, NodeId(2), chunk),
+            None
+        );
+        let mut outputs = reactor.cx.outbox.outputs.iter();
         outputs.any(|output| matches!(output, Output::Stage { .. }))
     }
 
     /// Whether `input` causes the staged snapshot to be discarded.
     fn discards_snapshot(reactor: &mut Reactor, input: Input, now: Now) -> bool {
-        reactor.out.clear();
+        reactor.cx.outbox.outputs.clear();
         let outputs = reactor.step([input], now);
         let mut outputs = outputs.iter();
         outputs.any(|output| matches!(output, Output::Unstage(_)))
@@ -405,7 +363,11 @@ mod tests {
     #[test]
     fn rejects_learners_after_low_space() {
         let mut reactor = start();
-        assert!(reactor.create_uninitialized_replica(GROUP, REPLICA));
+        assert!(
+            reactor
+                .lifecycle
+                .create_uninitialized_replica(&mut reactor.cx, GROUP, REPLICA)
+        );
         set_view(&mut reactor, Role::Learner, 0);
         assert!(accepts_chunk(&mut reactor, at(1)));
         assert!(discards_snapshot(
@@ -433,7 +395,11 @@ mod tests {
     #[test]
     fn repair_uses_reserved_space_until_full() {
         let mut reactor = start();
-        assert!(reactor.create_uninitialized_replica(GROUP, REPLICA));
+        assert!(
+            reactor
+                .lifecycle
+                .create_uninitialized_replica(&mut reactor.cx, GROUP, REPLICA)
+        );
         set_view(&mut reactor, Role::Learner, 3);
         assert!(accepts_chunk(&mut reactor, at(1)));
         assert!(!discards_snapshot(
@@ -477,8 +443,12 @@ mod tests {
         };
         let log = GroupLog::new((5, 1), Vec::new(), hard_state, conf, (5, 1));
         let machine = StateMachine::Partition(Box::new(Partition::new(state)));
-        assert!(reactor.add_replica(GROUP, REPLICA, log, BTreeMap::new(), false, machine));
-        let replica = reactor.replicas.get_mut(&GROUP).unwrap();
+        assert!(
+            reactor
+                .cx
+                .add_replica(GROUP, REPLICA, log, BTreeMap::new(), false, machine)
+        );
+        let replica = reactor.cx.replicas.get_mut(&GROUP).unwrap();
         replica.installing = Some(LogWrite {
             replica: REPLICA,
             reset: Some((5, 1)),
@@ -487,15 +457,15 @@ mod tests {
         replica.group.await_installation();
         let mut known = MetaState::default();
         known.cluster.next_group = GROUP.0 + 1;
-        let view = Arc::new(reactor.view.next(known, None));
+        let view = Arc::new(reactor.cx.view.next(known, None));
         reactor.on_view(view);
         assert!(
-            reactor.replicas.contains_key(&GROUP),
+            reactor.cx.replicas.contains_key(&GROUP),
             "the snapshot is still being installed"
         );
         reactor.on_installed(GROUP);
-        assert!(!reactor.replicas.contains_key(&GROUP));
-        let (_, _, deletes) = &reactor.destroying[&GROUP];
+        assert!(!reactor.cx.replicas.contains_key(&GROUP));
+        let (_, _, deletes) = &reactor.lifecycle.destroying[&GROUP];
         assert!(deletes.ops.len() > 1, "{deletes:?}");
     }
 }

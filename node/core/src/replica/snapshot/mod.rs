@@ -14,17 +14,21 @@
 //!
 //! # Modules
 //! - `send`, `receive`: the two sides of a transfer.
-//! - `snapshot_bandwidth`: the node's bandwidth limit, shared by its reactors.
+//! - `outgoing`: starts transfers when Raft asks for them, and throttles them.
+//! - [`install`]: admits incoming snapshots and installs them.
+//! - [`catch_up`]: the entries that are applied during a transfer.
 
+pub mod catch_up;
+pub mod install;
+mod outgoing;
 mod receive;
 mod send;
-mod snapshot_bandwidth;
 
+use receive::Receivers;
+use send::Senders;
+
+use self::catch_up::CatchUpLogs;
 use crate::store::Keyspace;
-
-pub use receive::{Received, Receivers};
-pub use send::{SenderAction, Senders};
-pub use snapshot_bandwidth::SnapshotBandwidth;
 
 /// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -39,6 +43,17 @@ const TRANSFERS_MAX: usize = 4;
 const TRANSFERS_PER_KIND_MAX: usize = TRANSFERS_MAX - 1;
 /// A transfer fails if the peer is silent for this long, in µs.
 const TIMEOUT_US: u64 = 10_000_000;
+
+/// The snapshots that a reactor sends and receives.
+#[derive(Debug, Default)]
+pub struct Snapshots {
+    pub senders: Senders,
+    pub receivers: Receivers,
+    pub catch_up_logs: CatchUpLogs,
+    /// Whether this reactor sends snapshots for moves while a partition is being repaired. Moves
+    /// are not paused then.
+    repairs: bool,
+}
 
 fn keyspace_number(keyspace: Keyspace) -> u32 {
     match keyspace {

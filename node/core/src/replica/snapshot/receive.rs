@@ -6,10 +6,10 @@ use bytes::Bytes;
 use raft::eraftpb;
 
 use super::{TIMEOUT_US, TRANSFERS_MAX, WINDOW, keyspace_of};
+use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::partition::command::ReplicaState;
-use crate::reactor::io::Output;
 use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{SnapshotAck, SnapshotChunk};

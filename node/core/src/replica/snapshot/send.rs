@@ -9,10 +9,10 @@ use raft::eraftpb;
 use super::{
     CHUNK_BYTES, TIMEOUT_US, TRANSFERS_MAX, TRANSFERS_PER_KIND_MAX, WINDOW, keyspace_number,
 };
+use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::partition::command::{ReplicaState, replica_ranges};
-use crate::reactor::io::Output;
 use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{Pair, SnapshotAck, SnapshotChunk};

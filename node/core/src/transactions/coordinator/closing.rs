@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use super::super::Reactor;
-use super::{CLEANUP_TIMEOUT_US, Purpose};
+use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose};
 use crate::api::{Attempt, Caller, Entries, Entry, Error, Operation, Response};
+use crate::context::Context;
 use crate::ids::GroupId;
 use crate::time::HlcTimestamp;
 use crate::transactions::record;
@@ -27,16 +27,16 @@ pub(super) struct Closing {
     tries: u32,
 }
 
-impl Reactor {
+impl Coordinator {
     /// Closes the record of a committed transaction whose intents are all resolved.
-    pub(super) fn close_record(&mut self, number: u64) {
-        let Some(running) = self.coordinator.running.get(&number) else {
+    pub(super) fn close_record(&mut self, cx: &mut Context, number: u64) {
+        let Some(running) = self.running.get(&number) else {
             return;
         };
         // A partition whose clock is behind would let the client token expire early.
         let committed = running
             .committed
-            .max(HlcTimestamp::from_wall(self.now.wall_ms));
+            .max(HlcTimestamp::from_wall(cx.now.wall_ms));
         let Some(version) = running.version else {
             let Attempt {
                 table,
@@ -46,7 +46,7 @@ impl Reactor {
                 ..
             } = running.attempt.clone();
             let write = record::close(table, record, key, &id, committed);
-            return self.send_closing(Operation::Write(write), Vec::new());
+            return self.send_closing(cx, Operation::Write(write), Vec::new());
         };
         let entry = record::close_entry(
             &running.attempt,
@@ -55,27 +55,27 @@ impl Reactor {
             version,
             committed,
         );
-        self.coordinator.closing.push(Closing { entry, tries: 1 });
-        if self.coordinator.closing.len() >= CLOSING_MAX {
-            self.close_records();
+        self.closing.push(Closing { entry, tries: 1 });
+        if self.closing.len() >= CLOSING_MAX {
+            self.close_records(cx);
         }
     }
 
     /// Sends the batched records.
-    pub(super) fn close_records(&mut self) {
-        let closing = std::mem::take(&mut self.coordinator.closing);
-        let Some(table) = self.records_table() else {
+    pub(super) fn close_records(&mut self, cx: &mut Context) {
+        let closing = std::mem::take(&mut self.closing);
+        let Some(table) = cx.records_table() else {
             return;
         };
         let mut by_group: BTreeMap<GroupId, Vec<Closing>> = BTreeMap::new();
         for one in closing {
-            if let Some(group) = self.gateway.group_of(&self.view, table, &one.entry.row) {
+            if let Some(group) = cx.gateway.group_of(&cx.view, table, &one.entry.row) {
                 by_group.entry(group).or_default().push(one);
             }
         }
         for closing in by_group.into_values() {
             let entries = closing.iter().map(|one| one.entry.clone()).collect();
-            self.send_closing(Operation::Entries(Entries { table, entries }), closing);
+            self.send_closing(cx, Operation::Entries(Entries { table, entries }), closing);
         }
     }
 
@@ -85,13 +85,14 @@ impl Reactor {
         }
         for mut one in closing.into_iter().filter(|one| one.tries < TRIES) {
             one.tries += 1;
-            self.coordinator.closing.push(one);
+            self.closing.push(one);
         }
     }
 
-    fn send_closing(&mut self, operation: Operation, closing: Vec<Closing>) {
-        let deadline_us = self.now.mono_us + CLEANUP_TIMEOUT_US;
-        self.send_transaction(
+    fn send_closing(&mut self, cx: &mut Context, operation: Operation, closing: Vec<Closing>) {
+        let deadline_us = cx.now.mono_us + CLEANUP_TIMEOUT_US;
+        self.send(
+            cx,
             Purpose::Close(closing),
             Caller::default(),
             operation,

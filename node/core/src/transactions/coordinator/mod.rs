@@ -30,17 +30,19 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 
 use self::closing::Closing;
-use super::Reactor;
-use super::io::{Request, TransactError, TransactResult};
+use super::record::{ItemLocation, Record};
 use crate::api::{Attempt, Caller, Error, Get, GetResponse, Operation, Response, WriteResponse};
+use crate::consensus::RaftGroup;
+use crate::context::Context;
+use crate::context::io::{Request, TransactError, TransactResult};
+use crate::context::partitions::RecordQuery;
+use crate::gateway::Requester;
 use crate::ids::GroupId;
-use crate::meta::records::TableState;
-use crate::time::HlcTimestamp;
-use crate::transactions::record::{ItemLocation, Record};
-use crate::transactions::{ACCOUNT, ATTEMPT_TIMEOUT_MS, TABLE};
+use crate::partition::{Effects, Partition};
+use crate::time::{HlcTimestamp, Now};
 
 /// The maximum number of transactions in flight in one coordinator.
 const RUNNING_MAX: usize = 4_000;
@@ -58,9 +60,6 @@ const QUERY_TIMEOUT_US: u64 = 2_000_000;
 const CLEANUP_TIMEOUT_US: u64 = 10_000_000;
 /// Ticks between scans for orphaned records.
 const ORPHAN_SCAN_TICKS: u64 = 50;
-/// The bit that distinguishes the coordinator's request tokens from those of the runtime and the
-/// changefeed worker.
-const TOKEN: u64 = 1 << 62;
 
 /// The purpose of a request that the coordinator has sent. The numbers identify the transaction and
 /// the item.
@@ -80,16 +79,6 @@ enum Purpose {
     ScanOrphans(GroupId),
 }
 
-/// A partition's query for the transaction record of an intent.
-#[derive(Clone, Debug)]
-struct RecordQuery {
-    group: GroupId,
-    row: Bytes,
-    number: u64,
-    attempt: Attempt,
-    abort: bool,
-}
-
 #[derive(Debug)]
 struct WriteTransaction {
     /// The client's request token, or `None` if the transaction is completed without a client.
@@ -98,7 +87,7 @@ struct WriteTransaction {
     has_client_token: bool,
     digest: Bytes,
     attempt: Attempt,
-    places: Vec<ItemLocation>,
+    locations: Vec<ItemLocation>,
     /// The start time, in monotonic µs.
     started: u64,
     deadline_us: u64,
@@ -147,7 +136,7 @@ struct ReadTransaction {
 
 /// The transactions of one reactor.
 #[derive(Debug, Default)]
-pub(super) struct Coordinator {
+pub struct Coordinator {
     next: u64,
     next_token: u64,
     running: BTreeMap<u64, WriteTransaction>,
@@ -163,80 +152,67 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
-    pub fn is_token(token: u64) -> bool {
-        token & TOKEN != 0
-    }
-
     /// The number of transactions in flight.
     pub fn len(&self) -> usize {
         self.running.len() + self.reading.len()
     }
 }
 
-impl Reactor {
-    /// The id of the table of transaction records, if that table exists and is active.
-    pub(super) fn records_table(&self) -> Option<u64> {
-        let table = self.view.state.table_named(ACCOUNT, TABLE)?;
-        (table.state() == TableState::Active).then_some(table.id)
-    }
-
-    fn send_transaction(
+impl Coordinator {
+    fn send(
         &mut self,
+        cx: &mut Context,
         purpose: Purpose,
         caller: Caller,
         operation: Operation,
         deadline_us: u64,
         expires: Option<HlcTimestamp>,
     ) {
-        self.coordinator.next_token += 1;
-        let token = TOKEN | self.coordinator.next_token;
-        self.coordinator.sends.insert(token, purpose);
+        self.next_token += 1;
+        let token = self.next_token;
+        self.sends.insert(token, purpose);
         let request = Request {
             token,
             caller,
             operation,
             deadline_us,
         };
-        let id = self.request_id();
-        let mut actions = Vec::new();
-        let view = self.view.clone();
-        let (reactor, now) = (self.config.reactor, self.now);
-        self.gateway
-            .start(id, request, expires, reactor, &view, now, &mut actions);
-        self.execute_gateway_actions(actions);
+        if let Some(result) = cx.start_request(Requester::Coordinator, request, expires) {
+            self.on_response(cx, token, result);
+        }
     }
 
-    fn attempt_id(&mut self) -> Bytes {
-        self.coordinator.next += 1;
+    fn attempt_id(&mut self, cx: &Context) -> Bytes {
+        self.next += 1;
         let mut id = BytesMut::with_capacity(32);
-        id.put_u64(HlcTimestamp::from_wall(self.now.wall_ms).0);
-        id.put_u64(self.config.node.0);
-        id.put_u64(u64::from(self.config.reactor) << 32 | self.config.incarnation & 0xffff_ffff);
-        id.put_u64(self.coordinator.next);
+        id.put_u64(HlcTimestamp::from_wall(cx.now.wall_ms).0);
+        id.put_u64(cx.config.node.0);
+        id.put_u64(u64::from(cx.config.reactor) << 32 | cx.config.incarnation & 0xffff_ffff);
+        id.put_u64(self.next);
         id.freeze()
     }
 
-    pub(super) fn tick_transactions(&mut self) {
-        while let Some(entry) = self.coordinator.retries.first_entry() {
-            if entry.key().0 > self.now.mono_us {
+    pub fn tick(&mut self, cx: &mut Context) {
+        while let Some(entry) = self.retries.first_entry() {
+            if entry.key().0 > cx.now.mono_us {
                 break;
             }
             let (purpose, operation, deadline_us) = entry.remove();
-            self.send_transaction(purpose, Caller::default(), operation, deadline_us, None);
+            self.send(cx, purpose, Caller::default(), operation, deadline_us, None);
         }
-        self.close_records();
-        for id in self.tick_sets.intents.clone() {
-            self.with_partition(id, |partition, _, now, fx| {
+        self.close_records(cx);
+        for id in cx.tick_sets.intents.clone() {
+            self.call_partition(cx, id, |partition, _, now, fx| {
                 partition.abort_expired_intents(now, fx)
             });
         }
-        if self.ticks.is_multiple_of(ORPHAN_SCAN_TICKS) {
-            self.scan_orphans();
+        if cx.ticks.is_multiple_of(ORPHAN_SCAN_TICKS) {
+            self.scan_orphans(cx);
         }
     }
 
-    pub(super) fn on_transaction_response(&mut self, token: u64, result: Result<Response, Error>) {
-        let Some(purpose) = self.coordinator.sends.remove(&token) else {
+    pub fn on_response(&mut self, cx: &mut Context, token: u64, result: Result<Response, Error>) {
+        let Some(purpose) = self.sends.remove(&token) else {
             return;
         };
         let written = |result: Result<Response, Error>| match result {
@@ -250,18 +226,30 @@ impl Reactor {
             Err(error) => Err(error),
         };
         match purpose {
-            Purpose::Prepare(number, at) => self.on_prepared(number, at, written(result)),
-            Purpose::Commit(number) => self.on_committed(number, written(result)),
-            Purpose::Abort(number) => self.on_abort_response(number, written(result)),
+            Purpose::Prepare(number, at) => self.on_prepared(cx, number, at, written(result)),
+            Purpose::Commit(number) => self.on_committed(cx, number, written(result)),
+            Purpose::Abort(number) => self.on_abort_response(cx, number, written(result)),
             Purpose::ReadRecord(number) => {
-                self.on_record_read(number, got(result).map(|got| got.item))
+                self.on_record_read(cx, number, got(result).map(|got| got.item))
             }
-            Purpose::Finish(number, at) => self.on_finished(number, at, written(result)),
-            Purpose::Read(number, at) => self.on_transaction_read(number, at, got(result)),
-            Purpose::Query(query) => self.on_record_queried(query, result),
-            Purpose::Touch(query) => self.on_touched(query, result),
-            Purpose::ScanOrphans(group) => self.on_orphans_scanned(group, result),
+            Purpose::Finish(number, at) => self.on_finished(cx, number, at, written(result)),
+            Purpose::Read(number, at) => self.on_transaction_read(cx, number, at, got(result)),
+            Purpose::Query(query) => self.on_record_queried(cx, query, result),
+            Purpose::Touch(query) => self.on_touched(cx, query, result),
+            Purpose::ScanOrphans(group) => self.on_orphans_scanned(cx, group, result),
             Purpose::Close(closing) => self.on_closed(closing, &result),
+        }
+    }
+
+    /// Runs `act` on a partition, and queries the transaction records that it asks for.
+    fn call_partition(
+        &mut self,
+        cx: &mut Context,
+        id: GroupId,
+        act: impl FnOnce(&mut Partition, &mut RaftGroup, Now, &mut Effects),
+    ) {
+        if let Some(fx) = cx.run_on_partition(id, act) {
+            cx.emit_effects(id, fx, |cx, query| self.query_record(cx, query));
         }
     }
 }

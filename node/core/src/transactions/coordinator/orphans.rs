@@ -3,19 +3,20 @@
 
 use bytes::Bytes;
 
-use super::super::Reactor;
-use super::{CLEANUP_TIMEOUT_US, Purpose, QUERY_TIMEOUT_US, RUNNING_MAX};
+use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose, QUERY_TIMEOUT_US, RUNNING_MAX};
 use crate::api::{Caller, Error, Operation, Response};
+use crate::context::Context;
 use crate::ids::GroupId;
-use crate::transactions::record::{self, Record};
+use crate::transactions::record;
+use crate::transactions::record::Record;
 
-impl Reactor {
+impl Coordinator {
     /// Scans the partitions that this reactor leads for committed records without a coordinator.
-    pub(super) fn scan_orphans(&mut self) {
-        let Some(table) = self.records_table() else {
+    pub(super) fn scan_orphans(&mut self, cx: &mut Context) {
+        let Some(table) = cx.records_table() else {
             return;
         };
-        let led = self.replicas.iter().filter(|(_, replica)| {
+        let led = cx.replicas.iter().filter(|(_, replica)| {
             let partition = replica.partition();
             partition.is_some_and(|p| p.is_serving() && p.state.table == table)
         });
@@ -25,24 +26,24 @@ impl Reactor {
                 (*id, state.start.clone(), state.end.clone())
             })
             .collect();
-        let orphan_cursors = &mut self.coordinator.orphan_cursors;
+        let orphan_cursors = &mut self.orphan_cursors;
         orphan_cursors.retain(|id, _| led.iter().any(|(group, ..)| group == id));
         for (id, start, end) in led {
             let is_in_flight = self
-                .coordinator
                 .sends
                 .values()
                 .any(|purpose| matches!(purpose, Purpose::ScanOrphans(group) if *group == id));
             if is_in_flight {
                 continue;
             }
-            let from = self.coordinator.orphan_cursors.get(&id).cloned();
+            let from = self.orphan_cursors.get(&id).cloned();
             let from = from.filter(|from| start <= *from && *from < end);
-            let page = record::orphans(table, from.unwrap_or(start), end, self.now.wall_ms);
-            let deadline_us = self.now.mono_us + QUERY_TIMEOUT_US;
+            let page = record::orphans(table, from.unwrap_or(start), end, cx.now.wall_ms);
+            let deadline_us = cx.now.mono_us + QUERY_TIMEOUT_US;
             let caller = Caller::default();
             let operation = Operation::Page(page);
-            self.send_transaction(
+            self.send(
+                cx,
                 Purpose::ScanOrphans(id),
                 caller,
                 operation,
@@ -52,29 +53,34 @@ impl Reactor {
         }
     }
 
-    pub(super) fn on_orphans_scanned(&mut self, group: GroupId, result: Result<Response, Error>) {
+    pub(super) fn on_orphans_scanned(
+        &mut self,
+        cx: &mut Context,
+        group: GroupId,
+        result: Result<Response, Error>,
+    ) {
         let Ok(Response::Page(page)) = result else {
             return;
         };
-        let Some(table) = self.records_table() else {
+        let Some(table) = cx.records_table() else {
             return;
         };
         // Continue after the last row, or start again from the beginning.
         match page.last {
             Some(last) => {
                 let next = [&last[..], &[0]].concat().into();
-                self.coordinator.orphan_cursors.insert(group, next);
+                self.orphan_cursors.insert(group, next);
             }
-            None => drop(self.coordinator.orphan_cursors.remove(&group)),
+            None => drop(self.orphan_cursors.remove(&group)),
         }
-        let deadline_us = self.now.mono_us + CLEANUP_TIMEOUT_US;
+        let deadline_us = cx.now.mono_us + CLEANUP_TIMEOUT_US;
         for item in page.items {
-            if self.coordinator.len() >= RUNNING_MAX {
+            if self.len() >= RUNNING_MAX {
                 return;
             }
             if let Ok(record) = Record::parse(&item) {
-                self.counts.orphans_found += 1;
-                self.complete_committed(table, record, None, deadline_us);
+                cx.counts.orphans_found += 1;
+                self.complete_committed(cx, table, record, None, deadline_us);
             }
         }
     }

@@ -3,30 +3,30 @@
 
 use bytes::Bytes;
 
-use super::super::Reactor;
-use super::super::io::{Output, TransactError, TransactRead, TransactResult};
 use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, RUNNING_MAX, ReadTransaction};
 use crate::api::{Error, Get, GetResponse, Operation};
+use crate::context::Context;
+use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
 
 fn bytes_of(item: Option<&GetResponse>) -> usize {
     item.and_then(|got| got.item.as_ref()).map_or(0, Bytes::len)
 }
 
-impl Reactor {
-    pub(in crate::reactor) fn on_transact_read(&mut self, read: TransactRead) {
+impl Coordinator {
+    pub fn on_transact_read(&mut self, cx: &mut Context, read: TransactRead) {
         let TransactRead {
             token,
             caller,
             gets,
             deadline_us,
         } = read;
-        if self.coordinator.len() >= RUNNING_MAX {
+        if self.len() >= RUNNING_MAX {
             let message = "too many transactions are in progress on this node";
             let result = Err(TransactError::Failed(Error::Throttled(message.into())));
-            return self.out.push(Output::TransactResult { token, result });
+            return cx.outbox.push(Output::TransactResult { token, result });
         }
-        self.coordinator.next += 1;
-        let number = self.coordinator.next;
+        self.next += 1;
+        let number = self.next;
         let reading = ReadTransaction {
             token,
             caller,
@@ -39,12 +39,12 @@ impl Reactor {
             versions: Vec::new(),
             bytes: 0,
         };
-        self.coordinator.reading.insert(number, reading);
-        self.read_all(number);
+        self.reading.insert(number, reading);
+        self.read_all(cx, number);
     }
 
-    pub(super) fn read_all(&mut self, number: u64) {
-        let Some(reading) = self.coordinator.reading.get_mut(&number) else {
+    fn read_all(&mut self, cx: &mut Context, number: u64) {
+        let Some(reading) = self.reading.get_mut(&number) else {
             return;
         };
         reading.rounds += 1;
@@ -59,7 +59,8 @@ impl Reactor {
         let (caller, deadline_us) = (reading.caller.clone(), reading.deadline_us);
         for (at, get) in gets.into_iter().enumerate() {
             let purpose = Purpose::Read(number, at);
-            self.send_transaction(
+            self.send(
+                cx,
                 purpose,
                 caller.clone(),
                 Operation::Get(get),
@@ -71,6 +72,7 @@ impl Reactor {
 
     pub(super) fn on_transaction_read(
         &mut self,
+        cx: &mut Context,
         number: u64,
         at: usize,
         result: Result<GetResponse, Error>,
@@ -79,7 +81,7 @@ impl Reactor {
             reading,
             read_bytes,
             ..
-        } = &mut self.coordinator;
+        } = self;
         let Some(reading) = reading.get_mut(&number) else {
             return;
         };
@@ -100,7 +102,7 @@ impl Reactor {
         if *read_bytes > READ_BYTES_MAX {
             let message = "the read transactions on this node hold too much data";
             let error = TransactError::Failed(Error::Throttled(message.into()));
-            return self.end_reading(number, Err(error));
+            return self.end_reading(cx, number, Err(error));
         }
         if reading.left > 0 {
             return;
@@ -113,10 +115,10 @@ impl Reactor {
             .find(|error| !matches!(error, Error::Conflict { .. } | Error::Validation(_)));
         if let Some(error) = failed {
             let error = TransactError::Failed(error.clone());
-            return self.end_reading(number, Err(error));
+            return self.end_reading(cx, number, Err(error));
         }
         if errors.iter().any(Option::is_some) {
-            return self.end_reading(number, Err(TransactError::Cancelled(errors)));
+            return self.end_reading(cx, number, Err(TransactError::Cancelled(errors)));
         }
         let versions: Vec<u64> = reading.versions.iter().flatten().copied().collect();
         // If two rounds found the same versions, all items had them at a moment between the rounds.
@@ -124,7 +126,7 @@ impl Reactor {
         if same || versions.len() == 1 {
             let items = reading.items.drain(..).map(Option::unwrap_or_default);
             let items = items.collect();
-            return self.end_reading(number, Ok(TransactResult::Read(items)));
+            return self.end_reading(cx, number, Ok(TransactResult::Read(items)));
         }
         if reading.rounds >= READ_ROUNDS {
             let before = reading.before.take().unwrap_or_default();
@@ -137,21 +139,22 @@ impl Reactor {
                     false => conflict.clone(),
                 });
             let error = TransactError::Cancelled(changed.collect());
-            return self.end_reading(number, Err(error));
+            return self.end_reading(cx, number, Err(error));
         }
         reading.before = Some(versions);
-        self.read_all(number);
+        self.read_all(cx, number);
     }
 
-    pub(super) fn end_reading(
+    fn end_reading(
         &mut self,
+        cx: &mut Context,
         number: u64,
         result: Result<TransactResult, TransactError>,
     ) {
-        if let Some(reading) = self.coordinator.reading.remove(&number) {
-            self.coordinator.read_bytes -= reading.bytes;
+        if let Some(reading) = self.reading.remove(&number) {
+            self.read_bytes -= reading.bytes;
             let token = reading.token;
-            self.out.push(Output::TransactResult { token, result });
+            cx.outbox.push(Output::TransactResult { token, result });
         }
     }
 }

@@ -2,40 +2,36 @@
 
 use bytes::Bytes;
 
-use super::super::Reactor;
-use super::{Purpose, QUERY_TIMEOUT_US, RecordQuery};
-use crate::api::{Attempt, Caller, Error, Operation, Response};
-use crate::ids::GroupId;
-use crate::transactions::record::{self, AttemptStatus, Record};
+use super::{Coordinator, Purpose, QUERY_TIMEOUT_US};
+use crate::api::{Caller, Error, Operation, Response};
+use crate::context::Context;
+use crate::context::partitions::RecordQuery;
+use crate::partition::intents::AttemptStatus;
+use crate::transactions::record;
+use crate::transactions::record::Record;
 
-impl Reactor {
+impl Coordinator {
     /// Reads the record of an intent. If `abort` is set, tries to abort the attempt instead.
-    pub(in crate::reactor) fn query_record(
-        &mut self,
-        group: GroupId,
-        row: Bytes,
-        number: u64,
-        attempt: Attempt,
-        abort: bool,
-    ) {
-        let operation = match abort {
-            true => Operation::Write(record::abort(&attempt, self.now.wall_ms)),
-            false => Operation::Get(record::get(&attempt)),
+    pub fn query_record(&mut self, cx: &mut Context, query: RecordQuery) {
+        let operation = match query.abort {
+            true => Operation::Write(record::abort(&query.attempt, cx.now.wall_ms)),
+            false => Operation::Get(record::get(&query.attempt)),
         };
-        let query = RecordQuery {
-            group,
-            row,
-            number,
-            attempt,
-            abort,
-        };
-        let deadline_us = self.now.mono_us + QUERY_TIMEOUT_US;
+        let deadline_us = cx.now.mono_us + QUERY_TIMEOUT_US;
         let caller = Caller::default();
-        self.send_transaction(Purpose::Query(query), caller, operation, deadline_us, None);
+        self.send(
+            cx,
+            Purpose::Query(query),
+            caller,
+            operation,
+            deadline_us,
+            None,
+        );
     }
 
     pub(super) fn on_record_queried(
         &mut self,
+        cx: &mut Context,
         query: RecordQuery,
         result: Result<Response, Error>,
     ) {
@@ -52,21 +48,26 @@ impl Reactor {
             Err(Error::ConditionFailed { item }) => match verdict(item) {
                 AttemptStatus::Pending => {
                     let touch = Operation::Write(record::touch(&query.attempt));
-                    let deadline_us = self.now.mono_us + QUERY_TIMEOUT_US;
+                    let deadline_us = cx.now.mono_us + QUERY_TIMEOUT_US;
                     let purpose = Purpose::Touch(query);
                     let caller = Caller::default();
-                    return self.send_transaction(purpose, caller, touch, deadline_us, None);
+                    return self.send(cx, purpose, caller, touch, deadline_us, None);
                 }
                 verdict => verdict,
             },
             _ => AttemptStatus::Unknown,
         };
-        self.deliver_verdict(query, verdict);
+        self.deliver_verdict(cx, query, verdict);
     }
 
     /// Another attempt owns the record. This attempt can no longer commit once the HLC of the
     /// record's partition has passed its expiry.
-    pub(super) fn on_touched(&mut self, query: RecordQuery, result: Result<Response, Error>) {
+    pub(super) fn on_touched(
+        &mut self,
+        cx: &mut Context,
+        query: RecordQuery,
+        result: Result<Response, Error>,
+    ) {
         let verdict = match result {
             Ok(Response::Write(written)) if written.version > query.attempt.expires => {
                 AttemptStatus::Aborted
@@ -74,10 +75,10 @@ impl Reactor {
             Ok(_) => AttemptStatus::Pending,
             Err(_) => AttemptStatus::Unknown,
         };
-        self.deliver_verdict(query, verdict);
+        self.deliver_verdict(cx, query, verdict);
     }
 
-    pub(super) fn deliver_verdict(&mut self, query: RecordQuery, verdict: AttemptStatus) {
+    fn deliver_verdict(&mut self, cx: &mut Context, query: RecordQuery, verdict: AttemptStatus) {
         let RecordQuery {
             group,
             row,
@@ -86,9 +87,9 @@ impl Reactor {
             ..
         } = query;
         if abort && matches!(verdict, AttemptStatus::Committed | AttemptStatus::Aborted) {
-            self.counts.intents_resolved += 1;
+            cx.counts.intents_resolved += 1;
         }
-        self.with_partition(group, |partition, group, now, fx| {
+        self.call_partition(cx, group, |partition, group, now, fx| {
             partition.on_transaction_status(group, &row, number, verdict, now, fx);
         });
     }

@@ -1,13 +1,17 @@
 //! Tests of the coordinator with hand-written responses.
 
-use super::*;
-use crate::api::Action;
-use crate::reactor::Output;
-use crate::reactor::fixtures;
-use crate::reactor::io::TransactRead;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{Purpose, READ_BYTES_MAX, WriteTransaction};
+use crate::api::{Action, Caller, Error, Get, GetResponse, WriteResponse};
+use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
+use crate::reactor::{Reactor, fixtures};
 use crate::store::memory::MemoryStore;
-use crate::time::Now;
+use crate::time::{HlcTimestamp, Now};
 use crate::transactions::record;
+use crate::transactions::record::ItemLocation;
 
 const NUMBER: u64 = 1;
 const DEADLINE_US: u64 = 10_000_000;
@@ -30,7 +34,7 @@ fn with_transaction(items: usize, has_client_token: bool) -> Reactor {
         has_client_token,
         digest: Bytes::new(),
         attempt: record::attempt(7, "account", None, Bytes::from_static(b"me")),
-        places: (0..items as u8).map(place).collect(),
+        locations: (0..items as u8).map(place).collect(),
         started: 0,
         deadline_us: DEADLINE_US,
         commit: false,
@@ -72,26 +76,39 @@ fn finishes_sent(reactor: &Reactor) -> (Vec<usize>, bool) {
 /// Completes all finish requests, and returns the response to the client.
 fn end(reactor: &mut Reactor) -> Option<Result<TransactResult, TransactError>> {
     for at in finishes_sent(reactor).0 {
-        reactor.on_finished(NUMBER, at, prepared());
+        reactor
+            .coordinator
+            .on_finished(&mut reactor.cx, NUMBER, at, prepared());
     }
     response(reactor)
 }
 
 fn response(reactor: &mut Reactor) -> Option<Result<TransactResult, TransactError>> {
-    reactor.out.drain(..).find_map(|output| match output {
-        Output::TransactResult { result, .. } => Some(result),
-        _ => None,
-    })
+    reactor
+        .cx
+        .outbox
+        .outputs
+        .drain(..)
+        .find_map(|output| match output {
+            Output::TransactResult { result, .. } => Some(result),
+            _ => None,
+        })
 }
 
 #[test]
 fn rejection_releases_prepared_items_immediately() {
     let mut reactor = with_transaction(3, false);
-    reactor.on_prepared(NUMBER, 0, prepared());
+    reactor
+        .coordinator
+        .on_prepared(&mut reactor.cx, NUMBER, 0, prepared());
     assert_eq!(finishes_sent(&reactor), (vec![], false));
-    reactor.on_prepared(NUMBER, 1, failed());
+    reactor
+        .coordinator
+        .on_prepared(&mut reactor.cx, NUMBER, 1, failed());
     assert_eq!(finishes_sent(&reactor), (vec![0], false));
-    reactor.on_prepared(NUMBER, 2, prepared());
+    reactor
+        .coordinator
+        .on_prepared(&mut reactor.cx, NUMBER, 2, prepared());
     assert_eq!(
         finishes_sent(&reactor),
         (vec![0, 2], false),
@@ -112,9 +129,15 @@ fn definite_commit_failure_releases_items() {
         (Error::OutcomeUnknown(String::new()), true),
     ] {
         let mut reactor = with_transaction(2, false);
-        reactor.on_prepared(NUMBER, 0, prepared());
-        reactor.on_prepared(NUMBER, 1, prepared());
-        reactor.on_committed(NUMBER, Err(error.clone()));
+        reactor
+            .coordinator
+            .on_prepared(&mut reactor.cx, NUMBER, 0, prepared());
+        reactor
+            .coordinator
+            .on_prepared(&mut reactor.cx, NUMBER, 1, prepared());
+        reactor
+            .coordinator
+            .on_committed(&mut reactor.cx, NUMBER, Err(error.clone()));
         if aborts {
             assert_eq!(finishes_sent(&reactor), (vec![], true));
             continue;
@@ -128,14 +151,20 @@ fn definite_commit_failure_releases_items() {
 fn outcome_is_unknown_if_token_record_is_unreadable() {
     let is_unknown = |record_read| {
         let mut reactor = with_transaction(2, true);
-        reactor.on_prepared(NUMBER, 0, prepared());
-        reactor.on_prepared(NUMBER, 1, failed());
+        reactor
+            .coordinator
+            .on_prepared(&mut reactor.cx, NUMBER, 0, prepared());
+        reactor
+            .coordinator
+            .on_prepared(&mut reactor.cx, NUMBER, 1, failed());
         assert_eq!(
             response(&mut reactor),
             None,
             "an earlier attempt may have committed"
         );
-        reactor.on_record_read(NUMBER, record_read);
+        reactor
+            .coordinator
+            .on_record_read(&mut reactor.cx, NUMBER, record_read);
         match end(&mut reactor) {
             Some(Err(TransactError::Failed(Error::OutcomeUnknown(_)))) => true,
             Some(Err(TransactError::Cancelled(_))) => false,
@@ -150,26 +179,38 @@ fn outcome_is_unknown_if_token_record_is_unreadable() {
 #[test]
 fn repeated_transaction_responds_after_its_intents_are_gone() {
     let mut reactor = with_transaction(1, true);
-    reactor.on_prepared(NUMBER, 0, prepared());
+    reactor
+        .coordinator
+        .on_prepared(&mut reactor.cx, NUMBER, 0, prepared());
     let attempt = record::attempt(7, "account", None, Bytes::from_static(b"the first"));
-    let places = reactor.coordinator.running[&NUMBER].places.clone();
+    let locations = reactor.coordinator.running[&NUMBER].locations.clone();
     let Some(Action::Put(open)) =
-        record::commit(&attempt, &Bytes::new(), places, &[9000], 0).action
+        record::commit(&attempt, &Bytes::new(), locations, &[9000], 0).action
     else {
         panic!("a commit is a put");
     };
     reactor.coordinator.next = NUMBER;
-    reactor.on_committed(NUMBER, Err(Error::ConditionFailed { item: Some(open) }));
+    reactor.coordinator.on_committed(
+        &mut reactor.cx,
+        NUMBER,
+        Err(Error::ConditionFailed { item: Some(open) }),
+    );
     let first = NUMBER + 1;
-    reactor.on_finished(first, 0, prepared());
+    reactor
+        .coordinator
+        .on_finished(&mut reactor.cx, first, 0, prepared());
     assert_eq!(response(&mut reactor), None);
-    reactor.on_finished(NUMBER, 0, prepared());
+    reactor
+        .coordinator
+        .on_finished(&mut reactor.cx, NUMBER, 0, prepared());
     assert_eq!(
         response(&mut reactor),
         None,
         "the first attempt may be incomplete"
     );
-    reactor.on_finished(first, 0, prepared());
+    reactor
+        .coordinator
+        .on_finished(&mut reactor.cx, first, 0, prepared());
     assert_eq!(
         response(&mut reactor),
         Some(Ok(TransactResult::AlreadyCommitted(vec![9000])))
@@ -179,12 +220,16 @@ fn repeated_transaction_responds_after_its_intents_are_gone() {
 #[test]
 fn retries_closing_a_limited_number_of_times() {
     let mut reactor = with_transaction(1, false);
-    reactor.on_prepared(NUMBER, 0, prepared());
-    reactor.on_committed(NUMBER, prepared());
+    reactor
+        .coordinator
+        .on_prepared(&mut reactor.cx, NUMBER, 0, prepared());
+    reactor
+        .coordinator
+        .on_committed(&mut reactor.cx, NUMBER, prepared());
     assert!(matches!(end(&mut reactor), Some(Ok(_))));
     let sent_again = |reactor: &mut Reactor, result| {
         let closing = std::mem::take(&mut reactor.coordinator.closing);
-        reactor.on_closed(closing, &result);
+        reactor.coordinator.on_closed(closing, &result);
         !reactor.coordinator.closing.is_empty()
     };
     let rejected = || Err(Error::Throttled(String::new()));
@@ -200,12 +245,15 @@ fn reads(items: u8) -> Reactor {
         transactional: true,
         ..Default::default()
     };
-    reactor.on_transact_read(TransactRead {
-        token: 9,
-        caller: Caller::default(),
-        gets: (0..items).map(get).collect(),
-        deadline_us: DEADLINE_US,
-    });
+    reactor.coordinator.on_transact_read(
+        &mut reactor.cx,
+        TransactRead {
+            token: 9,
+            caller: Caller::default(),
+            gets: (0..items).map(get).collect(),
+            deadline_us: DEADLINE_US,
+        },
+    );
     reactor
 }
 
@@ -227,7 +275,9 @@ fn rereads_only_changed_items() {
     ] {
         assert_eq!(response(&mut reactor), None);
         for (at, got) in round.into_iter().enumerate() {
-            reactor.on_transaction_read(NUMBER, at, Ok(got));
+            reactor
+                .coordinator
+                .on_transaction_read(&mut reactor.cx, NUMBER, at, Ok(got));
         }
     }
     let found = vec![got(Some(&a), 1), got(Some(&c), 3)];
@@ -243,10 +293,17 @@ fn bounds_memory_of_read_transactions() {
     let mut reactor = reads(3);
     let half = Bytes::from(vec![0; READ_BYTES_MAX / 2]);
     for at in 0..2 {
-        reactor.on_transaction_read(NUMBER, at, Ok(got(Some(&half), 1)));
+        reactor.coordinator.on_transaction_read(
+            &mut reactor.cx,
+            NUMBER,
+            at,
+            Ok(got(Some(&half), 1)),
+        );
     }
     assert_eq!(response(&mut reactor), None);
-    reactor.on_transaction_read(NUMBER, 2, Ok(got(Some(&half), 1)));
+    reactor
+        .coordinator
+        .on_transaction_read(&mut reactor.cx, NUMBER, 2, Ok(got(Some(&half), 1)));
     assert!(matches!(
         response(&mut reactor),
         Some(Err(TransactError::Failed(Error::Throttled(_))))

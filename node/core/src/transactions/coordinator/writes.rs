@@ -4,16 +4,18 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::super::Reactor;
-use super::super::io::{Output, TransactError, TransactResult, TransactWrite};
 use super::{
-    ATTEMPT_TIMEOUT_MS, CLEANUP_TIMEOUT_US, PREPARE_TIMEOUT_US, Purpose, RETRY_US, RUNNING_MAX,
+    CLEANUP_TIMEOUT_US, Coordinator, PREPARE_TIMEOUT_US, Purpose, RETRY_US, RUNNING_MAX,
     WriteTransaction,
 };
 use crate::api::{Attempt, Caller, Error, Finish, Operation, Prepare, WriteResponse};
+use crate::context::Context;
+use crate::context::io::{Output, TransactError, TransactResult, TransactWrite};
 use crate::mutants::{Mutant, active};
+use crate::partition::intents::{ATTEMPT_TIMEOUT_MS, AttemptStatus};
 use crate::time::HlcTimestamp;
-use crate::transactions::record::{self, AttemptStatus, ItemLocation, Record};
+use crate::transactions::record;
+use crate::transactions::record::{ItemLocation, Record};
 
 impl WriteTransaction {
     /// Returns the items that may be prepared and have not been told to abort, and marks them as
@@ -30,7 +32,7 @@ impl WriteTransaction {
     }
 
     fn finish(&self, at: usize) -> Finish {
-        let place = &self.places[at];
+        let place = &self.locations[at];
         Finish {
             table: place.table,
             row: place.row.clone(),
@@ -40,8 +42,8 @@ impl WriteTransaction {
     }
 }
 
-impl Reactor {
-    pub(in crate::reactor) fn on_transact(&mut self, transact: TransactWrite) {
+impl Coordinator {
+    pub fn on_transact_write(&mut self, cx: &mut Context, transact: TransactWrite) {
         let TransactWrite {
             token,
             caller,
@@ -54,24 +56,24 @@ impl Reactor {
             token,
             result: Err(TransactError::Failed(error)),
         };
-        if self.coordinator.len() >= RUNNING_MAX {
+        if self.len() >= RUNNING_MAX {
             let message = "too many transactions are in progress on this node";
-            return self.out.push(reject(Error::Throttled(message.into())));
+            return cx.outbox.push(reject(Error::Throttled(message.into())));
         }
-        let Some(table) = self.records_table() else {
+        let Some(table) = cx.records_table() else {
             let message = "the table of transaction records does not exist yet";
-            return self.out.push(reject(Error::Unavailable(message.into())));
+            return cx.outbox.push(reject(Error::Unavailable(message.into())));
         };
-        let id = self.attempt_id();
-        let number = self.coordinator.next;
+        let id = self.attempt_id(cx);
+        let number = self.next;
         let client = client_token.as_deref();
         let mut attempt = record::attempt(table, &caller.account, client, id);
         // Use the HLC of the record's partition, which alone decides. It may be ahead of the wall
         // clock.
         let row = &attempt.record;
-        let time = self.gateway.time_of(&self.view, table, row, self.now);
+        let time = cx.gateway.time_of(&cx.view, table, row, cx.now);
         attempt.expires = time.0 + (ATTEMPT_TIMEOUT_MS << 16);
-        let places = writes.iter().map(|write| ItemLocation {
+        let locations = writes.iter().map(|write| ItemLocation {
             table: write.table,
             row: write.row.clone(),
         });
@@ -81,8 +83,8 @@ impl Reactor {
             has_client_token: client_token.is_some(),
             digest,
             attempt: attempt.clone(),
-            places: places.collect(),
-            started: self.now.mono_us,
+            locations: locations.collect(),
+            started: cx.now.mono_us,
             deadline_us,
             commit: false,
             prepared: vec![None; writes.len()],
@@ -97,14 +99,15 @@ impl Reactor {
             sizes: Vec::new(),
             result: None,
         };
-        self.coordinator.running.insert(number, running);
-        let deadline_us = deadline_us.min(self.now.mono_us + PREPARE_TIMEOUT_US);
+        self.running.insert(number, running);
+        let deadline_us = deadline_us.min(cx.now.mono_us + PREPARE_TIMEOUT_US);
         for (at, write) in writes.into_iter().enumerate() {
             let prepare = Prepare {
                 write,
                 attempt: attempt.clone(),
             };
-            self.send_transaction(
+            self.send(
+                cx,
                 Purpose::Prepare(number, at),
                 caller.clone(),
                 Operation::Prepare(prepare),
@@ -116,11 +119,12 @@ impl Reactor {
 
     pub(super) fn on_prepared(
         &mut self,
+        cx: &mut Context,
         number: u64,
         at: usize,
         result: Result<WriteResponse, Error>,
     ) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         running.prepared[at] = Some(result);
@@ -128,13 +132,13 @@ impl Reactor {
         let is_last = running.left == 0;
         if !running.prepared.iter().flatten().any(Result::is_err) {
             if is_last {
-                self.commit_transaction(number);
+                self.commit_transaction(cx, number);
             }
             return;
         }
         let locked = running.take_locked();
-        self.send_finishes(number, locked);
-        let Some(running) = self.coordinator.running.get(&number).filter(|_| is_last) else {
+        self.send_finishes(cx, number, locked);
+        let Some(running) = self.running.get(&number).filter(|_| is_last) else {
             return;
         };
         if running.has_client_token {
@@ -142,19 +146,26 @@ impl Reactor {
             // more.
             let (caller, deadline_us) = (running.caller.clone(), running.deadline_us);
             let get = Operation::Get(record::get(&running.attempt));
-            self.send_transaction(Purpose::ReadRecord(number), caller, get, deadline_us, None);
+            self.send(
+                cx,
+                Purpose::ReadRecord(number),
+                caller,
+                get,
+                deadline_us,
+                None,
+            );
         } else {
-            self.cancel_transaction(number);
+            self.cancel_transaction(cx, number);
         }
     }
 
-    pub(super) fn commit_transaction(&mut self, number: u64) {
-        let now_ms = self.now.wall_ms;
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn commit_transaction(&mut self, cx: &mut Context, number: u64) {
+        let now_ms = cx.now.wall_ms;
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         let expires = HlcTimestamp(running.attempt.expires);
-        let places = running.places.clone();
+        let locations = running.locations.clone();
         if running.has_client_token {
             let written = running.prepared.iter().flatten().flatten();
             running.sizes = written.map(WriteResponse::billed_size).collect();
@@ -162,7 +173,7 @@ impl Reactor {
         let write = record::commit(
             &running.attempt,
             &running.digest,
-            places,
+            locations,
             &running.sizes,
             now_ms,
         );
@@ -171,10 +182,11 @@ impl Reactor {
             .min(running.started + ATTEMPT_TIMEOUT_MS * 1000);
         let caller = running.caller.clone();
         if active(Mutant::CommitsWithoutRecord) {
-            return self.finish_all(number, true);
+            return self.finish_all(cx, number, true);
         }
         let purpose = Purpose::Commit(number);
-        self.send_transaction(
+        self.send(
+            cx,
             purpose,
             caller,
             Operation::Write(write),
@@ -183,39 +195,49 @@ impl Reactor {
         );
     }
 
-    pub(super) fn on_committed(&mut self, number: u64, result: Result<WriteResponse, Error>) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    pub(super) fn on_committed(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        result: Result<WriteResponse, Error>,
+    ) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         match result {
             Ok(written) => {
                 running.committed = HlcTimestamp(written.version);
                 running.version = Some(written.version);
-                self.finish_all(number, true);
+                self.finish_all(cx, number, true);
             }
-            Err(Error::ConditionFailed { item }) => self.on_other_record(number, item),
+            Err(Error::ConditionFailed { item }) => self.on_other_record(cx, number, item),
             // The commit was not proposed, and never will be.
             Err(error @ (Error::Throttled(_) | Error::ThrottledBy(_) | Error::Unavailable(_))) => {
                 running.result = Some(Err(TransactError::Failed(error)));
-                self.finish_all(number, false);
+                self.finish_all(cx, number, false);
             }
             // The outcome is unknown, so the record decides.
-            Err(_) => self.abort_in_record(number),
+            Err(_) => self.abort_in_record(cx, number),
         }
     }
 
-    pub(super) fn abort_in_record(&mut self, number: u64) {
-        let now_ms = self.now.wall_ms;
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn abort_in_record(&mut self, cx: &mut Context, number: u64) {
+        let now_ms = cx.now.wall_ms;
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         let write = Operation::Write(record::abort(&running.attempt, now_ms));
         let (caller, deadline_us) = (running.caller.clone(), running.deadline_us);
-        self.send_transaction(Purpose::Abort(number), caller, write, deadline_us, None);
+        self.send(cx, Purpose::Abort(number), caller, write, deadline_us, None);
     }
 
-    pub(super) fn on_abort_response(&mut self, number: u64, result: Result<WriteResponse, Error>) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    pub(super) fn on_abort_response(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        result: Result<WriteResponse, Error>,
+    ) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         match result {
@@ -223,33 +245,33 @@ impl Reactor {
                 let message = "the transaction could not be committed in time";
                 let error = TransactError::Failed(Error::Unavailable(message.into()));
                 running.result = Some(Err(error));
-                self.finish_all(number, false);
+                self.finish_all(cx, number, false);
             }
-            Err(Error::ConditionFailed { item }) => self.on_other_record(number, item),
+            Err(Error::ConditionFailed { item }) => self.on_other_record(cx, number, item),
             Err(_) => {
                 // The intents are resolved from the record, whatever it says.
                 let message = "the deadline passed while the transaction was being committed";
                 let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
-                self.end_transaction(number, Some(Err(error)));
+                self.end_transaction(cx, number, Some(Err(error)));
             }
         }
     }
 
     /// Handles a commit or an abort that found an existing record.
-    pub(super) fn on_other_record(&mut self, number: u64, item: Option<Bytes>) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn on_other_record(&mut self, cx: &mut Context, number: u64, item: Option<Bytes>) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         let record = item.as_deref().map(Record::parse);
         let Some(Ok(record)) = record else {
             let message = "cannot read the transaction's record";
             let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
-            return self.end_transaction(number, Some(Err(error)));
+            return self.end_transaction(cx, number, Some(Err(error)));
         };
         match record.status(&running.attempt.id) {
             AttemptStatus::Committed => {
                 running.committed = HlcTimestamp(running.attempt.expires);
-                self.finish_all(number, true);
+                self.finish_all(cx, number, true);
             }
             AttemptStatus::Aborted => {
                 // A partition found the intents too old and aborted the attempt.
@@ -257,44 +279,45 @@ impl Reactor {
                 running.result = Some(Err(TransactError::Failed(Error::Unavailable(
                     message.into(),
                 ))));
-                self.finish_all(number, false);
+                self.finish_all(cx, number, false);
             }
             AttemptStatus::Pending | AttemptStatus::Unknown => {
-                self.on_earlier_commit(number, record)
+                self.on_earlier_commit(cx, number, record)
             }
         }
     }
 
     /// Another attempt with the same client token has committed. Aborts this attempt, and completes
     /// the other one if necessary.
-    pub(super) fn on_earlier_commit(&mut self, number: u64, record: Record) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn on_earlier_commit(&mut self, cx: &mut Context, number: u64, record: Record) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         if record.digest != running.digest {
             running.result = Some(Err(TransactError::Mismatch));
-            return self.finish_all(number, false);
+            return self.finish_all(cx, number, false);
         }
         if record.items.is_empty() {
             running.result = Some(Ok(TransactResult::AlreadyCommitted(record.sizes)));
-            return self.finish_all(number, false);
+            return self.finish_all(cx, number, false);
         }
         // Abort this attempt first. If the client got its response while these intents exist, they
         // would cancel its next transaction.
         running.earlier_commit = Some(record);
-        self.finish_all(number, false);
+        self.finish_all(cx, number, false);
     }
 
     /// Completes a committed attempt.
     pub(super) fn complete_committed(
         &mut self,
+        cx: &mut Context,
         table: u64,
         record: Record,
         token: Option<u64>,
         deadline_us: u64,
     ) {
-        self.coordinator.next += 1;
-        let number = self.coordinator.next;
+        self.next += 1;
+        let number = self.next;
         let attempt = Attempt {
             id: record.attempt.clone(),
             table,
@@ -309,8 +332,8 @@ impl Reactor {
             digest: record.digest,
             attempt,
             prepared: Vec::new(),
-            places: record.items,
-            started: self.now.mono_us,
+            locations: record.items,
+            started: cx.now.mono_us,
             deadline_us,
             commit: true,
             left: 0,
@@ -318,41 +341,46 @@ impl Reactor {
             finishing: 0,
             ending: false,
             unfinished: false,
-            committed: HlcTimestamp::from_wall(self.now.wall_ms),
+            committed: HlcTimestamp::from_wall(cx.now.wall_ms),
             version: None,
             earlier_commit: None,
             sizes: Vec::new(),
             result: Some(Ok(TransactResult::AlreadyCommitted(record.sizes))),
         };
-        self.coordinator.running.insert(number, running);
-        self.finish_all(number, true);
+        self.running.insert(number, running);
+        self.finish_all(cx, number, true);
     }
 
-    pub(super) fn on_record_read(&mut self, number: u64, result: Result<Option<Bytes>, Error>) {
+    pub(super) fn on_record_read(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        result: Result<Option<Bytes>, Error>,
+    ) {
         let record = match result {
             Ok(Some(item)) => Record::parse(&item).ok(),
-            Ok(None) => return self.cancel_transaction(number),
+            Ok(None) => return self.cancel_transaction(cx, number),
             Err(_) => None,
         };
         match record {
-            Some(record) if record.committed => self.on_earlier_commit(number, record),
-            Some(_) => self.cancel_transaction(number),
+            Some(record) if record.committed => self.on_earlier_commit(cx, number, record),
+            Some(_) => self.cancel_transaction(cx, number),
             None => {
-                let Some(running) = self.coordinator.running.get_mut(&number) else {
+                let Some(running) = self.running.get_mut(&number) else {
                     return;
                 };
                 // A condition may have failed because an earlier attempt committed.
                 let message = "cannot determine whether this client token was already used";
                 let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
                 running.result = Some(Err(error));
-                self.finish_all(number, false);
+                self.finish_all(cx, number, false);
             }
         }
     }
 
     /// Aborts a transaction because an item was rejected.
-    pub(super) fn cancel_transaction(&mut self, number: u64) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn cancel_transaction(&mut self, cx: &mut Context, number: u64) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         let errors = running.prepared.iter().map(|result| match result {
@@ -384,28 +412,28 @@ impl Reactor {
             Some(error) if !reasons => TransactError::Failed(error.clone()),
             _ => TransactError::Cancelled(errors),
         }));
-        self.finish_all(number, false);
+        self.finish_all(cx, number, false);
     }
 
     /// Sends the decision to the items' partitions.
-    pub(super) fn finish_all(&mut self, number: u64, commit: bool) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn finish_all(&mut self, cx: &mut Context, number: u64, commit: bool) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         (running.commit, running.ending) = (commit, true);
         let items = match commit {
-            true => (0..running.places.len()).collect(),
+            true => (0..running.locations.len()).collect(),
             false => running.take_locked(),
         };
         if items.is_empty() && running.finishing == 0 {
-            return self.finished(number);
+            return self.finished(cx, number);
         }
-        self.send_finishes(number, items);
+        self.send_finishes(cx, number, items);
     }
 
-    fn send_finishes(&mut self, number: u64, items: Vec<usize>) {
-        let now = self.now.mono_us;
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn send_finishes(&mut self, cx: &mut Context, number: u64, items: Vec<usize>) {
+        let now = cx.now.mono_us;
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         running.finishing += items.len();
@@ -419,18 +447,19 @@ impl Reactor {
         for (at, finish) in finishes {
             let purpose = Purpose::Finish(number, at);
             let operation = Operation::Finish(finish);
-            self.send_transaction(purpose, caller.clone(), operation, deadline_us, None);
+            self.send(cx, purpose, caller.clone(), operation, deadline_us, None);
         }
     }
 
     pub(super) fn on_finished(
         &mut self,
+        cx: &mut Context,
         number: u64,
         at: usize,
         result: Result<WriteResponse, Error>,
     ) {
-        let now = self.now.mono_us;
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+        let now = cx.now.mono_us;
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         match result {
@@ -440,42 +469,42 @@ impl Reactor {
                 if now + RETRY_US < running.deadline_us =>
             {
                 let (finish, deadline_us) = (running.finish(at), running.deadline_us);
-                self.coordinator.next_token += 1;
-                let key = (now + RETRY_US, self.coordinator.next_token);
+                self.next_token += 1;
+                let key = (now + RETRY_US, self.next_token);
                 let retry = (
                     Purpose::Finish(number, at),
                     Operation::Finish(finish),
                     deadline_us,
                 );
-                self.coordinator.retries.insert(key, retry);
+                self.retries.insert(key, retry);
                 return;
             }
             Err(_) => running.unfinished = true,
         }
         running.finishing -= 1;
         if running.finishing == 0 && running.ending {
-            self.finished(number);
+            self.finished(cx, number);
         }
     }
 
-    pub(super) fn finished(&mut self, number: u64) {
-        let Some(running) = self.coordinator.running.get_mut(&number) else {
+    fn finished(&mut self, cx: &mut Context, number: u64) {
+        let Some(running) = self.running.get_mut(&number) else {
             return;
         };
         if !running.commit {
-            self.counts.transactions_aborted += 1;
+            cx.counts.transactions_aborted += 1;
             if let Some(record) = running.earlier_commit.take() {
                 let (table, deadline_us) = (running.attempt.table, running.deadline_us);
                 let token = running.token.take();
-                self.complete_committed(table, record, token, deadline_us);
+                self.complete_committed(cx, table, record, token, deadline_us);
             }
-            return self.end_transaction(number, None);
+            return self.end_transaction(cx, number, None);
         }
-        self.counts.transactions_committed += 1;
+        cx.counts.transactions_committed += 1;
         if running.unfinished {
             let message = "the transaction committed, but not all of its writes are visible yet";
             let error = TransactError::Failed(Error::OutcomeUnknown(message.into()));
-            return self.end_transaction(number, Some(Err(error)));
+            return self.end_transaction(cx, number, Some(Err(error)));
         }
         if running.result.is_none() {
             let written = running.prepared.drain(..);
@@ -485,21 +514,22 @@ impl Reactor {
             });
             running.result = Some(Ok(TransactResult::Written(written.collect())));
         }
-        self.close_record(number);
-        self.end_transaction(number, None);
+        self.close_record(cx, number);
+        self.end_transaction(cx, number, None);
     }
 
-    pub(super) fn end_transaction(
+    fn end_transaction(
         &mut self,
+        cx: &mut Context,
         number: u64,
         result: Option<Result<TransactResult, TransactError>>,
     ) {
-        let Some(running) = self.coordinator.running.remove(&number) else {
+        let Some(running) = self.running.remove(&number) else {
             return;
         };
         let result = result.or(running.result);
         if let (Some(token), Some(result)) = (running.token, result) {
-            self.out.push(Output::TransactResult { token, result });
+            cx.outbox.push(Output::TransactResult { token, result });
         }
     }
 }

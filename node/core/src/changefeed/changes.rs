@@ -1,0 +1,80 @@
+//! Builds the reads of jobs, and decodes the changes that they return.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::tasks::Progress;
+use crate::api::{RowSource, Rows, RowsResponse};
+use crate::ids::GroupId;
+use crate::partition::Partition;
+use crate::partition::command::ChangeRecord;
+use crate::partition::consumers::{key_after, log_end};
+use crate::time::HlcTimestamp;
+
+/// The size of one read, in bytes.
+pub(super) const READ_BYTES: u64 = 256 << 10;
+/// The pause after a read that found nothing, in µs.
+const EMPTY_PAUSE_US: u64 = 50_000;
+/// The offset of the log position in a change's key, after the group id.
+pub(super) const POSITION_AT: usize = 8;
+/// The pause after a tombstone GC read that found nothing, and the minimum pause after such a trim,
+/// in µs.
+pub(super) const GC_PAUSE_US: u64 = 5_000_000;
+
+/// Reads the changes that follow a position in a group's change log.
+pub(super) fn changes_after(group: GroupId, position: &Bytes) -> Rows {
+    Rows {
+        group: group.0,
+        source: RowSource::ChangeLog as i32,
+        start: key_after(group, position),
+        end: log_end(group),
+        max_bytes: READ_BYTES,
+        ..Default::default()
+    }
+}
+
+/// Reads a partition's rows from `start` on.
+pub(super) fn rows_from(partition: &Partition, start: Bytes) -> Rows {
+    Rows {
+        group: partition.state.group,
+        source: RowSource::Data as i32,
+        start,
+        end: partition.state.end.clone(),
+        max_bytes: READ_BYTES,
+        ..Default::default()
+    }
+}
+
+/// The smallest key after `key`.
+pub(super) fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// The changes that were made by `until_ms`, and the progress after the last of them.
+pub(super) fn changes_until(
+    read: &RowsResponse,
+    until_ms: u64,
+    done: &Progress,
+) -> (Vec<ChangeRecord>, Progress) {
+    let mut changes = Vec::new();
+    let mut next = Progress {
+        pause_after_us: EMPTY_PAUSE_US,
+        ..done.clone()
+    };
+    for row in &read.rows {
+        // A change that cannot be decoded was written by a newer version, for its own consumers.
+        let Ok(change) = ChangeRecord::decode(row.value.clone()) else {
+            continue;
+        };
+        let made_ms = HlcTimestamp(change.timestamp).wall_ms();
+        if made_ms > until_ms {
+            break;
+        }
+        next.pause_after_us = 0;
+        next.newest_ms = made_ms;
+        next.at = row.key.slice(POSITION_AT..);
+        next.logged = change.logged_bytes;
+        changes.push(change);
+    }
+    (changes, next)
+}

@@ -1,0 +1,128 @@
+//! The consumer for DynamoDB Streams. Clients read the change log directly, so the consumer only
+//! retains it: its checkpoint passes a change once that is too old to be read.
+
+use prost::Message as _;
+
+use super::ChangefeedWorker;
+use super::changes::{GC_PAUSE_US, changes_until};
+use super::consumer::{ChangeLogConsumer, Job, JobKind, LedPartition, Plan};
+use super::tasks::TaskId;
+use crate::api::RowsResponse;
+use crate::context::Context;
+use crate::partition::Partition;
+use crate::partition::command::ChangeRecord;
+use crate::partition::consumers::Consumer;
+use crate::time::HlcTimestamp;
+
+/// The longest wait for a change to become old enough to trim, in µs. It is bounded because the
+/// clock may have been wrong.
+const TRIM_MAX_US: u64 = 600_000_000;
+
+/// The consumer for a stream.
+pub(super) struct Stream;
+
+impl ChangeLogConsumer for Stream {
+    fn checkpoint_job(&self) -> JobKind {
+        JobKind::Trim
+    }
+
+    fn start_jobs(
+        &self,
+        worker: &mut ChangefeedWorker,
+        cx: &mut Context,
+        led: &LedPartition,
+        state: &Consumer,
+    ) {
+        worker.follow_log(cx, led, state, JobKind::Trim, led.logged_bytes);
+    }
+}
+
+/// Advances a stream's checkpoint past the changes whose retention has ended.
+pub(super) struct Trim;
+
+impl Job for Trim {
+    fn plan(
+        &self,
+        worker: &ChangefeedWorker,
+        cx: &Context,
+        id: TaskId,
+        _: &Partition,
+        read: RowsResponse,
+    ) -> Option<Plan> {
+        let done = worker.tasks.get(&id)?.ahead();
+        let until_ms = cx.now.wall_ms.saturating_sub(cx.config.tuning.stream_ms);
+        let (_, next) = changes_until(&read, until_ms, done);
+        Some(Plan {
+            operations: Vec::new(),
+            next: next.with_idle_pause(until_due_us(&read, until_ms)),
+        })
+    }
+
+    fn deletes_by_age(&self) -> bool {
+        true
+    }
+}
+
+/// The time until the oldest change that was read can be trimmed, in µs. `until_ms` is the current
+/// trim horizon.
+fn until_due_us(read: &RowsResponse, until_ms: u64) -> u64 {
+    let oldest = read.rows.first();
+    let oldest = oldest.and_then(|row| ChangeRecord::decode(row.value.clone()).ok());
+    let made_ms = oldest.map_or(0, |change| HlcTimestamp(change.timestamp).wall_ms());
+    let left_us = made_ms.saturating_sub(until_ms) * 1000;
+    left_us.clamp(GC_PAUSE_US, TRIM_MAX_US)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::changefeed::fixtures::{GROUP, WALL_MS, consumer, leader, read};
+    use crate::context::clocks::PeerClock;
+    use crate::context::io::Output;
+    use crate::ids::NodeId;
+    use crate::partition::consumers::ConsumerKind;
+
+    #[test]
+    fn trim_waits_until_oldest_change_is_due() {
+        let change = ChangeRecord {
+            timestamp: HlcTimestamp::from_wall(100_000).0,
+            ..Default::default()
+        };
+        let oldest = read(2, change.encode_to_vec());
+        assert_eq!(until_due_us(&oldest, 40_000), 60_000_000);
+        assert_eq!(until_due_us(&oldest, 99_000), GC_PAUSE_US);
+        assert_eq!(until_due_us(&oldest, 0), 100_000_000);
+        let later = ChangeRecord {
+            timestamp: HlcTimestamp::from_wall(1_000_000_000).0,
+            ..Default::default()
+        };
+        let later = read(1, later.encode_to_vec());
+        assert_eq!(until_due_us(&later, 0), TRIM_MAX_US);
+        assert_eq!(until_due_us(&RowsResponse::default(), 0), GC_PAUSE_US);
+    }
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn does_not_trim_while_clock_is_ahead() {
+        let mut reactor = leader(vec![consumer(9, ConsumerKind::Stream)]);
+        for node in [2, 3] {
+            let clock = PeerClock {
+                ahead_ms: WALL_MS as i64,
+                is_upper_bound: true,
+                at_us: reactor.cx.now.mono_us,
+            };
+            reactor.cx.clocks.insert(NodeId(node), clock);
+        }
+        let right_ms = reactor.cx.now.wall_ms;
+        let mut reads = |wall_ms| {
+            reactor.cx.now.wall_ms = wall_ms;
+            reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
+            let out = std::mem::take(&mut reactor.cx.outbox.outputs);
+            let reads = |output: &&Output| matches!(output, Output::Read { .. });
+            out.iter().filter(reads).count()
+        };
+        assert_eq!(reads(right_ms + HOUR_MS), 0);
+        assert_eq!(reads(right_ms), 1);
+    }
+}

@@ -1,0 +1,79 @@
+//! Estimates the wall clocks of other nodes from their frames, to detect that this node's clock is
+//! ahead.
+
+use super::Context;
+use crate::ids::NodeId;
+use crate::time::CLOCK_AHEAD_MS;
+
+/// How long an estimate of a peer's wall clock is kept, in µs.
+const CLOCK_KEPT_US: u64 = 60_000_000;
+/// A tighter upper bound replaces an estimate immediately. Any upper bound replaces one that is
+/// this old, in µs.
+const CLOCK_OLD_US: u64 = 3_000_000;
+
+/// An estimate of a peer's wall clock.
+#[derive(Clone, Copy, Debug)]
+pub struct PeerClock {
+    /// How far the peer's wall clock is ahead of this node's monotonic clock. This is an upper
+    /// bound if `is_upper_bound` is set, and a lower bound otherwise.
+    pub ahead_ms: i64,
+    pub is_upper_bound: bool,
+    /// When the estimate was made, in monotonic µs.
+    pub at_us: u64,
+}
+
+impl Context {
+    /// Updates the estimate of a peer's wall clock from a frame.
+    ///
+    /// `echo` is when this node sent the message to which the frame responds, or 0 if it is not a
+    /// response. It bounds the time that the frame spent in transit and in queues, which gives an
+    /// upper bound for the clock. Leaders receive responses. A node that leads nothing uses the
+    /// fastest frame as a lower bound, so it detects skew before it is given leaders.
+    pub fn note_clock(&mut self, from: NodeId, wall_ms: u64, echo: u64) {
+        if from == self.config.node || wall_ms == 0 {
+            return;
+        }
+        let at_us = self.now.mono_us;
+        let is_upper_bound = echo > 0;
+        let passed_ms = if is_upper_bound {
+            at_us.saturating_sub(echo) / 1000
+        } else {
+            0
+        };
+        let ahead_ms = (wall_ms + passed_ms) as i64 - (at_us / 1000) as i64;
+        let is_better = |known: &PeerClock| match (known.is_upper_bound, is_upper_bound) {
+            (true, true) => ahead_ms <= known.ahead_ms || at_us > known.at_us + CLOCK_OLD_US,
+            (false, false) => ahead_ms > known.ahead_ms,
+            (_, is_upper_bound) => is_upper_bound,
+        };
+        if self.clocks.get(&from).is_none_or(is_better) {
+            let clock = PeerClock {
+                ahead_ms,
+                is_upper_bound,
+                at_us,
+            };
+            self.clocks.insert(from, clock);
+            self.compare_clocks();
+        }
+    }
+
+    /// Checks whether this node's clock is far ahead of the median. Such a leader must not assign
+    /// HLC timestamps, because its writes would win every last-writer-wins conflict indefinitely.
+    /// Old estimates are dropped, because the peer's clock may have been corrected since.
+    pub fn compare_clocks(&mut self) {
+        let now_us = self.now.mono_us;
+        self.clocks
+            .retain(|_, clock| now_us < clock.at_us + CLOCK_KEPT_US);
+        let others = self.clock_offsets().map(|(_, ahead_ms)| ahead_ms);
+        let mut offsets: Vec<i64> = others.chain([0]).collect();
+        offsets.sort_unstable();
+        self.admission.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
+    }
+
+    /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
+    pub fn clock_offsets(&self) -> impl Iterator<Item = (NodeId, i64)> {
+        let own_ms = self.now.wall_ms as i64 - (self.now.mono_us / 1000) as i64;
+        let clocks = self.clocks.iter();
+        clocks.map(move |(node, clock)| (*node, clock.ahead_ms - own_ms))
+    }
+}

@@ -1,0 +1,116 @@
+//! The Raft log writes of one step.
+//!
+//! ```text
+//!   push ─► ... ─► finish ─► Output::Append n ─► Input::Appended n ─► the groups that waited for it
+//! ```
+//!
+//! Invariant: writes reach the disk in the order in which they were pushed, in one append per step.
+//! The append is synced if any of its writes requires that.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::io::Output;
+use crate::consensus::GroupLog;
+use crate::ids::GroupId;
+use crate::store::LogWrite;
+
+/// Collects log writes, and decides which appends are synced and which groups wait for them.
+#[derive(Debug, Default)]
+pub struct LogBatch {
+    writes: Vec<LogWrite>,
+    /// The groups that must be told when this batch is durable.
+    groups: BTreeSet<GroupId>,
+    sync: bool,
+    /// The number of the last append.
+    last: u64,
+    /// By append number: the groups that wait for that append to become durable.
+    waiting: BTreeMap<u64, BTreeSet<GroupId>>,
+    /// The bytes of Raft entries that were appended since the last flush began.
+    pub unflushed_bytes: usize,
+}
+
+impl LogBatch {
+    /// The number that the append of the current step will have.
+    pub fn next_number(&self) -> u64 {
+        self.last + 1
+    }
+
+    /// Adds a write that a crash may lose.
+    pub fn push(&mut self, write: LogWrite) {
+        self.writes.push(write);
+    }
+
+    /// Adds a write that must be synced.
+    pub fn push_synced(&mut self, write: LogWrite) {
+        self.push(write);
+        self.sync = true;
+    }
+
+    /// Adds a write that must be synced, and that `group` waits for.
+    pub fn push_for(&mut self, group: GroupId, write: LogWrite) {
+        self.push_synced(write);
+        self.groups.insert(group);
+    }
+
+    /// Adds the entries and hard state of a Raft ready. Raft decides whether they need a sync.
+    pub fn push_ready(&mut self, group: GroupId, write: LogWrite, sync: bool) {
+        self.unflushed_bytes += write.entries.iter().map(GroupLog::size).sum::<usize>();
+        self.push(write);
+        self.groups.insert(group);
+        self.sync |= sync;
+    }
+
+    /// Ends the step. Returns its append, unless nothing was written.
+    pub fn finish(&mut self) -> Option<Output> {
+        if self.writes.is_empty() {
+            return None;
+        }
+        self.last += 1;
+        self.waiting
+            .insert(self.last, std::mem::take(&mut self.groups));
+        Some(Output::Append {
+            number: self.last,
+            writes: std::mem::take(&mut self.writes),
+            sync: std::mem::take(&mut self.sync),
+        })
+    }
+
+    /// Returns the groups that waited for the appends up to `number`, which are now durable.
+    pub fn on_appended(&mut self, number: u64) -> BTreeSet<GroupId> {
+        let later = self.waiting.split_off(&(number + 1));
+        let done = std::mem::replace(&mut self.waiting, later);
+        done.into_values().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn syncs_only_appends_that_require_it() {
+        let mut log = LogBatch::default();
+        assert!(log.finish().is_none());
+        log.push_for(GroupId(1), LogWrite::default());
+        log.push(LogWrite::default());
+        assert!(matches!(
+            log.finish(),
+            Some(Output::Append {
+                number: 1,
+                sync: true,
+                ..
+            })
+        ));
+        log.push_ready(GroupId(2), LogWrite::default(), false);
+        assert!(matches!(
+            log.finish(),
+            Some(Output::Append {
+                number: 2,
+                sync: false,
+                ..
+            })
+        ));
+        assert_eq!(log.on_appended(1), BTreeSet::from([GroupId(1)]));
+        assert_eq!(log.on_appended(2), BTreeSet::from([GroupId(2)]));
+    }
+}

@@ -1,0 +1,13 @@
+//! The gateway: accepts requests on any node and forwards them to the leaders of their partitions.
+//!
+//! - `routing` routes and retries requests.
+//! - `route_cache` and `partition_clocks` hold what responses reveal about routes and clocks.
+//! - `replay` detects duplicated frames on the receiving node.
+
+mod partition_clocks;
+mod replay;
+mod route_cache;
+mod routing;
+
+pub use self::replay::ReplayFilter;
+pub use self::routing::{GATEWAY_STEP_US, Gateway, GatewayAction, Request, Requester};

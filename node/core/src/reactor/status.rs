@@ -1,0 +1,114 @@
+//! The state of a reactor, for metrics, the cluster's status and invariant checks.
+
+use std::sync::Arc;
+
+use super::Reactor;
+use crate::consensus::RaftGroup;
+use crate::context::counts::Counts;
+use crate::context::replicas::Replica;
+use crate::ids::{GroupId, NodeId};
+use crate::meta::View;
+use crate::meta_replica::{IndexBuild, SchedulerStatus};
+use crate::partition::command::ReplicaState;
+
+impl Reactor {
+    /// The event counters.
+    pub fn counts(&self) -> &Counts {
+        &self.cx.counts
+    }
+
+    /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
+    pub fn clocks(&self) -> impl Iterator<Item = (NodeId, i64)> {
+        self.cx.clock_offsets()
+    }
+
+    /// The current metadata view.
+    pub fn view(&self) -> &Arc<View> {
+        &self.cx.view
+    }
+
+    /// Whether this start of the node is registered in the metadata. Its partition replicas are
+    /// active only then.
+    pub fn is_ready(&self) -> bool {
+        self.cx.registered
+    }
+
+    /// Counts the local partition replicas: (all, leaders, replicas without a leader).
+    pub fn replica_counts(&self) -> (u64, u64, u64) {
+        let partitions = || {
+            self.cx
+                .replicas
+                .values()
+                .filter(|r| r.group.id != GroupId::META)
+        };
+        let led = partitions().filter(|r| r.group.is_leader()).count();
+        let leaderless = partitions()
+            .filter(|r| r.group.is_leaderless(self.cx.now))
+            .count();
+        (partitions().count() as u64, led as u64, leaderless as u64)
+    }
+
+    /// The scheduler's status of all groups, or `None` unless this reactor leads the metadata.
+    pub fn scheduler_status(&self) -> Option<SchedulerStatus> {
+        let metadata = self.cx.replicas.get(&GroupId::META)?.metadata()?;
+        metadata.scheduler_status(self.cx.now)
+    }
+
+    /// The progress of all index builds. The list is empty unless this reactor leads the metadata.
+    pub fn index_builds(&self) -> Vec<IndexBuild> {
+        let metadata = self
+            .cx
+            .replicas
+            .get(&GroupId::META)
+            .and_then(Replica::metadata);
+        metadata.map_or_else(Vec::new, |metadata| metadata.index_builds())
+    }
+
+    /// The number of groups that would stall if this node stopped now: those that it leads and that
+    /// have other voters, and those for which it may hold a follower lease.
+    pub fn dependent_groups(&self) -> u64 {
+        let groups = self.cx.replicas.values().map(|replica| &replica.group);
+        groups
+            .filter(|g| {
+                g.is_leader() && g.voters().len() > 1 || g.may_hold_follower_lease(self.cx.now)
+            })
+            .count() as u64
+    }
+
+    /// The Raft state and the applied state of each replica, for invariant checks.
+    pub fn inspect(&self) -> impl Iterator<Item = (&RaftGroup, &ReplicaState)> {
+        self.cx.replicas.values().map(|r| (&r.group, r.state()))
+    }
+
+    /// Until when each local partition may serve strong reads under its lease, in monotonic µs, or
+    /// 0 if it has no lease.
+    pub fn leases(&self) -> impl Iterator<Item = (&ReplicaState, u64)> {
+        self.cx.replicas.values().filter_map(|r| {
+            let partition = r.partition()?;
+            let until = match partition.is_serving() {
+                true => partition.lease_until(&r.group),
+                false => 0,
+            };
+            Some((&partition.state, until))
+        })
+    }
+
+    /// The quantities that must stay bounded: (log bytes, dedup table entries, requests in flight).
+    pub fn memory(&self) -> (usize, usize, usize) {
+        let (mut log, mut dedup_entry) = (0, 0);
+        let mut load = self.cx.gateway.len() + self.coordinator.len();
+        for replica in self.cx.replicas.values() {
+            log += replica.group.log().bytes();
+            if let Some(partition) = replica.partition() {
+                dedup_entry += partition.requests.len();
+                load += partition.in_flight();
+            }
+        }
+        (log, dedup_entry, load)
+    }
+
+    /// The percentage of time that each kind of background work may currently use.
+    pub fn background_share_percent(&self) -> u32 {
+        self.cx.background.share_percent()
+    }
+}

@@ -1,0 +1,225 @@
+//! One step of the event loop, and the dispatch of its inputs.
+
+use super::Reactor;
+use crate::context::io::{Input, Output};
+use crate::gateway::{GATEWAY_STEP_US, Requester};
+use crate::ids::{GroupId, NodeId};
+use crate::partition::split::SplitInit;
+use crate::replica::metadata::bootstrap;
+use crate::replica::snapshot::install::finish_install;
+use crate::reporting::load::meter_read_result;
+use crate::time::{Now, TICK_US};
+
+impl Reactor {
+    /// Processes the inputs that have arrived by `now`. Returns the outputs, which the caller must
+    /// execute in order before the next step.
+    ///
+    /// The order within a step matters:
+    /// 1. Background work is charged for the time since the last step, before inputs complete it.
+    /// 2. Ranges are released now that the last step's deletes have been executed, and before
+    ///    inputs can reserve them.
+    /// 3. Inputs mostly mark groups dirty, so that they share one ready, one frame per node and one
+    ///    sync.
+    /// 4. The gateway's timers follow the inputs, so that a response beats its timeout.
+    /// 5. Local messages are handled before dirty groups, so that requests are proposed before
+    ///    their group's ready state is taken. Each can produce more of the other.
+    /// 6. Raft frames are sent once it is known which nodes get a frame anyway.
+    /// 7. The log is appended to last and once. Messages that need durability wait for
+    ///    [`Input::Appended`].
+    pub fn step(&mut self, inputs: impl IntoIterator<Item = Input>, now: Now) -> Vec<Output> {
+        self.cx.now = now;
+        self.cx.steps += 1;
+        self.charge_background();
+        self.lifecycle.release_queued_ranges(&mut self.cx);
+        if !std::mem::replace(&mut self.has_replayed, true) {
+            // Apply the entries that are known to be committed before handling any input.
+            while let Some(group) = self.cx.dirty.pop_first() {
+                self.drive(group);
+            }
+        }
+        for input in inputs {
+            self.on_input(input);
+        }
+        let mut actions = Vec::new();
+        self.cx.gateway.on_time(&self.cx.view, now, &mut actions);
+        self.execute_gateway_actions(actions);
+        loop {
+            if let Some(kind) = self.cx.outbox.local.pop_front() {
+                self.on_peer_message(self.cx.config.node, kind);
+            } else if let Some(group) = self.cx.dirty.pop_first() {
+                self.drive(group);
+            } else {
+                break;
+            }
+        }
+        self.cx.outbox.send_raft_frames(now);
+        self.cx.outbox.outputs.extend(self.cx.log.finish());
+        std::mem::take(&mut self.cx.outbox.outputs)
+    }
+
+    /// The time by which the reactor needs a step even without input, in monotonic µs.
+    pub fn next_time(&self) -> u64 {
+        let tick = self.last_tick + TICK_US;
+        let gateway = self.cx.gateway.next_time();
+        let gateway = gateway.map(|at| at.max(self.cx.now.mono_us + GATEWAY_STEP_US / 10));
+        let others = gateway
+            .into_iter()
+            .chain(self.cx.outbox.piggyback.next_time());
+        others.fold(tick, u64::min)
+    }
+
+    /// Transfers the leadership of a group to its replica on node `to`, for tests and balancing.
+    pub fn transfer(&mut self, group: GroupId, to: NodeId) {
+        if let Some(replica) = self.cx.replicas.get_mut(&group) {
+            let target = replica
+                .group
+                .members()
+                .iter()
+                .find(|(_, node)| **node == to)
+                .map(|(id, _)| *id);
+            if let Some(target) = target {
+                replica.group.transfer_leader(target);
+                self.cx.dirty.insert(group);
+            }
+        }
+    }
+
+    fn on_input(&mut self, input: Input) {
+        match input {
+            Input::Tick => self.on_tick(),
+            Input::Frame(from, frame) => self.on_frame(from, &frame),
+            Input::Request(request) => {
+                let token = request.token;
+                if let Some(result) = self.cx.start_request(Requester::Client, request, None) {
+                    self.cx.outbox.push(Output::Reply { token, result });
+                }
+            }
+            Input::TransactWrite(transact) => {
+                self.coordinator.on_transact_write(&mut self.cx, transact)
+            }
+            Input::TransactRead(read) => self.coordinator.on_transact_read(&mut self.cx, read),
+            Input::Meta {
+                token,
+                change,
+                deadline_us,
+            } => self
+                .meta_client
+                .request_change(&mut self.cx, Some(token), change, deadline_us),
+            Input::Appended(number) => self.on_appended(number),
+            Input::Delivered { token, result } => {
+                self.changefeed.on_response(&mut self.cx, token, result)
+            }
+            Input::Read { id, group, result } if self.changefeed.is_read(id) => {
+                self.changefeed.on_read(&mut self.cx, id, group, result);
+            }
+            Input::Read { id, group, result } => {
+                meter_read_result(&self.cx, group, &result);
+                self.with_partition(group, |partition, group, now, fx| {
+                    partition.on_read(group, id, result, now, fx)
+                });
+            }
+            Input::Flushed(number) => {
+                if let Some(applied) = self.flush.on_flushed(&mut self.cx, &self.snapshots, number)
+                    && self.lifecycle.splits_flushed(&applied)
+                {
+                    self.reapply_view();
+                }
+            }
+            Input::WantFlush => self.flush.request(),
+            Input::SnapshotPiece {
+                transfer,
+                pairs,
+                done,
+            } => self
+                .snapshots
+                .on_snapshot_piece(&mut self.cx, transfer, pairs, done),
+            Input::Installed(group) => self.on_installed(group),
+            Input::View(view) => self.on_view(view),
+            Input::Cancel(tokens) => self.cx.gateway.cancel(&tokens),
+            Input::Suspects(suspects) => self.cx.gateway.suspects = suspects,
+            Input::RejectWrites(reject) => {
+                self.cx.admission.reject_writes = reject;
+                let (first_us, now_us) = (
+                    self.cx.config.tuning.low_space_backoff_us,
+                    self.cx.now.mono_us,
+                );
+                self.cx.low_space_backoff.note(reject, first_us, now_us);
+                if reject {
+                    self.snapshots.reject_learners(&mut self.cx);
+                    self.cx.transfer_all_leaders();
+                }
+            }
+            Input::DiskGrew => {
+                self.cx.low_space_backoff.forget();
+                self.cx.full_disk_backoff.forget();
+            }
+            Input::RejectEntries(reject) => {
+                self.cx.admission.reject_entries = reject;
+                let (first_us, now_us) = (
+                    self.cx.config.tuning.low_space_backoff_us,
+                    self.cx.now.mono_us,
+                );
+                self.cx.full_disk_backoff.note(reject, first_us, now_us);
+                if reject {
+                    self.snapshots.reject_learners(&mut self.cx);
+                }
+            }
+            Input::TransferAllLeaders => {
+                self.cx.is_shutting_down = true;
+                self.cx.transfer_all_leaders();
+            }
+            Input::CpuUsage(us) => self.reporter.cpu_us = us,
+            Input::Bootstrap(state) => bootstrap(&mut self.cx, *state),
+            Input::SplitInit(split_init) => self.on_split_init(*split_init),
+            Input::Measured {
+                group,
+                bytes,
+                log_bytes,
+                cuts,
+            } => {
+                if let Some((split, deadline_us)) =
+                    self.reporter
+                        .on_measured(&mut self.cx, group, bytes, log_bytes, &cuts)
+                {
+                    self.meta_client
+                        .request_change(&mut self.cx, None, split, deadline_us);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn on_installed(&mut self, id: GroupId) {
+        let Some(replica_id) = finish_install(&mut self.cx, id) else {
+            return;
+        };
+        if id == GroupId::META {
+            self.publish_own_metadata();
+        }
+        // The table may have been deleted, or the replica removed, during the installation.
+        // Destroying the replica had to wait, or the snapshot's rows would have been written after
+        // their deletion.
+        let is_named = self.cx.view.group(id).is_some_and(|group| {
+            let mut named = group.members.iter().chain(&group.target);
+            named.any(|member| member.replica == replica_id.0)
+        });
+        if !is_named {
+            self.reapply_view();
+        }
+    }
+
+    /// Creates the replica of a split child, and lets it take part in an election at once.
+    pub(super) fn on_split_init(&mut self, child: SplitInit) {
+        let id = child.state.group();
+        let Some(may_exist) =
+            self.lifecycle
+                .init_split_child(&mut self.cx, &mut self.snapshots, child)
+        else {
+            return;
+        };
+        self.drive(id);
+        self.lifecycle.deliver_early_votes(&mut self.cx, id);
+        if !may_exist {
+            self.reapply_view();
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Publishes new metadata views, and applies them to the components.
+
+use std::sync::Arc;
+
+use super::Reactor;
+use crate::context::io::{Fatal, Output};
+use crate::context::replicas::Replica;
+use crate::ids::{GroupId, NodeId};
+use crate::meta::records::NodeState;
+use crate::meta::watch::Received;
+use crate::meta::wire::MetaEvents;
+use crate::meta::{MetaState, View};
+use crate::replica::split::parent::drive_splits;
+
+impl Reactor {
+    /// Publishes the state of the local metadata replica if it is newer than the view.
+    pub(super) fn publish_own_metadata(&mut self) {
+        let Some(metadata) = self
+            .cx
+            .replicas
+            .get(&GroupId::META)
+            .and_then(Replica::metadata)
+        else {
+            return;
+        };
+        if metadata.state.revision() > self.cx.view.revision() {
+            let state = metadata.state.clone();
+            self.publish(state);
+        }
+    }
+
+    fn publish(&mut self, state: MetaState) {
+        let view = Arc::new(
+            self.cx
+                .view
+                .next(state, self.meta_client.meta_leader(&self.cx)),
+        );
+        self.cx.learn_version(view.state.cluster.cluster_version);
+        self.cx.outbox.push(Output::View(view.clone()));
+        self.on_view(view);
+    }
+
+    pub(super) fn publish_meta_leader(&mut self, leader: Option<NodeId>) {
+        if self.cx.view.meta_leader != leader
+            && self.cx.config.reactor == 0
+            && self.cx.view.state.is_loaded()
+        {
+            let view = Arc::new(self.cx.view.with_meta_leader(leader));
+            self.cx.outbox.push(Output::View(view.clone()));
+            self.on_view(view);
+        }
+    }
+
+    /// Adopts a view, and brings the replicas and the gateway in line with it.
+    pub(crate) fn on_view(&mut self, view: Arc<View>) {
+        self.cx.learn_version(view.state.cluster.cluster_version);
+        #[cfg(feature = "next")]
+        {
+            self.cx.counts.next_records += u64::from(view.state.cluster.changed_by > 0);
+        }
+        self.cx.view = view.clone();
+        self.cx.tick_sets.is_stale = true;
+        let me = self.cx.config.node;
+        if let Some(node) = view.node(me) {
+            let now_registered = (node.incarnation, node.nonce)
+                == (self.cx.config.incarnation, self.cx.config.nonce);
+            if now_registered && !self.cx.registered {
+                self.cx.registered = true;
+                self.cx.dirty.extend(self.cx.replicas.keys().copied());
+            }
+            if node.state() == NodeState::Removed {
+                self.cx.outbox.push(Output::Fatal(Fatal::Removed(format!(
+                    "node {me} was removed from the cluster; its disk cannot be used again"
+                ))));
+            }
+        }
+        self.lifecycle.reconcile(&mut self.cx, &mut self.snapshots);
+        self.cx.gateway.on_view(&view);
+        drive_splits(&mut self.cx);
+    }
+
+    /// Applies the current view again, after an obstacle to creating or destroying a replica is
+    /// gone.
+    pub(super) fn reapply_view(&mut self) {
+        self.on_view(self.cx.view.clone());
+    }
+
+    /// Handles a page of the metadata watch.
+    pub(super) fn on_watch_page(&mut self, from: NodeId, events: &MetaEvents) {
+        match self.meta_client.on_events(&mut self.cx, events) {
+            Received::Ignored => return,
+            Received::Partial => {}
+            Received::Complete(state) => self.publish(*state),
+        }
+        self.meta_client
+            .request_next_page(&mut self.cx, from, events);
+    }
+}

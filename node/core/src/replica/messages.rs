@@ -1,0 +1,130 @@
+//! Delivers incoming Raft messages, and buffers the vote requests for replicas that do not exist
+//! yet.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use raft::eraftpb::{Entry, MessageType};
+
+use super::lifecycle::Lifecycle;
+use crate::consensus::{is_leader_transfer, is_vote};
+use crate::context::Context;
+use crate::context::io::{Fatal, Output};
+use crate::context::outbox::RAFT_FRAME_BYTES;
+use crate::ids::{GroupId, NodeId};
+use crate::wire::RaftMessage;
+
+/// The maximum number of buffered vote requests for replicas that do not exist yet.
+const EARLY_VOTES_MAX: usize = 256;
+/// How long such a vote request is buffered, in µs.
+const EARLY_VOTE_US: u64 = 2_000_000;
+
+impl Lifecycle {
+    /// Passes a message to its Raft group, which is then dirty.
+    pub fn on_raft(&mut self, cx: &mut Context, from: NodeId, mut message: RaftMessage) {
+        let id = message.group;
+        if !cx.is_active(id) {
+            cx.counts.votes_held += u64::from(is_vote(message.message.get_msg_type()));
+            return;
+        }
+        if !cx.replicas.contains_key(&id) && !self.create_metadata_replica(cx, &message) {
+            return self.buffer_early_vote(cx, from, message);
+        }
+        let Some(replica) = cx.replicas.get_mut(&id) else {
+            return;
+        };
+        if replica.group.replica.0 != message.message.to {
+            return;
+        }
+        if message.message.get_msg_type() == MessageType::MsgSnapshot {
+            // Snapshots arrive only as chunks.
+            return;
+        }
+        if cx.admission.reject_entries && id != GroupId::META && carries_entries(&message) {
+            return;
+        }
+        if replica.group.has_lost_entries(&message.message) {
+            let why = format!(
+                "the log of replica {} of group {id} has lost entries that it had acknowledged",
+                replica.group.replica
+            );
+            // Registration rejects an old copy of a disk, but a message from the metadata leader
+            // may arrive before that response. Both must lead to the same error.
+            let fatal = match cx.registered {
+                true => Fatal::Inconsistent(why),
+                false => Fatal::DiskRolledBack(format!("{why}: it is an old copy")),
+            };
+            cx.outbox.push(Output::Fatal(fatal));
+            return;
+        }
+        cx.counts.votes_held += u64::from(
+            is_vote(message.message.get_msg_type()) && replica.group.withholds_vote(cx.now),
+        );
+        replica.group.wake(cx.ticks);
+        detach(message.message.mut_entries());
+        let is_leader_transfer = is_leader_transfer(&message.message);
+        replica.group.step(from, message, cx.now);
+        // A leader transfer takes only a few syncs. Hold requests meanwhile, because a retry would
+        // take longer.
+        if is_leader_transfer
+            && replica.group.leader().is_none()
+            && let Some(partition) = replica.partition_mut()
+        {
+            partition.start_leader_wait(cx.now);
+        }
+        cx.dirty.insert(id);
+    }
+
+    /// Buffers a vote request for a replica that does not exist yet, because it may be created
+    /// soon.
+    fn buffer_early_vote(&mut self, cx: &mut Context, from: NodeId, message: RaftMessage) {
+        if !is_vote(message.message.get_msg_type()) || message.message.to == 0 {
+            return;
+        }
+        let known = cx.view.group(message.group);
+        let is_mine = known.is_none_or(|group| {
+            let mut named = group.members.iter().chain(&group.target);
+            named.any(|m| m.replica == message.message.to)
+        });
+        if !is_mine {
+            return;
+        }
+        cx.counts.early_votes += 1;
+        if self.splitting.early_votes.len() >= EARLY_VOTES_MAX {
+            self.splitting.early_votes.pop_front();
+        }
+        let until = cx.now.mono_us + EARLY_VOTE_US;
+        self.splitting.early_votes.push_back((until, from, message));
+    }
+
+    /// Delivers the buffered vote requests to a replica that now exists.
+    pub fn deliver_early_votes(&mut self, cx: &mut Context, id: GroupId) {
+        let now = cx.now.mono_us;
+        let (mine, rest): (VecDeque<_>, VecDeque<_>) =
+            std::mem::take(&mut self.splitting.early_votes)
+                .into_iter()
+                .filter(|(until, ..)| *until > now)
+                .partition(|(_, _, message)| message.group == id);
+        self.splitting.early_votes = rest;
+        for (_, from, message) in mine {
+            self.on_raft(cx, from, message);
+        }
+    }
+}
+
+/// Copies entries out of the frame in which they arrived. They stay in memory for a long time, and
+/// would pin the whole frame, including the messages for other groups. An entry as large as a frame
+/// is not copied, because it had the frame to itself.
+fn detach(entries: &mut [Entry]) {
+    for entry in entries {
+        if entry.data.len() < RAFT_FRAME_BYTES {
+            entry.data = Bytes::copy_from_slice(&entry.data);
+        }
+    }
+}
+
+/// Whether the message is an append that carries entries.
+fn carries_entries(message: &RaftMessage) -> bool {
+    message.message.get_msg_type() == MessageType::MsgAppend
+        && !message.message.get_entries().is_empty()
+}

@@ -1,0 +1,225 @@
+//! The periodic reports about the node and the groups that it leads, and the reports about tables
+//! that are being created or updated.
+
+use super::Reporter;
+use crate::changefeed::checkpoints::ready_consumers;
+use crate::changefeed::index::backfill::backfill_reports;
+use crate::context::Context;
+use crate::context::io::Lane;
+use crate::context::replicas::Replica;
+use crate::ids::{GroupId, ReplicaId};
+use crate::meta::records::TableState;
+use crate::meta::wire::{ConsumerReport, GroupReport, NodeReport};
+use crate::meta_client::MetadataClient;
+use crate::partition::membership::{highest_replica, members};
+use crate::replica::snapshot::Snapshots;
+use crate::wire::{PeerMessage, Target};
+
+/// Partitions in one report about tables that are being created or updated.
+const PARTITIONS_PER_REPORT: usize = 1024;
+/// A report ends with the group that reaches this size, in bytes. The report of one group contains
+/// up to six keys, so the number of groups says little about the size.
+const REPORT_BYTES: usize = 256 << 10;
+
+/// Divides the groups among reports. There is always one, because a report is also a heartbeat.
+fn report_pages(groups: &[GroupReport]) -> Vec<&[GroupReport]> {
+    let (mut pages, mut start, mut bytes) = (Vec::new(), 0, 0);
+    for (at, group) in groups.iter().enumerate() {
+        if bytes >= REPORT_BYTES {
+            pages.push(&groups[start..at]);
+            (start, bytes) = (at, 0);
+        }
+        bytes += prost::Message::encoded_len(group);
+    }
+    pages.push(&groups[start..]);
+    pages
+}
+
+impl Reporter {
+    /// Reports to the metadata leader that this node is alive, with the state of the groups that
+    /// this reactor leads.
+    pub fn report(
+        &mut self,
+        cx: &mut Context,
+        snapshots: &Snapshots,
+        meta_client: &MetadataClient,
+    ) {
+        if !cx.registered {
+            return;
+        }
+        let led = cx.replicas.values().filter(|r| r.group.is_leader());
+        let groups: Vec<GroupReport> = led.map(|r| self.report_of(cx, snapshots, r)).collect();
+        for group in &groups {
+            self.note_heat_reported(GroupId(group.group));
+        }
+        for page in report_pages(&groups) {
+            self.send_report(cx, meta_client, page);
+        }
+    }
+
+    /// Immediately reports the state of one group that this reactor leads.
+    pub fn report_group(
+        &mut self,
+        cx: &mut Context,
+        snapshots: &Snapshots,
+        meta_client: &MetadataClient,
+        id: GroupId,
+    ) {
+        let Some(replica) = cx.replicas.get(&id).filter(|_| cx.registered) else {
+            return;
+        };
+        let report = self.report_of(cx, snapshots, replica);
+        self.send_report(cx, meta_client, &[report]);
+    }
+
+    fn report_of(&self, cx: &Context, snapshots: &Snapshots, replica: &Replica) -> GroupReport {
+        let (group, state) = (&replica.group, replica.state());
+        let members = members(state);
+        let (moved_bytes, moving_bytes) = snapshots.senders.moved_bytes(group.id);
+        let healthy = members
+            .iter()
+            .map(|m| m.replica)
+            .filter(|id| group.is_caught_up(ReplicaId(*id), cx.now))
+            .collect();
+        GroupReport {
+            group: group.id.0,
+            range_version: state.range_version,
+            member_version: state.member_version,
+            members,
+            joint: group.is_changing_membership(),
+            healthy,
+            start: state.start.clone(),
+            end: state.end.clone(),
+            term: group.term(),
+            bytes: self.sizes.bytes(group.id),
+            measured: self.sizes.knows(group.id),
+            moved_bytes,
+            moving_bytes,
+            heat: self.heat_of(cx, group.id),
+            highest_replica: highest_replica(state),
+            backfills: replica.partition().map_or_else(Vec::new, backfill_reports),
+        }
+    }
+
+    /// Sends to every node that may lead the metadata, so the report arrives even if the leader is
+    /// not known here.
+    fn send_report(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &MetadataClient,
+        groups: &[GroupReport],
+    ) {
+        let low_space = cx.low_space_backoff.is_in_effect(cx.now.mono_us);
+        for to in meta_client.leader_candidates(cx) {
+            let report = NodeReport {
+                node: cx.config.node.0,
+                incarnation: cx.config.incarnation,
+                reactor: cx.config.reactor,
+                reactors: cx.config.reactors,
+                groups: groups.to_vec(),
+                cpu_us: self.cpu_us,
+                evicts_leaders: cx.is_shutting_down
+                    || cx.admission.reject_writes
+                    || cx.admission.clock_ahead,
+                low_space,
+                full: low_space && cx.full_disk_backoff.is_in_effect(cx.now.mono_us),
+                #[cfg(feature = "next")]
+                version: written(cx, crate::version::Feature::ReportedVersion),
+                ..Default::default()
+            };
+            cx.send(
+                to,
+                Target::Group(GroupId::META),
+                Lane::Small,
+                PeerMessage::NodeReport(report),
+            );
+        }
+    }
+}
+
+/// The cluster version that this reactor writes, or 0 if `feature` may not be written yet.
+#[cfg(feature = "next")]
+fn written(cx: &Context, feature: crate::version::Feature) -> u32 {
+    match cx.view.may_write(feature) {
+        true => cx.outbox.version,
+        false => 0,
+    }
+}
+
+/// Reports to the metadata leader which partitions of new tables are led here, and which new
+/// change log consumers are ready.
+pub fn report_pending_tables(cx: &mut Context, meta_client: &MetadataClient) {
+    let pending = cx.view.pending_tables.iter();
+    let leads: Vec<u64> = pending
+        .filter_map(|table| cx.view.state.tables.get(table))
+        .filter(|t| matches!(t.state(), TableState::Creating))
+        .flat_map(|t| {
+            let indexes = t.indexes.iter().filter(|index| !index.local);
+            indexes.map(|index| index.id).chain([t.id])
+        })
+        .flat_map(|keyspace| cx.view.state.groups_of(keyspace))
+        .map(|g| g.id)
+        .filter(|id| {
+            cx.replicas
+                .get(&GroupId(*id))
+                .and_then(Replica::partition)
+                .is_some_and(|p| p.is_serving())
+        })
+        .collect();
+    let consumers = ready_consumers(cx);
+    send_readiness(cx, meta_client, leads, consumers);
+}
+
+pub fn report_new_leader(cx: &mut Context, meta_client: &MetadataClient, id: GroupId) {
+    let pending = cx
+        .view
+        .group(id)
+        .and_then(|g| cx.view.state.table_of_keyspace(g.table))
+        .is_some_and(|t| t.state() == TableState::Creating);
+    if pending {
+        send_readiness(cx, meta_client, vec![id.0], Vec::new());
+    }
+}
+
+/// Sends to every node that may lead the metadata, so the report arrives even if the leader is
+/// not known here.
+fn send_readiness(
+    cx: &mut Context,
+    meta_client: &MetadataClient,
+    leads: Vec<u64>,
+    consumers: Vec<ConsumerReport>,
+) {
+    let leads = leads.chunks(PARTITIONS_PER_REPORT).map(|leads| NodeReport {
+        leads: leads.to_vec(),
+        ..Default::default()
+    });
+    let consumers = consumers
+        .chunks(PARTITIONS_PER_REPORT)
+        .map(|consumers| NodeReport {
+            consumers: consumers.to_vec(),
+            ..Default::default()
+        });
+    for report in leads.chain(consumers) {
+        for to in meta_client.leader_candidates(cx) {
+            let report = PeerMessage::NodeReport(report.clone());
+            cx.send(to, Target::Group(GroupId::META), Lane::Small, report);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_are_divided_by_size() {
+        assert_eq!(report_pages(&[]), [&[]]);
+        let group = GroupReport {
+            start: vec![0; REPORT_BYTES / 4].into(),
+            ..Default::default()
+        };
+        let groups = vec![group; 9];
+        let sizes: Vec<usize> = report_pages(&groups).iter().map(|p| p.len()).collect();
+        assert_eq!(sizes, [4, 4, 1]);
+    }
+}
