@@ -300,6 +300,8 @@ pub enum PeerMessage {
     FollowerLeaseRequest(FollowerLeaseRequest),
     #[prost(message, tag = "12")]
     FollowerLeaseGrant(FollowerLeaseGrant),
+    #[prost(message, tag = "13")]
+    Backpressure(Backpressure),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -307,8 +309,18 @@ struct Body {
     /// The sender's wall clock, in ms since the Unix epoch.
     #[prost(uint64, tag = "30")]
     wall_ms: u64,
-    #[prost(oneof = "PeerMessage", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(
+        oneof = "PeerMessage",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+    )]
     kind: Option<PeerMessage>,
+}
+
+/// Tells a partition's leader that a follower is short of memory for its dedup table and intents.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Backpressure {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
 }
 
 /// A request from the metadata leader to transfer a group's leadership to `replica`.
@@ -459,6 +471,7 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(10)) => "leader-transfer",
         (_, Some(11)) => "read-lease-request",
         (_, Some(12)) => "read-lease",
+        (_, Some(13)) => "backpressure",
         _ => "unknown",
     }
 }

@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kv_core::admission::Throttle;
 use kv_core::api::{
     Caller, Consistency, Error, Get, GetResponse, Operation, Page, PageResponse, Response, Rows,
     RowsResponse, Write, WriteResponse,
@@ -29,6 +30,7 @@ use tokio::task::block_in_place;
 use crate::database::Database;
 use crate::dynamo::WallClock;
 use crate::runtime::OnFatal;
+use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;
 
@@ -55,6 +57,7 @@ pub struct Client {
     /// were already waiting at that time share the result.
     barrier: Mutex<Option<(Instant, u64)>>,
     table_cache: RwLock<TableCache>,
+    render_queue: RenderQueue,
 }
 
 /// Caches the API form of tables for one metadata revision. Every request looks up its table, and
@@ -111,6 +114,19 @@ impl Client {
             waits_for_indexes,
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
+            render_queue: RenderQueue::default(),
+        }
+    }
+
+    fn throttled(&self, reason: Throttle) -> Error {
+        self.mailboxes.admission.reject(reason).into()
+    }
+
+    /// Waits until the caller may render a response with `bytes` bytes of items.
+    async fn wait_to_render(&self, bytes: usize) {
+        if bytes > LARGE_BYTES {
+            // Boxed, because the future of every request would otherwise be larger.
+            Box::pin(self.render_queue.wait()).await;
         }
     }
 
@@ -138,12 +154,13 @@ impl Client {
             reply,
         };
         if self.mailboxes.to_group(group, event).is_err() {
-            return Err(Error::Throttled(
-                "too many requests are queued on this node".into(),
-            ));
+            return Err(self.throttled(Throttle::NodeQueue));
         }
         match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
-            Ok(Ok(result)) => result,
+            Ok(Ok((result, memory))) => {
+                self.wait_to_render(memory.bytes()).await;
+                result
+            }
             _ if write => Err(Error::OutcomeUnknown(
                 "the node is stopping or too busy to respond".into(),
             )),
@@ -161,9 +178,7 @@ impl Client {
             reply,
         };
         if self.mailboxes.to_reactor(0, event).is_err() {
-            return Err(Error::Throttled(
-                "too many requests are queued on this node".into(),
-            ));
+            return Err(self.throttled(Throttle::NodeQueue));
         }
         match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
             Ok(Ok(Ok(outcome))) => Ok(outcome),
@@ -247,6 +262,25 @@ impl Client {
         is_still_valid.then_some(result)
     }
 
+    /// Reads an item from the local engine. If that is not safe, returns the group to ask instead.
+    fn get_local(&self, get: &Get) -> Result<GetResponse, GroupId> {
+        let view = self.mailboxes.view.load();
+        let route = view.route(&get.row).ok_or(GroupId::META)?;
+        let strong = get.consistency() == Consistency::Strong;
+        let local = self.read_local(route, strong, |store| {
+            let got = match read::get(&InlineReader::new(store), get) {
+                // This worker also handles peer frames, so it must not block.
+                Err(store::Error::NotCached) => block_in_place(|| read::get(store, get)),
+                got => got,
+            };
+            got.map_or_else(|error| self.fail_read(error), Some)
+        });
+        let got = local.ok_or(route.group.group())?;
+        let bytes = got.item.as_ref().map_or(0, |item| item.len());
+        route.read_delegate.meter.record_read(&get.row, bytes);
+        Ok(got)
+    }
+
     fn fail_read<T>(&self, error: kv_core::store::Error) -> Option<T> {
         (self.fatal)(error.into());
         None
@@ -263,8 +297,7 @@ impl Client {
         if let Some(route) = route {
             let strong = page.consistency() == Consistency::Strong;
             let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
-            let _memory =
-                memory.ok_or_else(|| Error::Throttled("too many pages are being read".into()))?;
+            let _memory = memory.ok_or_else(|| self.throttled(Throttle::ReadMemory))?;
             let local = block_in_place(|| {
                 self.read_local(route, strong, |store| {
                     match read::page(&self.mailboxes.page_memory.reader(store, &page), &page) {
@@ -280,6 +313,8 @@ impl Client {
                     .read_delegate
                     .meter
                     .record_read(&page.start, paged.bytes as usize);
+                self.wait_to_render(paged.items.iter().map(|item| item.len()).sum())
+                    .await;
                 return Ok(paged);
             }
         }
@@ -421,26 +456,25 @@ impl Database for Client {
         get: Get,
         deadline: Instant,
     ) -> Result<GetResponse, Error> {
-        let view = self.mailboxes.view.load();
-        let route = view.route(&get.row);
-        if let Some(route) = route {
-            let strong = get.consistency() == Consistency::Strong;
-            let local = self.read_local(route, strong, |store| {
-                let got = match read::get(&InlineReader::new(store), &get) {
-                    // This worker also handles peer frames, so it must not block.
-                    Err(store::Error::NotCached) => block_in_place(|| read::get(store, &get)),
-                    got => got,
-                };
-                got.map_or_else(|error| self.fail_read(error), Some)
-            });
-            if let Some(got) = local {
-                let bytes = got.item.as_ref().map_or(0, |item| item.len());
-                route.read_delegate.meter.record_read(&get.row, bytes);
+        let mut has_waited = false;
+        let group = loop {
+            let got = match self.get_local(&get) {
+                Ok(got) => got,
+                Err(group) => break group,
+            };
+            let bytes = got.item.as_ref().map_or(0, |item| item.len());
+            if bytes <= LARGE_BYTES || has_waited {
                 return Ok(got);
             }
-        }
-        let group = route.map_or(GroupId::META, |r| r.group.group());
-        drop(view);
+            // Without memory to keep the item while waiting, read it again afterwards.
+            let memory = self.mailboxes.admission.try_keep_response(bytes);
+            let kept = memory.map(|memory| (got, memory));
+            self.wait_to_render(bytes).await;
+            if let Some((got, _memory)) = kept {
+                return Ok(got);
+            }
+            has_waited = true;
+        };
         match self
             .request(caller, Operation::Get(get), group, deadline)
             .await?

@@ -3,11 +3,12 @@
 
 use std::time::Instant;
 
+use kv_core::admission::Throttle;
 use kv_core::api::{Caller, Error, Get, Write};
 use kv_core::ids::GroupId;
 use kv_core::meta::records::TableState;
 use kv_core::meta::wire::Change;
-use kv_core::reactor::io::{TransactError, TransactRead, TransactWrite};
+use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
 use kv_core::transactions;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
@@ -63,11 +64,14 @@ impl Client {
         deadline: Instant,
     ) -> TransactResponse {
         if self.mailboxes.to_group(group, event).is_err() {
-            let message = "too many requests are queued on this node";
-            return Err(TransactError::Failed(Error::Throttled(message.into())));
+            return Err(TransactError::Failed(self.throttled(Throttle::NodeQueue)));
         }
         match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
-            Ok(Ok(result)) => result,
+            // The front end has reserved memory for the largest items.
+            Ok(Ok(result)) => {
+                self.wait_to_render(item_bytes(&result)).await;
+                result
+            }
             _ => {
                 let message = "the node is stopping or too busy to respond";
                 Err(TransactError::Failed(Error::OutcomeUnknown(message.into())))
@@ -123,5 +127,19 @@ impl Client {
         let (reply, response) = oneshot::channel();
         let event = Event::TransactRead(read, reply);
         self.submit(group, event, response, deadline).await
+    }
+}
+
+/// The size of the items that a transaction returns, in bytes.
+fn item_bytes(result: &TransactResponse) -> usize {
+    let of_reason = |reason: &Option<Error>| match reason {
+        Some(Error::ConditionFailed { item: Some(item) }) => item.len(),
+        _ => 0,
+    };
+    match result {
+        Ok(TransactResult::Read(items)) => items.iter().map(|got| got.encoded_len()).sum(),
+        Ok(TransactResult::Written(items)) => items.iter().map(|item| item.encoded_len()).sum(),
+        Err(TransactError::Cancelled(reasons)) => reasons.iter().map(of_reason).sum(),
+        _ => 0,
     }
 }

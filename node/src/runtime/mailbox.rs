@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use flume::{Sender, TrySendError};
+use kv_core::admission::{Charge, Controller};
 use kv_core::api::{Caller, Error, Operation, Response};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
@@ -34,7 +35,7 @@ pub enum Event {
         caller: Caller,
         operation: Operation,
         deadline_us: u64,
-        reply: oneshot::Sender<Result<Response, Error>>,
+        reply: oneshot::Sender<ChargedResponse>,
     },
     Meta {
         change: Change,
@@ -51,6 +52,9 @@ pub enum Event {
     Stop,
 }
 
+/// The result of a request. A large one is charged to the node's memory for responses.
+pub type ChargedResponse = (Result<Response, Error>, Charge);
+
 pub type TransactResponse = Result<TransactResult, TransactError>;
 
 /// The reactors' mailboxes, and the state that the reactors publish.
@@ -65,6 +69,7 @@ pub struct Mailboxes {
     pub revision: watch::Sender<u64>,
     pub clock: Clock,
     pub page_memory: PageMemory,
+    pub admission: Arc<Controller>,
     pub(super) reject_writes: AtomicBool,
     pub(super) suspects: Mutex<BTreeSet<NodeId>>,
     /// The duration of log appends, including the fsync.

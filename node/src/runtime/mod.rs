@@ -12,6 +12,7 @@
 //! - [`mailbox`]: the channels into the reactors.
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
 //! - [`reads`]: engine reads with bounded latency and memory.
+//! - [`large_responses`]: limits the memory and CPU time of large responses.
 //! - `disk_full`: retries on a full disk.
 //! - [`clock`]: the monotonic clock and the wall clock.
 //!
@@ -24,6 +25,7 @@
 pub mod clock;
 mod disk_full;
 mod engine_thread;
+pub mod large_responses;
 mod log_thread;
 pub mod mailbox;
 mod reactor_task;
@@ -37,6 +39,7 @@ use std::thread::JoinHandle;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use flume::{bounded, unbounded};
+use kv_core::admission::Controller;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{self, Fatal, Input, Lane, Reactor};
@@ -159,6 +162,7 @@ impl Config {
         flush_log_bytes: usize,
         reservations: Arc<reactor::RangeReservations>,
         snapshot_bandwidth: Arc<reactor::SnapshotBandwidth>,
+        admission: Arc<Controller>,
     ) -> reactor::Config {
         reactor::Config {
             node: self.node,
@@ -184,6 +188,7 @@ impl Config {
             low_space_backoff_us: 0,
             reservations,
             snapshot_bandwidth,
+            admission,
         }
     }
 }
@@ -231,6 +236,7 @@ impl Prepared {
             revision,
             clock: Clock,
             page_memory: reads::PageMemory::new(Memory::detect().usable()),
+            admission: Arc::new(Controller::new(Memory::detect().usable())),
             reject_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
@@ -285,10 +291,13 @@ impl Prepared {
         // still recovering.
         let seen = mailboxes.view();
         for (number, (receiver, notifications)) in receivers.into_iter().enumerate() {
-            let (reservations, snapshot_bandwidth) =
-                (reservations.clone(), snapshot_bandwidth.clone());
-            let reactor_config =
-                config.for_reactor(number as u32, log_bytes, reservations, snapshot_bandwidth);
+            let reactor_config = config.for_reactor(
+                number as u32,
+                log_bytes,
+                reservations.clone(),
+                snapshot_bandwidth.clone(),
+                mailboxes.admission.clone(),
+            );
             let reactor =
                 Reactor::start(reactor_config, &*store, &logs, now).map_err(StartError::Recover)?;
             let task = reactor_task::ReactorTask {

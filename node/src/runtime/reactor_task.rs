@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flume::{Receiver, Sender, TrySendError};
-use kv_core::api::{Error, Operation, Response, RowSource};
+use kv_core::api::{Operation, RowSource};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
 use kv_core::meta::wire::Outcome;
@@ -28,7 +28,8 @@ use tokio::task::{block_in_place, yield_now};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::disk_full::SpaceWaiter;
-use super::mailbox::{Event, Mailboxes, TransactResponse};
+use super::large_responses;
+use super::mailbox::{ChargedResponse, Event, Mailboxes, TransactResponse};
 use super::reads::{self, InlineReader};
 use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
 
@@ -53,7 +54,7 @@ const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// The channel on which a caller waits for the core's response.
 pub enum Responder {
-    Request(oneshot::Sender<Result<Response, Error>>),
+    Request(oneshot::Sender<ChargedResponse>),
     Meta(oneshot::Sender<Result<Outcome, MetaError>>),
     Transaction(oneshot::Sender<TransactResponse>),
 }
@@ -326,7 +327,7 @@ impl ReactorTask {
             Output::Reply { token, result } => {
                 if let Some(Responder::Request(reply)) = self.responders.remove(&token) {
                     // The client may have disconnected.
-                    let _ = reply.send(result);
+                    let _ = reply.send(large_responses::charge(&self.mailboxes.admission, result));
                 }
             }
             Output::MetaResponse { token, result } => {

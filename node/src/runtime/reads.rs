@@ -73,7 +73,7 @@ impl Reader for InlineReader<'_> {
 #[derive(Debug)]
 pub struct PageMemory {
     /// One permit per MiB.
-    restart_locks: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     total_mib: usize,
     /// A thread holds one of these while it decodes a large item, which can take 20 MB.
     decoders: Vec<Mutex<()>>,
@@ -92,7 +92,7 @@ impl PageMemory {
         let total_mib = ((memory / 16) >> 20).clamp(48, 4096) as usize;
         let decoders = (memory >> 29).clamp(1, 64);
         PageMemory {
-            restart_locks: Arc::new(Semaphore::new(total_mib)),
+            permits: Arc::new(Semaphore::new(total_mib)),
             total_mib,
             decoders: (0..decoders).map(|_| Mutex::new(())).collect(),
             next_decoder: AtomicUsize::new(0),
@@ -103,7 +103,7 @@ impl PageMemory {
     pub async fn reserve(&self, page: &Page, deadline: Instant) -> Option<OwnedSemaphorePermit> {
         let expression_mib = (page.expression_bytes() * Self::EXPRESSION_FACTOR) >> 20;
         let mib = (Self::PAGE_MIB + expression_mib).min(self.total_mib);
-        let permit = self.restart_locks.clone().acquire_many_owned(mib as u32);
+        let permit = self.permits.clone().acquire_many_owned(mib as u32);
         timeout_at(deadline.into(), permit).await.ok()?.ok()
     }
 

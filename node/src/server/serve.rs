@@ -24,6 +24,7 @@ use crate::router::Client;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
+use crate::telemetry::admission;
 use crate::telemetry::{Metrics, NodeMetrics};
 use crate::transport::{self, Hint, Transport};
 use crate::{dynamo, grpc};
@@ -95,6 +96,7 @@ impl Parts {
         let node_metrics = NodeMetrics::default();
         node_metrics.set_starts(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
+        metrics.register(|registry| admission::register(&runtime.mailboxes.admission, registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
         metrics.register(|registry| {

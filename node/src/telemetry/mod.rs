@@ -3,9 +3,11 @@
 //! - `logging`: initializes log output.
 //! - `drops`: rate-limited logging of dropped frames.
 //! - `metrics`: the metric registry.
-//! - `node` and `background`: the metrics of the core and of background work.
+//! - `node`, [`admission`] and `background`: the metrics of the core, of admission control and of
+//!   background work.
 //! - `trace`: exports traces to OpenTelemetry.
 
+pub mod admission;
 mod background;
 mod drops;
 mod logging;

@@ -157,6 +157,7 @@ impl Node {
         let reservations =
             RangeReservations::recovered(&self.disk.store, &logs).map_err(StartError::Core)?;
         let reservations = Arc::new(reservations);
+        let admission = Arc::new(kv_core::admission::Controller::default());
         let snapshot_bandwidth = Arc::new(SnapshotBandwidth::default());
         for reactor in 0..REACTORS {
             let config = Config {
@@ -183,6 +184,7 @@ impl Node {
                 low_space_backoff_us: LOW_SPACE_US,
                 reservations: reservations.clone(),
                 snapshot_bandwidth: snapshot_bandwidth.clone(),
+                admission: admission.clone(),
             };
             let reactor =
                 Reactor::start(config, &self.disk.store, &logs, now).map_err(StartError::Core)?;

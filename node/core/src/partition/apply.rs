@@ -47,6 +47,7 @@ impl Partition {
             replica_key(self.state.group(), ReplicaId(self.state.replica)),
             self.state.encode_to_vec(),
         );
+        self.charge_retained_memory();
         group.applied(last.index, last.term);
         if group.is_leader() && last.term == group.term() {
             if !self.serving {
@@ -68,6 +69,15 @@ impl Partition {
     ) -> bool {
         let time = self.next_timestamp(now);
         self.requests.is_stale(time, bytes)
+            && self.propose_consumer_update(group, ConsumerUpdate::default(), now)
+    }
+
+    /// Like [`Self::propose_dedup_eviction`], but as soon as any request ID has expired. A node that
+    /// is short of memory throttles the writes that would otherwise evict them.
+    pub fn propose_early_dedup_eviction(&mut self, group: &mut RaftGroup, now: Now) -> bool {
+        let time = self.next_timestamp(now);
+        self.serving
+            && self.requests.has_expired(time)
             && self.propose_consumer_update(group, ConsumerUpdate::default(), now)
     }
 

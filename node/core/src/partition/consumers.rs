@@ -32,8 +32,6 @@ use crate::mutants::{Mutant, active};
 use crate::store::{KeyRange, Keyspace};
 use crate::time::{HlcTimestamp, Now};
 
-/// The size of an index's backlog, in bytes, above which writes are throttled.
-pub const BACKLOG_MAX: u64 = 64 << 20;
 /// The ID of the tombstone GC consumer, which trails all indexes.
 pub const TOMBSTONE_GC_ID: u64 = 0;
 /// How long a stream exposes a change, in milliseconds.

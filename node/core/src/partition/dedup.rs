@@ -52,6 +52,17 @@ impl DedupTable {
             && !active(Mutant::DedupTableStaysFull)
     }
 
+    /// Returns whether the oldest request has expired.
+    pub fn has_expired(&self, time: HlcTimestamp) -> bool {
+        let oldest = self.order.front();
+        oldest.is_some_and(|(.., deadline)| *deadline < time)
+    }
+
+    /// Returns the estimated memory of the table, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns whether a leader must throttle writes at `time`. An `ids_max` of 0 selects the
     /// default. Expired IDs do not count, because it takes a write to evict them promptly.
     pub fn is_full(&mut self, time: HlcTimestamp, ids_max: usize) -> bool {

@@ -16,20 +16,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_model::encoding::record::Record;
+use prost::Message as _;
 use raft::eraftpb::Entry as LogEntry;
 
 use super::command::{Command, CommandKind, RowChange, RowChanges};
 use super::counts::{self, Count};
-use super::{AdmissionState, Effects, Partition, ReplyTo, clock_skew_rejections, rejection};
+use super::{AdmissionState, Effects, Partition, ReplyTo, check_deadline, rejection, throttled};
+use crate::admission::{Charge, EntriesLoad, Throttle};
 use crate::api::{Entry, Operation, RequestClass, Response, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
 use crate::store::Keyspace;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardResponse, Rejection};
-
-/// The maximum number of requests that may wait for rows.
-const WAITING_MAX: usize = 512;
 
 /// An in-flight request with entries.
 #[derive(Debug)]
@@ -42,6 +41,7 @@ struct EntryRequest {
     dependents: Vec<u64>,
     /// The rows whose latches this request holds.
     latched: BTreeSet<Bytes>,
+    _memory: Charge,
 }
 
 /// The in-flight requests with entries. Requests that share a row run in arrival order and do not
@@ -70,7 +70,7 @@ impl EntryQueue {
     }
 
     /// Adds a request. Returns its number if it can start immediately.
-    fn insert(&mut self, forward: Forward, to: ReplyTo) -> Option<u64> {
+    fn insert(&mut self, forward: Forward, to: ReplyTo, memory: Charge) -> Option<u64> {
         self.next += 1;
         let number = self.next;
         let mut blockers = 0;
@@ -91,6 +91,7 @@ impl EntryQueue {
             blockers,
             dependents: Vec::new(),
             latched: BTreeSet::new(),
+            _memory: memory,
         };
         self.requests.insert(number, pending);
         (blockers == 0).then_some(number)
@@ -194,29 +195,23 @@ impl Partition {
             let message = "some entries now belong to another partition";
             return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
-        if let Some(reply) = clock_skew_rejections(&forward, self.next_timestamp(now)) {
+        if let Some(reply) = check_deadline(&forward, self.next_timestamp(now)) {
             return fx.reply(to, reply);
         }
-        // Only backfills are throttled. Index updates are accepted, because the client writes that
-        // cause them are already being rejected.
         let caller = forward.caller.as_ref();
-        if admission_state.reject_writes
-            && caller.is_some_and(|c| c.class() == RequestClass::Backfill)
-        {
-            let message =
-                "the disk is nearly full: index backfills are paused until space is freed";
-            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
-        }
-        let is_record = |entry: &Entry| entry.expected_version > 0;
-        if admission_state.reject_entries && entries_of(&forward).iter().any(is_record) {
-            let message = "the disk is full: transaction records cannot be updated";
-            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
-        }
-        if self.entries.waiting >= WAITING_MAX {
-            let message = "too many index writes are queued in this partition";
-            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
-        }
-        if let Some(number) = self.entries.insert(forward, to) {
+        let load = EntriesLoad {
+            bytes: forward.encoded_len(),
+            is_backfill: caller.is_some_and(|caller| caller.class() == RequestClass::Backfill),
+            has_records: entries_of(&forward)
+                .iter()
+                .any(|entry| entry.expected_version > 0),
+            queue: self.entries.waiting,
+        };
+        let memory = match self.admission.admit_entries(admission_state, load) {
+            Ok(memory) => memory,
+            Err(throttle) => return fx.reply(to, throttled(&forward, throttle)),
+        };
+        if let Some(number) = self.entries.insert(forward, to, memory) {
             self.start_entries(number, fx);
         }
     }
@@ -266,7 +261,7 @@ impl Partition {
             let reply = self.response(forward, Response::Write(WriteResponse::default()));
             return self.finish_entries(number, reply, fx);
         }
-        if let Some(reply) = clock_skew_rejections(forward, stamp) {
+        if let Some(reply) = check_deadline(forward, stamp) {
             return self.finish_entries(number, reply, fx);
         }
         // As with writes, wait for the split or leader transfer, which finishes shortly.
@@ -289,8 +284,7 @@ impl Partition {
                 self.entries.proposed.insert(index, number);
             }
             None if group.may_propose() => {
-                let message = "the replication backlog is too large";
-                let reply = rejection(forward, Rejection::Throttled, message);
+                let reply = throttled(forward, self.admission.reject(Throttle::ReplicationBacklog));
                 self.finish_entries(number, reply, fx);
             }
             None => {
@@ -481,8 +475,9 @@ mod tests {
     #[test]
     fn waits_only_for_overlapping_requests() {
         let mut queue = EntryQueue::default();
-        let mut insert =
-            |rows: &[&'static str]| queue.insert(request(rows, RequestClass::Index), TO);
+        let mut insert = |rows: &[&'static str]| {
+            queue.insert(request(rows, RequestClass::Index), TO, Charge::default())
+        };
         assert_eq!(insert(&["a", "b"]), Some(1));
         assert_eq!(insert(&["a", "b", "c"]), None);
         assert_eq!(insert(&["c"]), None, "its predecessor is still waiting");

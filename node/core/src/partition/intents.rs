@@ -29,7 +29,8 @@ use prost::Message;
 use raft::eraftpb::Entry;
 
 use super::command::{Command, CommandKind, RowChange, RowWrite, intent_key};
-use super::{Effect, Effects, Gated, Partition, ReplyTo, rejection};
+use super::{Effect, Effects, Gated, Partition, ReplyTo, rejection, throttled};
+use crate::admission::Throttle;
 use crate::api::{Attempt, Consistency, Finish, Operation, Response, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
@@ -38,10 +39,6 @@ use crate::time::{HlcTimestamp, Now};
 use crate::transactions::record::AttemptStatus;
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
-/// The number of intents at which a leader throttles new prepares.
-const INTENTS_MAX: usize = 20_000;
-/// The total size of the intents, in bytes, at which a leader throttles new prepares.
-const BYTES_MAX: usize = 64 << 20;
 /// The estimated memory overhead per intent, in bytes.
 const INTENT_BYTES: usize = 300;
 /// The maximum number of concurrent status queries for expired intents.
@@ -114,8 +111,9 @@ impl Intents {
         self.by_row.is_empty()
     }
 
-    pub fn is_full(&self) -> bool {
-        self.by_row.len() >= INTENTS_MAX || self.bytes >= BYTES_MAX
+    /// Returns the estimated memory of the intents, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// Adds an intent in memory only, for example one that was read from the engine.
@@ -466,8 +464,8 @@ impl Partition {
                     .insert(index, (row, Some((forward, to))));
             }
             None => {
-                let message = "the replication backlog is too large";
-                fx.reply(to, rejection(&forward, Rejection::Throttled, message));
+                let throttle = self.admission.reject(Throttle::ReplicationBacklog);
+                fx.reply(to, throttled(&forward, throttle));
             }
         }
     }

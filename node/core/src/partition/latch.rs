@@ -1,5 +1,5 @@
 //! Row latches. A write holds its row's latch from evaluation until application. Other writes to
-//! the row wait in a bounded FIFO queue.
+//! the row wait in a FIFO queue.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,36 +7,26 @@ use bytes::Bytes;
 
 use crate::wire::RequestId;
 
-/// The maximum number of writes that may wait for one row.
-const QUEUE_MAX: usize = 1024;
-
 /// The held latches of a partition, each with its queue of waiting writes.
 #[derive(Debug, Default)]
 pub struct Latches {
     held: BTreeMap<Bytes, VecDeque<RequestId>>,
 }
 
-/// The result of requesting a latch.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Acquired {
-    Held,
-    Queued,
-    /// The row's queue is full.
-    Full,
-}
-
 impl Latches {
-    pub fn acquire(&mut self, row: &Bytes, id: RequestId) -> Acquired {
+    /// Returns the number of writes that wait for a row.
+    pub fn queue_len(&self, row: &Bytes) -> usize {
+        self.held.get(row).map_or(0, VecDeque::len)
+    }
+
+    /// Acquires the latch, or queues the write for it. Returns whether the write holds the latch.
+    pub fn acquire(&mut self, row: &Bytes, id: RequestId) -> bool {
         match self.held.get_mut(row) {
-            None => {
-                self.held.insert(row.clone(), VecDeque::new());
-                Acquired::Held
-            }
-            Some(queue) if queue.len() < QUEUE_MAX => {
+            None => self.held.insert(row.clone(), VecDeque::new()).is_none(),
+            Some(queue) => {
                 queue.push_back(id);
-                Acquired::Queued
+                false
             }
-            Some(_) => Acquired::Full,
         }
     }
 

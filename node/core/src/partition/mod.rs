@@ -16,6 +16,7 @@
 //! | [`intents`] | Stores and resolves the write intents of transactions. |
 //! | [`latch`] | Serializes writes to one row. |
 //! | `logging` | Decides how much of a write goes into the change log. |
+//! | `memory` | Charges the dedup table and the intents to the node's budgets. |
 //! | `reads` | Serves eventual reads, lease reads and ReadIndex reads. |
 //! | `responses` | Builds error responses. |
 //! | [`dedup`] | Deduplicates retried requests. |
@@ -52,7 +53,9 @@ use self::deletes::DeleteVersions;
 use self::entries::EntryQueue;
 use self::intents::{Intents, Resolutions};
 use self::latch::Latches;
-use self::responses::{clock_skew_rejections, rejection};
+use self::memory::RetainedMemory;
+use self::responses::{check_deadline, rejection, throttled};
+use crate::admission::{AdmissionState, Charge, Controller};
 use crate::api::{Consistency, Operation};
 use crate::consensus::RaftGroup;
 use crate::ids::GroupId;
@@ -74,6 +77,7 @@ pub mod evaluate;
 pub mod intents;
 pub mod latch;
 mod logging;
+mod memory;
 mod reads;
 mod responses;
 pub mod split;
@@ -81,23 +85,6 @@ mod writes;
 
 pub use self::definition::TableDefinition;
 pub use self::effects::{Effect, Effects, ReadResult, ReplyTo};
-
-/// The maximum number of in-flight requests at a partition's leader.
-const REQUESTS_MAX: usize = 16_384;
-
-/// The node-wide conditions that determine which requests a leader admits.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct AdmissionState {
-    /// The disk is low on space, so client writes are rejected.
-    pub reject_writes: bool,
-    /// The disk is so full that replicas also drop the log entries that their leaders send. To
-    /// Raft, this looks like message loss.
-    pub reject_entries: bool,
-    /// This node's wall clock is far ahead of its peers' clocks.
-    pub clock_ahead: bool,
-    /// The maximum number of request IDs in a partition's dedup table. 0 selects the default.
-    pub dedup_entries_max: usize,
-}
 
 /// The progress of a write at the leader.
 #[derive(Debug)]
@@ -115,6 +102,7 @@ struct PendingWrite {
     stage: Stage,
     /// The arrival time, in monotonic microseconds.
     since: u64,
+    memory: Charge,
 }
 
 /// A read or a response that must wait until ReadIndex has verified the leadership.
@@ -178,6 +166,8 @@ pub struct Partition {
     definition: Option<Arc<TableDefinition>>,
     defined_at: u64,
     splits: split::Splits,
+    admission: Arc<Controller>,
+    memory: RetainedMemory,
     /// The large item collections, if the table has local indexes.
     pub collections: Collections,
     /// The number of commands that were skipped at apply time. The reactor collects and resets this
@@ -246,6 +236,8 @@ impl Partition {
             definition: None,
             defined_at: 0,
             splits: split::Splits::default(),
+            admission: Arc::default(),
+            memory: RetainedMemory::default(),
             collections: Collections::default(),
             not_applied: 0,
             duplicates: 0,
@@ -353,15 +345,8 @@ impl Partition {
         if !group.may_propose() || admission_state.clock_ahead {
             return self.reject_misrouted(group, &forward, to, Rejection::NotLeader, fx);
         }
-        if self.in_flight() >= REQUESTS_MAX {
-            return fx.reply(
-                to,
-                rejection(
-                    &forward,
-                    Rejection::Throttled,
-                    "too many requests are in flight in this partition",
-                ),
-            );
+        if let Err(throttle) = self.admission.admit_to_partition(self.in_flight()) {
+            return fx.reply(to, throttled(&forward, throttle));
         }
         if !self.serving && !active(Mutant::EvaluatesBeforeOwnTerm) {
             self.waiting.push((forward, to));
@@ -591,6 +576,7 @@ impl Partition {
         self.intents = intents;
         self.splits = split::Splits::default();
         self.serving = false;
+        self.charge_retained_memory();
     }
 
     /// Returns the ID of the partition's Raft group.

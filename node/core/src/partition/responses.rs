@@ -1,6 +1,6 @@
 //! Builds the error responses of a partition.
 
-use crate::api::{Error, ThrottleReason};
+use crate::admission::Throttle;
 use crate::time::HlcTimestamp;
 use crate::wire::{Forward, ForwardResponse, Rejection};
 
@@ -24,10 +24,7 @@ pub(super) fn depends_on_read(reply: &ForwardResponse) -> bool {
 /// Rejects a request whose deadline has passed or is too far ahead, by the partition's HLC. A
 /// distant deadline would keep its ID in the dedup table for too long. A wrong wall clock can cause
 /// either case, so the response includes the partition's time.
-pub(super) fn clock_skew_rejections(
-    forward: &Forward,
-    time: HlcTimestamp,
-) -> Option<ForwardResponse> {
+pub(super) fn check_deadline(forward: &Forward, time: HlcTimestamp) -> Option<ForwardResponse> {
     let deadline = HlcTimestamp(forward.deadline);
     let (why, message) = if time > deadline {
         (Rejection::Expired, "the deadline has passed")
@@ -58,11 +55,10 @@ pub(super) fn rejection(
     }
 }
 
-/// Builds a throttling response that names the overloaded part of the table.
-pub(super) fn throttled(forward: &Forward, part: ThrottleReason) -> ForwardResponse {
-    let error = Error::ThrottledBy(part).to_string();
+/// Builds the response to a throttled request.
+pub(super) fn throttled(forward: &Forward, throttle: Throttle) -> ForwardResponse {
     ForwardResponse {
-        throttle_reason: Some(part as i32),
-        ..rejection(forward, Rejection::Throttled, error)
+        throttle_reason: throttle.table_part().map(|part| part as i32),
+        ..rejection(forward, Rejection::Throttled, throttle.message())
     }
 }

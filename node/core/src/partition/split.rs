@@ -22,9 +22,8 @@ use super::command::{
     request_key,
 };
 use super::intents::Intents;
-use super::{
-    AdmissionState, Effects, Gated, Partition, REQUESTS_MAX, ReplyTo, Stage, consumers, rejection,
-};
+use super::{AdmissionState, Effects, Gated, Partition, ReplyTo, Stage, consumers, rejection};
+use crate::admission::PARTITION_REQUESTS_MAX;
 use crate::api::Operation;
 use crate::consensus::RaftGroup;
 use crate::ids::{GroupId, ReplicaId};
@@ -380,7 +379,7 @@ impl Partition {
         now.mono_us < self.splits.leader_wait_until
             && group.is_transferring_leader()
             && !admission_state.clock_ahead
-            && self.in_flight() < REQUESTS_MAX
+            && self.in_flight() < PARTITION_REQUESTS_MAX
     }
 
     /// Returns whether a request should wait because this replica expects to win the election.
@@ -394,7 +393,7 @@ impl Partition {
             && !group.is_leader()
             && group.leader().is_none()
             && !admission_state.clock_ahead
-            && self.in_flight() < REQUESTS_MAX
+            && self.in_flight() < PARTITION_REQUESTS_MAX
     }
 
     /// Starts the wait for a leader once per leader transfer, and ends a wait that has succeeded or

@@ -12,16 +12,15 @@ use prost::Message;
 use super::command::{Command, CommandKind, Outcome, RowChange, RowWrite};
 use super::counts::Count;
 use super::intents::{Intent, PrepareRow};
-use super::latch::Acquired;
 use super::logging::Needed;
-use super::responses::{clock_skew_rejections, depends_on_read, rejection, throttled};
+use super::responses::{check_deadline, depends_on_read, rejection, throttled};
 use super::{
     AdmissionState, Effects, Gated, Partition, PendingRead, PendingWrite, ReadResult, ReplyTo,
-    Stage, consumers, encode_record, evaluate,
+    Stage, encode_record, evaluate,
 };
+use crate::admission::{ProposalLoad, Throttle, WriteLoad};
 use crate::api::{
-    Action, Error, Get, IndexCapacity, Operation, RequestClass, Response, ThrottleReason, Write,
-    WriteResponse,
+    Action, Error, Get, IndexCapacity, Operation, RequestClass, Response, Write, WriteResponse,
 };
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
@@ -63,63 +62,44 @@ impl Partition {
             return;
         }
         let time = self.next_timestamp(now);
-        if let Some(reply) = clock_skew_rejections(&forward, time) {
+        if let Some(reply) = check_deadline(&forward, time) {
             self.clock_skew_rejections += 1;
             return fx.reply(to, reply);
         }
-        if admission_state.reject_writes
-            && (admission_state.reject_entries || !self.frees_space(&forward))
-        {
-            return fx.reply(
-                to,
-                rejection(
-                    &forward,
-                    Rejection::Throttled,
-                    "the disk is nearly full: writes are rejected until space is freed",
-                ),
-            );
-        }
-        if self.backlog() > consumers::BACKLOG_MAX {
-            return fx.reply(to, throttled(&forward, ThrottleReason::Index));
-        }
         if self.definition.is_none() {
             return fx.reply(to, rejection(&forward, Rejection::NotLeader, ""));
-        }
-        if self
-            .requests
-            .is_full(time, admission_state.dedup_entries_max)
-        {
-            self.dedup_table_full += 1;
-            return fx.reply(
-                to,
-                rejection(
-                    &forward,
-                    Rejection::Throttled,
-                    "too many recent requests in this partition: the deduplication table is full",
-                ),
-            );
-        }
-        let prepares = matches!(forward.operation, Some(Operation::Prepare(_)));
-        if prepares && self.intents.is_full() {
-            let message = "too many transactions are in progress in this partition";
-            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
         }
         let Some(write) = forward.operation.as_ref().and_then(Operation::write) else {
             return;
         };
         let row = write.row.clone();
-        let acquired = self.latches.acquire(&row, id);
-        if acquired == Acquired::Full {
-            return fx.reply(to, throttled(&forward, ThrottleReason::Item));
-        }
+        let prepares = matches!(forward.operation, Some(Operation::Prepare(_)));
+        let load = WriteLoad {
+            bytes: write.encoded_len(),
+            frees_space: self.frees_space(&forward),
+            row_queue: self.latches.queue_len(&row),
+            index_backlog: self.backlog(),
+            is_dedup_table_full: self
+                .requests
+                .is_full(time, admission_state.dedup_entries_max),
+            intents: prepares.then(|| (self.intents.len(), self.intents.bytes())),
+        };
+        let memory = match self.admission.admit_write(admission_state, load) {
+            Ok(memory) => memory,
+            Err(throttle) => {
+                self.dedup_table_full += u64::from(throttle == Throttle::DedupTable);
+                return fx.reply(to, throttled(&forward, throttle));
+            }
+        };
         let writing = PendingWrite {
             forward,
             to,
             stage: Stage::Queued,
             since: now.mono_us,
+            memory,
         };
         self.writes.insert(id, writing);
-        if acquired == Acquired::Held {
+        if self.latches.acquire(&row, id) {
             self.start(id, fx);
         }
     }
@@ -201,7 +181,7 @@ impl Partition {
         };
         let row = write.row.clone();
         match decided {
-            Ok((command, reply)) => self.propose(group, id, row, command, reply, fx),
+            Ok((command, reply)) => self.propose(group, id, row, command, reply, now, fx),
             Err(reply) => self.reject_write(group, id, row, reply, now, fx),
         }
     }
@@ -224,7 +204,7 @@ impl Partition {
             self.finish(id, &row, reply, fx);
         } else if writing.forward.attempt > 0 {
             let command = self.rejection_command(&writing.forward, &reply, group.term(), stamp);
-            self.propose(group, id, row, command, reply, fx);
+            self.propose(group, id, row, command, reply, now, fx);
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
         } else {
@@ -285,7 +265,7 @@ impl Partition {
                 &mut counts,
             )
             .map_err(|message| rejection(forward, Rejection::Validation, message))?;
-        if let Some(reply) = clock_skew_rejections(forward, stamp) {
+        if let Some(reply) = check_deadline(forward, stamp) {
             return Err(reply);
         }
         let billed = |item: Option<&Bytes>, size| match &self.definition {
@@ -402,12 +382,32 @@ impl Partition {
         row: Bytes,
         command: Command,
         reply: ForwardResponse,
+        now: Now,
         fx: &mut Effects,
     ) {
+        let has_backpressure = self.has_backpressure(now);
         let Some(writing) = self.writes.get_mut(&id) else {
             return;
         };
-        match group.propose(command.encode_entry()) {
+        let entry = command.encode_entry();
+        let (outcome_bytes, intent_bytes) = match &command.kind {
+            Some(CommandKind::Write(write)) => (write.outcome.len(), 0),
+            Some(CommandKind::Prepare(prepare)) => (prepare.outcome.len(), entry.len()),
+            Some(CommandKind::Reject(outcome)) => (outcome.len(), 0),
+            _ => (0, 0),
+        };
+        let load = ProposalLoad {
+            // The response holds a second copy of the outcome.
+            bytes: writing.forward.encoded_len() + entry.len() + outcome_bytes,
+            outcome_bytes,
+            intent_bytes,
+            has_backpressure,
+        };
+        if let Err(throttle) = self.admission.admit_proposal(load, &mut writing.memory) {
+            let reply = throttled(&writing.forward, throttle);
+            return self.finish(id, &row, reply, fx);
+        }
+        match group.propose(entry) {
             Some((index, term)) => {
                 if active(Mutant::AcknowledgesBeforeMajority) {
                     fx.reply(writing.to, reply.clone());
@@ -416,11 +416,8 @@ impl Partition {
                 writing.stage = Stage::Proposed { term, reply };
             }
             None if group.may_propose() => {
-                let reply = rejection(
-                    &writing.forward,
-                    Rejection::Throttled,
-                    "the replication backlog is too large",
-                );
+                let throttle = self.admission.reject(Throttle::ReplicationBacklog);
+                let reply = throttled(&writing.forward, throttle);
                 self.finish(id, &row, reply, fx);
             }
             // A leader proposes nothing during a leader transfer. Hold the write until the next

@@ -31,5 +31,6 @@ pub fn config() -> Config {
         low_space_backoff_us: 0,
         reservations: Arc::default(),
         snapshot_bandwidth: Arc::default(),
+        admission: Arc::default(),
     }
 }

@@ -16,12 +16,14 @@
 //! if every earlier attempt is known to have had no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::io::Request;
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
+use crate::admission::Controller;
 use crate::api::{Error, Operation, Response};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
@@ -29,8 +31,6 @@ use crate::meta::records::GroupRecord;
 use crate::time::{HlcTimestamp, Now, TICK_US};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
-/// The maximum number of requests in flight in one gateway.
-const REQUESTS_MAX: usize = 20_000;
 /// The timeout of one attempt, in µs.
 const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
 /// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
@@ -86,9 +86,17 @@ pub struct Gateway {
     /// Routes that partitions have reported and that the view does not have yet.
     routes: RouteCache,
     clocks: PartitionClocks,
+    admission: Arc<Controller>,
 }
 
 impl Gateway {
+    pub fn new(admission: Arc<Controller>) -> Gateway {
+        Gateway {
+            admission,
+            ..Gateway::default()
+        }
+    }
+
     pub fn len(&self) -> usize {
         self.pending.len()
     }
@@ -125,13 +133,9 @@ impl Gateway {
             operation,
             deadline_us,
         } = request;
-        if self.pending.len() >= REQUESTS_MAX {
-            return actions.push(GatewayAction::Reply {
-                token,
-                result: Err(Error::Throttled(
-                    "too many requests are in progress on this node".into(),
-                )),
-            });
+        if let Err(throttle) = self.admission.admit_to_gateway(self.pending.len()) {
+            let result = Err(throttle.into());
+            return actions.push(GatewayAction::Reply { token, result });
         }
         let forward = Forward {
             id,

@@ -91,8 +91,11 @@ impl Reactor {
         log: GroupLog,
         places: BTreeMap<ReplicaId, NodeId>,
         restarted: bool,
-        machine: StateMachine,
+        mut machine: StateMachine,
     ) -> bool {
+        if let StateMachine::Partition(partition) = &mut machine {
+            partition.set_admission(self.config.admission.clone());
+        }
         match RaftGroup::new(
             id,
             replica,

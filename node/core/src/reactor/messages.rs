@@ -139,6 +139,7 @@ impl Reactor {
             PeerMessage::TransferLeader(lead) => self.on_transfer_request(&lead),
             PeerMessage::FollowerLeaseRequest(borrow) => self.on_lease_request(from, &borrow),
             PeerMessage::FollowerLeaseGrant(loan) => self.on_lease_grant(&loan),
+            PeerMessage::Backpressure(message) => self.on_backpressure(GroupId(message.group)),
             PeerMessage::NodeReport(report) => {
                 let now = self.now;
                 let timing = self.timing();

@@ -30,6 +30,7 @@
 //! - `gateway`, `route_cache`, `partition_clocks`: routing and retries, with caches of routes and partition
 //!   clocks.
 //! - `replay`: detection of duplicated frames.
+//! - `backpressure`: slows down leaders while this node is short of memory.
 //! - `transactions`: the transaction coordinator.
 //!
 //! Metadata:
@@ -42,6 +43,7 @@
 //! - `background`, `space_backoff`: throttling under contention, and back-off after low disk space.
 
 mod background;
+mod backpressure;
 mod catch_up;
 mod changefeed;
 #[cfg(test)]
@@ -92,11 +94,12 @@ use self::snapshots::{Receivers, Senders};
 use self::space_backoff::SpaceBackoff;
 use self::transactions::Coordinator;
 use crate::admission::background::Scheduler;
+use crate::admission::{AdmissionState, Controller};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::View;
 use crate::meta::wire::{MetaRequest, MetaResponse};
 use crate::partition::command::ReplicaState;
-use crate::partition::{AdmissionState, Effect, Effects};
+use crate::partition::{Effect, Effects};
 use crate::store::{LogWrite, RecoveredLog};
 use crate::time::{Now, TICK_US};
 use crate::version::{self, NEWEST};
@@ -158,6 +161,8 @@ pub struct Config {
     pub reservations: Arc<RangeReservations>,
     /// The node's bandwidth for replica moves, shared by all its reactors.
     pub snapshot_bandwidth: Arc<SnapshotBandwidth>,
+    /// The node's admission controller, shared by all its reactors.
+    pub admission: Arc<Controller>,
 }
 
 /// A reactor's event counters. They feed the metrics, and let the simulator prove that a run
@@ -631,6 +636,7 @@ impl Reactor {
         self.tick_changefeeds();
         self.tick_transactions();
         self.expire_dedup_entries();
+        self.tick_backpressure();
         self.drive_members();
         self.drive_splits();
         self.tick_sizes();

@@ -16,12 +16,13 @@ use super::ready::StateMachine;
 use super::snapshots::{Receivers, Senders};
 use super::transactions::Coordinator;
 use super::{Config, Counts, Reactor};
+use crate::admission::AdmissionState;
 use crate::admission::background::Scheduler;
 use crate::consensus::GroupLog;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::{MetaState, View};
+use crate::partition::Partition;
 use crate::partition::command::{Command, CommandKind, ReplicaState, replica_ranges};
-use crate::partition::{AdmissionState, Partition};
 use crate::store::{self, KeyRange, Keyspace, LogWrite, Reader, RecoveredLog};
 use crate::time::Now;
 use crate::wire::reactor_of;
@@ -44,6 +45,7 @@ impl Reactor {
         };
         Reactor {
             version: config.version,
+            gateway: Gateway::new(config.admission.clone()),
             config,
             now,
             last_tick: now.mono_us,
@@ -56,7 +58,6 @@ impl Reactor {
             leftover_states: BTreeMap::new(),
             view: Arc::new(View::default()),
             registered: false,
-            gateway: Gateway::default(),
             meta_pending: BTreeMap::new(),
             meta_hint: None,
             registering: false,

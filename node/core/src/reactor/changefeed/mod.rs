@@ -41,6 +41,7 @@ pub(super) use self::tasks::ChangefeedWorker;
 use self::tasks::{Batch, Job, Progress, TOKEN, TaskId};
 use super::Reactor;
 use super::io::{Output, Request};
+use crate::admission::Charge;
 use crate::api::{
     self, Caller, ChangeLogState, Consistency, Operation, RequestClass, Response, RowSource, Rows,
 };
@@ -60,6 +61,8 @@ const TOMBSTONE_MS: u64 = 60_000;
 /// The pause after a tombstone GC read that found nothing, and the minimum pause after such a trim,
 /// in µs.
 const GC_PAUSE_US: u64 = 5_000_000;
+/// The memory of a read until its size is known, in bytes: a page that ends with the largest change.
+const READ_BYTES_MAX: usize = 1 << 20;
 /// An index whose page has failed yields to others for this multiple of the time that the page
 /// took.
 const FAILING_PAUSE_FACTOR: u64 = 7;
@@ -85,8 +88,25 @@ impl Reactor {
             self.propose_checkpoints(id);
             self.start_changefeed_jobs(id);
         }
+        self.resume_waiting_tasks();
         self.continue_backfill();
         self.counts.index_lag_ms = self.index_lag_ms();
+    }
+
+    /// Starts the tasks that wait for memory, as far as there is any.
+    fn resume_waiting_tasks(&mut self) {
+        while let Some(&id) = self.changefeed.waiting.front()
+            && self.changefeed.memory.bytes() < self.changefeed_bytes_max()
+        {
+            self.start_changefeed_jobs(id.group);
+            // The task may have had nothing left to do.
+            self.changefeed.end_wait(id);
+        }
+    }
+
+    fn changefeed_bytes_max(&self) -> usize {
+        let admission = &self.config.admission;
+        admission.changefeed_bytes_max(self.config.reactors)
     }
 
     /// The term and the partition, if the local replica is the serving leader.
@@ -278,6 +298,10 @@ impl Reactor {
         {
             return;
         }
+        if !self.changefeed.admit_read(id, self.changefeed_bytes_max()) {
+            return;
+        }
+        self.changefeed.end_wait(id);
         let Some(operation) = self.next_read_of(id, &at) else {
             return self.changefeed.forget(id);
         };
@@ -291,7 +315,8 @@ impl Reactor {
             }
         }
         self.next_read += 1;
-        self.changefeed.reads.insert(self.next_read, id);
+        let memory = self.changefeed.memory.charge(READ_BYTES_MAX);
+        self.changefeed.reads.insert(self.next_read, (id, memory));
         self.out.push(Output::Read {
             id: self.next_read,
             group: id.group,
@@ -312,9 +337,14 @@ impl Reactor {
 
     /// Handles the rows that a task has read.
     pub(super) fn on_changefeed_read(&mut self, read: u64, group: GroupId, result: ReadResult) {
-        let Some(id) = self.changefeed.reads.remove(&read) else {
-            return;
-        };
+        if let Some((id, memory)) = self.changefeed.reads.remove(&read) {
+            drop(memory);
+            self.on_task_read(id, read, group, result);
+            self.resume_waiting_tasks();
+        }
+    }
+
+    fn on_task_read(&mut self, id: TaskId, read: u64, group: GroupId, result: ReadResult) {
         let Some(task) = self.changefeed.tasks.get_mut(&id) else {
             return;
         };
@@ -340,11 +370,14 @@ impl Reactor {
         if id.job == Job::Propagate && tombstone_gc::has_tombstone(&operations) {
             task.last_tombstone = task.last_tombstone.max(next.logged);
         }
+        // The gateway keeps each request for retries while a copy is being sent.
+        let bytes = 2 * operations.iter().map(Operation::encoded_len).sum::<usize>();
         task.batches.push_back(Batch {
             read,
             left: operations.len(),
             failed: false,
             next,
+            _memory: self.changefeed.memory.charge(bytes),
         });
         if operations.is_empty() {
             return self.advance_task(id);
@@ -409,6 +442,7 @@ impl Reactor {
                 pause_after_us: GC_PAUSE_US,
                 ..Default::default()
             },
+            _memory: Charge::default(),
         });
         let nothing = Rows {
             group: parent,
@@ -577,6 +611,7 @@ impl Reactor {
             Job::TombstoneGc => task.not_before = task.not_before.max(now_us + took_us),
             _ => {}
         }
+        self.resume_waiting_tasks();
         self.start_changefeed_jobs(id.group);
         self.publish_read_delegate(id.group);
     }
@@ -714,12 +749,31 @@ mod tests {
             left: 1,
             failed: false,
             next: Progress::default(),
+            _memory: Charge::default(),
         });
         reactor.changefeed.sends.insert(TOKEN, (id, 7));
         let rejected = api::Error::Throttled("the disk is nearly full".into());
         reactor.on_changefeed_response(TOKEN, Err(rejected));
         let pause_after_us = reactor.changefeed.tasks[&id].not_before - reactor.now.mono_us;
         assert_eq!(pause_after_us, EXPIRE_PAGE_US);
+    }
+
+    #[test]
+    fn indexes_take_turns_within_the_memory_limit() {
+        let indexes = (1..=100).map(|id| feed(id, ConsumerKind::Index));
+        let mut reactor = leader(indexes.collect());
+        reactor.start_changefeed_jobs(GROUP);
+        let mut served = Vec::new();
+        for _ in 0..200 {
+            assert_eq!(
+                reactor.changefeed.memory.bytes(),
+                reactor.changefeed_bytes_max()
+            );
+            let (&read, (id, _)) = reactor.changefeed.reads.first_key_value().unwrap();
+            served.push(id.feed);
+            reactor.on_changefeed_read(read, GROUP, ReadResult::Failed(String::new()));
+        }
+        assert!(served.into_iter().eq((1..=100).chain(1..=100)));
     }
 
     #[test]

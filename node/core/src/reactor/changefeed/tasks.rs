@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::safe_point::SafePoint;
 use crate::admission::background::Work;
+use crate::admission::{Charge, Usage};
 use crate::ids::GroupId;
 use crate::partition::consumers::Consumer;
 
@@ -60,6 +61,7 @@ pub(super) struct Batch {
     pub(super) failed: bool,
     /// The task's progress once all requests have succeeded.
     pub(super) next: Progress,
+    pub(super) _memory: Charge,
 }
 
 /// The progress of a task.
@@ -98,6 +100,8 @@ pub(super) struct Task {
     pub(super) term: u64,
     /// Whether a read is in flight.
     pub(super) reads: bool,
+    /// Whether the task is in [`ChangefeedWorker::waiting`].
+    pub(super) is_waiting: bool,
     /// When the last read started, in monotonic µs.
     pub(super) read_started_at: u64,
     /// The batches in flight, in the order in which they were read.
@@ -178,7 +182,12 @@ impl Task {
 #[derive(Debug, Default)]
 pub struct ChangefeedWorker {
     pub(super) tasks: BTreeMap<TaskId, Task>,
-    pub(super) reads: BTreeMap<u64, TaskId>,
+    /// By read: the task, and the charge for the largest result.
+    pub(super) reads: BTreeMap<u64, (TaskId, Charge)>,
+    /// The memory of the reads and batches in flight.
+    pub(super) memory: Usage,
+    /// The tasks that wait for memory, in the order of their arrival.
+    pub(super) waiting: VecDeque<TaskId>,
     /// By request token: the task, and the read that the request was derived from.
     pub(super) sends: BTreeMap<u64, (TaskId, u64)>,
     pub(super) next_token: u64,
@@ -224,6 +233,31 @@ impl ChangefeedWorker {
         })
     }
 
+    /// Whether a task may read now, given that all tasks together may use `bytes_max` bytes. If it
+    /// may not, it waits behind the tasks that asked earlier.
+    pub(super) fn admit_read(&mut self, id: TaskId, bytes_max: usize) -> bool {
+        let is_next = self.waiting.front().is_none_or(|first| *first == id);
+        // A reactor has only one backfill page in flight, and backfills have their own queue.
+        if id.job == Job::Backfill || is_next && self.memory.bytes() < bytes_max {
+            return true;
+        }
+        if let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_waiting) {
+            task.is_waiting = true;
+            self.waiting.push_back(id);
+        }
+        false
+    }
+
+    /// Removes a task from the front of the queue for memory, if it is there.
+    pub(super) fn end_wait(&mut self, id: TaskId) {
+        if self.waiting.front() == Some(&id) {
+            self.waiting.pop_front();
+            if let Some(task) = self.tasks.get_mut(&id) {
+                task.is_waiting = false;
+            }
+        }
+    }
+
     /// Whether a step of `work` is in flight.
     pub fn is_running(&self, work: Work) -> bool {
         self.running.iter().any(|id| id.job.work() == Some(work))
@@ -247,9 +281,11 @@ impl ChangefeedWorker {
     }
 
     pub(super) fn forget(&mut self, id: TaskId) {
-        self.tasks.remove(&id);
+        if self.tasks.remove(&id).is_some_and(|task| task.is_waiting) {
+            self.waiting.retain(|task| *task != id);
+        }
         self.running.remove(&id);
-        self.reads.retain(|_, task| *task != id);
+        self.reads.retain(|_, (task, _)| *task != id);
         self.sends.retain(|_, (task, _)| *task != id);
     }
 
@@ -296,6 +332,7 @@ mod tests {
             left,
             failed: false,
             next,
+            _memory: Charge::default(),
         }
     }
 

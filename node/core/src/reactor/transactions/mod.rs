@@ -42,8 +42,6 @@ use crate::time::HlcTimestamp;
 use crate::transactions::record::{ItemLocation, Record};
 use crate::transactions::{ACCOUNT, ATTEMPT_TIMEOUT_MS, TABLE};
 
-/// The maximum number of transactions in flight in one coordinator.
-const RUNNING_MAX: usize = 4_000;
 /// The timeout of the prepare phase, in µs.
 const PREPARE_TIMEOUT_US: u64 = 4_000_000;
 /// The maximum number of rounds that a read transaction runs to find two with the same versions.

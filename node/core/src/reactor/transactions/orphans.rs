@@ -4,7 +4,8 @@
 use bytes::Bytes;
 
 use super::super::Reactor;
-use super::{CLEANUP_TIMEOUT_US, Purpose, QUERY_TIMEOUT_US, RUNNING_MAX};
+use super::{CLEANUP_TIMEOUT_US, Purpose, QUERY_TIMEOUT_US};
+use crate::admission::TRANSACTIONS_MAX;
 use crate::api::{Caller, Error, Operation, Response};
 use crate::ids::GroupId;
 use crate::transactions::record::{self, Record};
@@ -69,7 +70,7 @@ impl Reactor {
         }
         let deadline_us = self.now.mono_us + CLEANUP_TIMEOUT_US;
         for item in page.items {
-            if self.coordinator.len() >= RUNNING_MAX {
+            if self.coordinator.len() >= TRANSACTIONS_MAX {
                 return;
             }
             if let Ok(record) = Record::parse(&item) {

@@ -5,7 +5,8 @@ use bytes::Bytes;
 
 use super::super::Reactor;
 use super::super::io::{Output, TransactError, TransactRead, TransactResult};
-use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, RUNNING_MAX, ReadTransaction};
+use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, ReadTransaction};
+use crate::admission::Throttle;
 use crate::api::{Error, Get, GetResponse, Operation};
 
 fn bytes_of(item: Option<&GetResponse>) -> usize {
@@ -20,9 +21,12 @@ impl Reactor {
             gets,
             deadline_us,
         } = read;
-        if self.coordinator.len() >= RUNNING_MAX {
-            let message = "too many transactions are in progress on this node";
-            let result = Err(TransactError::Failed(Error::Throttled(message.into())));
+        if let Err(throttle) = self
+            .config
+            .admission
+            .admit_transaction(self.coordinator.len())
+        {
+            let result = Err(TransactError::Failed(throttle.into()));
             return self.out.push(Output::TransactResult { token, result });
         }
         self.coordinator.next += 1;
@@ -98,8 +102,8 @@ impl Reactor {
         });
         reading.left -= 1;
         if *read_bytes > READ_BYTES_MAX {
-            let message = "the read transactions on this node hold too much data";
-            let error = TransactError::Failed(Error::Throttled(message.into()));
+            let throttle = self.config.admission.reject(Throttle::ReadMemory);
+            let error = TransactError::Failed(throttle.into());
             return self.end_reading(number, Err(error));
         }
         if reading.left > 0 {

@@ -7,8 +7,7 @@ use bytes::Bytes;
 use super::super::Reactor;
 use super::super::io::{Output, TransactError, TransactResult, TransactWrite};
 use super::{
-    ATTEMPT_TIMEOUT_MS, CLEANUP_TIMEOUT_US, PREPARE_TIMEOUT_US, Purpose, RETRY_US, RUNNING_MAX,
-    WriteTransaction,
+    ATTEMPT_TIMEOUT_MS, CLEANUP_TIMEOUT_US, PREPARE_TIMEOUT_US, Purpose, RETRY_US, WriteTransaction,
 };
 use crate::api::{Attempt, Caller, Error, Finish, Operation, Prepare, WriteResponse};
 use crate::mutants::{Mutant, active};
@@ -54,9 +53,12 @@ impl Reactor {
             token,
             result: Err(TransactError::Failed(error)),
         };
-        if self.coordinator.len() >= RUNNING_MAX {
-            let message = "too many transactions are in progress on this node";
-            return self.out.push(reject(Error::Throttled(message.into())));
+        if let Err(throttle) = self
+            .config
+            .admission
+            .admit_transaction(self.coordinator.len())
+        {
+            return self.out.push(reject(throttle.into()));
         }
         let Some(table) = self.records_table() else {
             let message = "the table of transaction records does not exist yet";
