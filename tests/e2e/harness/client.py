@@ -74,6 +74,10 @@ class RawClient:
         self.target = {"dynamodb": "DynamoDB_20120810.", "dynamodbstreams": "DynamoDBStreams_20120810."}[service]
 
     def call(self, operation, **parameters):
+        return json.loads(self.send(operation, parameters) or "{}")
+
+    def send(self, operation, parameters):
+        """Like `call`, but returns the body of the response without parsing it."""
         headers = {
             "Content-Type": "application/x-amz-json-1.0",
             "X-Amz-Target": self.target + operation,
@@ -91,7 +95,7 @@ class RawClient:
             self.connection.close()
             raise
         if response.status == 200:
-            return json.loads(body or "{}")
+            return body
         try:
             error_body = json.loads(body)
         except ValueError:
