@@ -1,9 +1,29 @@
-//! Admission control decides which work may start now.
+//! Admission control decides which work may start now. Every throttling decision about a decoded
+//! request is made here. Callers describe the request and its partition, and return the
+//! [`Throttle`] that they get back.
 //!
-//! - [`background`] limits the share of time that background work may use under contention.
-//! - [`snapshot_bandwidth`] divides the node's bandwidth for replica moves among its reactors.
-//! - [`space_backoff`] rejects new learners for a while after the disk was low on space.
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `controller` | The limits, and the decisions for client requests and index updates. |
+//! | `throttle` | The reasons for throttling, with their error messages. |
+//! | `memory` | Accounts for memory that all partitions of a node share. |
+//! | [`background`] | Limits the share of time that background work may use under contention. |
+//! | [`snapshot_bandwidth`] | Divides the node's bandwidth for replica moves among its reactors. |
+//! | [`space_backoff`] | Rejects new learners for a while after the disk was low on space. |
+//!
+//! The front ends limit connections and request bodies before a request is decoded. See
+//! `docs/limits.md`.
 
 pub mod background;
+mod controller;
+mod memory;
 pub mod snapshot_bandwidth;
 pub mod space_backoff;
+mod throttle;
+
+pub use controller::{
+    AdmissionState, Controller, DEDUP_ENTRIES_MAX, EntriesLoad, MemoryKind, PARTITION_REQUESTS_MAX,
+    ProposalLoad, TRANSACTIONS_MAX, WriteLoad,
+};
+pub use memory::{Charge, Usage};
+pub use throttle::Throttle;

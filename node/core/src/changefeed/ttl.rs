@@ -168,6 +168,7 @@ fn delete_records(table: u64, rows: &[Row]) -> Option<Operation> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admission::Charge;
     use crate::api;
     use crate::changefeed::fixtures::{GROUP, consumer, leader, read};
     use crate::changefeed::tasks::Batch;
@@ -218,6 +219,7 @@ mod tests {
             left: 1,
             failed: false,
             next: Progress::default(),
+            _memory: Charge::default(),
         });
         reactor.changefeed.sends.insert(1, (id, 7));
         let rejected = api::Error::Throttled("the disk is nearly full".into());

@@ -13,6 +13,9 @@ use crate::partition::consumers::Consumer;
 
 /// A write must arrive within this time of the read that it was derived from, in µs.
 pub(super) const WRITE_TIMEOUT_US: u64 = 4_000_000;
+/// The memory of a read until its size is known, in bytes: a page that ends with the largest
+/// change.
+const READ_BYTES_MAX: usize = 1 << 20;
 
 impl ChangefeedWorker {
     /// Runs in every tick. It visits only the partitions that have consumers or TTL, which most do
@@ -29,8 +32,20 @@ impl ChangefeedWorker {
             self.propose_checkpoints(cx, id);
             self.start_jobs(cx, id);
         }
+        self.resume_waiting_tasks(cx);
         self.continue_backfill(cx);
         cx.counts.index_lag_ms = self.index_lag_ms(cx);
+    }
+
+    /// Starts the tasks that wait for memory, as far as there is any.
+    fn resume_waiting_tasks(&mut self, cx: &mut Context) {
+        while let Some(&id) = self.waiting.front()
+            && self.memory.bytes() < changefeed_bytes_max(cx)
+        {
+            self.start_jobs(cx, id.group);
+            // The task may have had nothing left to do.
+            self.end_wait(id);
+        }
     }
 
     /// Starts all jobs of a partition that can run now.
@@ -93,6 +108,10 @@ impl ChangefeedWorker {
         {
             return;
         }
+        if !self.admit_read(id, changefeed_bytes_max(cx)) {
+            return;
+        }
+        self.end_wait(id);
         let partition = cx.leading(id.group);
         let read = partition.and_then(|(_, p)| id.job.get().next_read(cx, p, &at));
         let Some(operation) = read else {
@@ -108,7 +127,8 @@ impl ChangefeedWorker {
             }
         }
         cx.outbox.next_read += 1;
-        self.reads.insert(cx.outbox.next_read, id);
+        let memory = self.memory.charge(READ_BYTES_MAX);
+        self.reads.insert(cx.outbox.next_read, (id, memory));
         cx.outbox.push(Output::Read {
             id: cx.outbox.next_read,
             group: id.group,
@@ -129,9 +149,21 @@ impl ChangefeedWorker {
 
     /// Handles the rows that a task has read.
     pub fn on_read(&mut self, cx: &mut Context, read: u64, group: GroupId, result: ReadResult) {
-        let Some(id) = self.reads.remove(&read) else {
-            return;
-        };
+        if let Some((id, memory)) = self.reads.remove(&read) {
+            drop(memory);
+            self.on_task_read(cx, id, read, group, result);
+            self.resume_waiting_tasks(cx);
+        }
+    }
+
+    fn on_task_read(
+        &mut self,
+        cx: &mut Context,
+        id: TaskId,
+        read: u64,
+        group: GroupId,
+        result: ReadResult,
+    ) {
         let Some(task) = self.tasks.get_mut(&id) else {
             return;
         };
@@ -158,11 +190,14 @@ impl ChangefeedWorker {
         };
         job.on_planned(task, &plan);
         let Plan { operations, next } = plan;
+        // The gateway keeps each request for retries while a copy is being sent.
+        let bytes = 2 * operations.iter().map(Operation::encoded_len).sum::<usize>();
         task.batches.push_back(Batch {
             read,
             left: operations.len(),
             failed: false,
             next,
+            _memory: self.memory.charge(bytes),
         });
         if operations.is_empty() {
             return self.advance_task(cx, id);
@@ -242,6 +277,7 @@ impl ChangefeedWorker {
             self.running.remove(&id);
         }
         id.job.get().after_batch(self, cx, id, took_us);
+        self.resume_waiting_tasks(cx);
         self.start_jobs(cx, id.group);
         let has_index_lag = self.has_index_lag(cx, id.group);
         cx.publish_read_delegate(id.group, has_index_lag);
@@ -253,5 +289,40 @@ impl ChangefeedWorker {
             task.failed = true;
         }
         self.advance_task(cx, id);
+    }
+}
+
+fn changefeed_bytes_max(cx: &Context) -> usize {
+    let admission = &cx.config.admission;
+    admission.changefeed_bytes_max(cx.config.reactors)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::changefeed::fixtures::{GROUP, consumer, leader};
+    use crate::partition::consumers::ConsumerKind;
+
+    #[test]
+    fn indexes_take_turns_within_the_memory_limit() {
+        let indexes = (1..=100).map(|id| consumer(id, ConsumerKind::Index));
+        let mut reactor = leader(indexes.collect());
+        reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
+        let mut served = Vec::new();
+        for _ in 0..200 {
+            assert_eq!(
+                reactor.changefeed.memory.bytes(),
+                changefeed_bytes_max(&reactor.cx)
+            );
+            let (&read, (id, _)) = reactor.changefeed.reads.first_key_value().unwrap();
+            served.push(id.consumer);
+            reactor.changefeed.on_read(
+                &mut reactor.cx,
+                read,
+                GROUP,
+                ReadResult::Failed(String::new()),
+            );
+        }
+        assert!(served.into_iter().eq((1..=100).chain(1..=100)));
     }
 }

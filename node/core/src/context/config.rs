@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::reservations::RangeReservations;
+use crate::admission::Controller;
 use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
 use crate::ids::NodeId;
 use crate::meta_replica::IndexPhases;
@@ -37,6 +38,8 @@ pub struct Config {
     pub reservations: Arc<RangeReservations>,
     /// The node's bandwidth for replica moves, shared by all its reactors.
     pub snapshot_bandwidth: Arc<SnapshotBandwidth>,
+    /// The node's admission controller, shared by all its reactors.
+    pub admission: Arc<Controller>,
 }
 
 /// Sizes, intervals and thresholds. The defaults suit production. The simulator lowers them, so
@@ -80,7 +83,7 @@ impl Default for Tuning {
             backfill_page_bytes: 256 << 10,
             index_phases: IndexPhases::default(),
             hot_requests: 500,
-            dedup_entries_max: crate::partition::dedup::IDS_MAX,
+            dedup_entries_max: crate::admission::DEDUP_ENTRIES_MAX,
             balance_delay_us: BALANCE_DELAY_US,
             low_space_backoff_us: 300_000_000,
         }

@@ -39,13 +39,13 @@ use self::log_batch::LogBatch;
 use self::outbox::Outbox;
 use self::replicas::Replica;
 use self::tick_sets::TickSets;
+use crate::admission::AdmissionState;
 use crate::admission::background::Scheduler;
 use crate::admission::space_backoff::SpaceBackoff;
 use crate::gateway::Gateway;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, TRANSACTIONS_TABLE, TableState};
-use crate::partition::AdmissionState;
 use crate::time::Now;
 use crate::wire::reactor_of;
 
@@ -97,7 +97,7 @@ impl Context {
             tick_sets: TickSets::default(),
             log: LogBatch::default(),
             outbox: Outbox::new(config.version),
-            gateway: Gateway::default(),
+            gateway: Gateway::new(config.admission.clone()),
             next_request: 0,
             admission: AdmissionState {
                 dedup_entries_max: config.tuning.dedup_entries_max,

@@ -151,8 +151,11 @@ impl Context {
         log: GroupLog,
         locations: BTreeMap<ReplicaId, NodeId>,
         restarted: bool,
-        machine: StateMachine,
+        mut machine: StateMachine,
     ) -> bool {
+        if let StateMachine::Partition(partition) = &mut machine {
+            partition.set_admission(self.config.admission.clone());
+        }
         match RaftGroup::new(
             id,
             replica,

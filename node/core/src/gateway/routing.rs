@@ -16,11 +16,13 @@
 //! if every earlier attempt is known to have had no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
+use crate::admission::Controller;
 use crate::api::{Caller, Error, Operation, Response};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
@@ -28,8 +30,6 @@ use crate::meta::records::GroupRecord;
 use crate::time::{HlcTimestamp, Now, TICK_US};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
-/// The maximum number of requests in flight in one gateway.
-const REQUESTS_MAX: usize = 20_000;
 /// The timeout of one attempt, in µs.
 const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
 /// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
@@ -109,9 +109,17 @@ pub struct Gateway {
     clocks: PartitionClocks,
     /// The last sequence number of the attempts that were sent to each node.
     sequences: BTreeMap<NodeId, u64>,
+    admission: Arc<Controller>,
 }
 
 impl Gateway {
+    pub fn new(admission: Arc<Controller>) -> Gateway {
+        Gateway {
+            admission,
+            ..Gateway::default()
+        }
+    }
+
     pub fn len(&self) -> usize {
         self.pending.len()
     }
@@ -149,13 +157,12 @@ impl Gateway {
             operation,
             deadline_us,
         } = request;
-        if self.pending.len() >= REQUESTS_MAX {
+        if let Err(throttle) = self.admission.admit_to_gateway(self.pending.len()) {
+            let result = Err(throttle.into());
             return actions.push(GatewayAction::Reply {
                 requester,
                 token,
-                result: Err(Error::Throttled(
-                    "too many requests are in progress on this node".into(),
-                )),
+                result,
             });
         }
         let forward = Forward {

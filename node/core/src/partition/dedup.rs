@@ -17,8 +17,6 @@ use crate::store::{Batch, Keyspace};
 use crate::time::HlcTimestamp;
 use crate::wire::RequestId;
 
-/// The number of IDs at which a leader throttles writes until some are evicted.
-pub const IDS_MAX: usize = 400_000;
 /// The size of the table, in bytes, at which a leader throttles writes.
 const BYTES_MAX: usize = 64 << 20;
 /// The estimated memory overhead per ID, in bytes.
@@ -52,13 +50,20 @@ impl DedupTable {
             && !active(Mutant::DedupTableStaysFull)
     }
 
-    /// Returns whether a leader must throttle writes at `time`. An `ids_max` of 0 selects the
-    /// default. Expired IDs do not count, because it takes a write to evict them promptly.
+    /// Returns whether the oldest request has expired.
+    pub fn has_expired(&self, time: HlcTimestamp) -> bool {
+        let oldest = self.order.front();
+        oldest.is_some_and(|(.., deadline)| *deadline < time)
+    }
+
+    /// Returns the estimated memory of the table, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether a leader must throttle writes at `time`. Expired IDs do not count, because
+    /// it takes a write to evict them promptly.
     pub fn is_full(&mut self, time: HlcTimestamp, ids_max: usize) -> bool {
-        let ids_max = match ids_max {
-            0 => IDS_MAX,
-            set => set,
-        };
         let is_over = |ids: usize, bytes: usize| ids >= ids_max || bytes >= BYTES_MAX;
         if !is_over(self.order.len(), self.bytes) {
             return false;
@@ -225,8 +230,8 @@ mod tests {
     fn large_outcomes_fill_table_until_expiry() {
         let large = Bytes::from(vec![0_u8; 1 << 20]);
         let mut table = table([5; 64], &large);
-        assert!(table.is_full(HlcTimestamp(5), 0));
-        assert!(!table.is_full(HlcTimestamp(6), 0));
+        assert!(table.is_full(HlcTimestamp(5), usize::MAX));
+        assert!(!table.is_full(HlcTimestamp(6), usize::MAX));
     }
 
     #[test]

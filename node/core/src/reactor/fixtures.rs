@@ -26,5 +26,6 @@ pub fn config() -> Config {
         },
         reservations: Arc::default(),
         snapshot_bandwidth: Arc::default(),
+        admission: Arc::default(),
     }
 }

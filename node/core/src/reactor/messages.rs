@@ -7,6 +7,7 @@ use crate::context::io::Output;
 use crate::gateway::{GatewayAction, Requester};
 use crate::ids::{GroupId, NodeId};
 use crate::partition::ReplyTo;
+use crate::replica::backpressure::on_backpressure;
 use crate::replica::follower_leases::{on_lease_grant, on_lease_request};
 use crate::replica::heartbeats::on_heartbeats;
 use crate::replica::membership::on_transfer_request;
@@ -94,6 +95,9 @@ impl Reactor {
             }
             PeerMessage::FollowerLeaseGrant(grant) => {
                 on_lease_grant(&mut self.cx, &self.changefeed, &grant)
+            }
+            PeerMessage::Backpressure(message) => {
+                on_backpressure(&mut self.cx, GroupId(message.group))
             }
             PeerMessage::NodeReport(report) => on_node_report(&mut self.cx, report),
         }

@@ -3,6 +3,7 @@
 use super::Reactor;
 use crate::admission::background::Work;
 use crate::meta_client::requests::has_live_metadata_replica;
+use crate::replica::backpressure::tick_backpressure;
 use crate::replica::heartbeats::tick_groups;
 use crate::replica::membership::drive_members;
 use crate::replica::metadata::{expire_metadata_state, run_control_loops};
@@ -49,6 +50,7 @@ impl Reactor {
         self.changefeed.tick(&mut self.cx);
         self.coordinator.tick(&mut self.cx);
         self.cx.expire_dedup_entries();
+        tick_backpressure(&mut self.cx);
         drive_members(&mut self.cx);
         drive_splits(&mut self.cx);
         self.reporter.tick_sizes(&mut self.cx);

@@ -11,8 +11,10 @@
 //! | [`messages`], [`heartbeats`] | Incoming Raft messages, ticks and coalesced heartbeats. |
 //! | [`follower_leases`] | Decides which followers hold a lease for strong reads. |
 //! | [`flush`] | Flushes the engine and truncates the logs. |
+//! | [`backpressure`] | Slows down leaders while this node is short of memory. |
 //! | [`metadata`] | Bootstraps and drives the replica of the metadata group. |
 
+pub mod backpressure;
 pub mod flush;
 pub mod follower_leases;
 pub mod heartbeats;

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::admission::Charge;
 use crate::api::{
     ChangeLogState, Consistency, Error, Operation, Response, RowSource, Rows, RowsResponse,
 };
@@ -64,6 +65,7 @@ impl ChangefeedWorker {
                 pause_after_us: GC_PAUSE_US,
                 ..Default::default()
             },
+            _memory: Charge::default(),
         });
         let nothing = Rows {
             group: parent,

@@ -23,7 +23,8 @@ mod propose;
 use super::command::{DedupEntry, ReplicaState};
 use super::intents::Intents;
 use super::membership::members;
-use super::{AdmissionState, Effects, Partition, REQUESTS_MAX, ReplyTo, rejection};
+use super::{AdmissionState, Effects, Partition, ReplyTo, rejection};
+use crate::admission::PARTITION_REQUESTS_MAX;
 use crate::api::Operation;
 use crate::consensus::RaftGroup;
 use crate::meta::records;
@@ -147,7 +148,7 @@ impl Partition {
         now.mono_us < self.splits.leader_wait_until
             && group.is_transferring_leader()
             && !admission_state.clock_ahead
-            && self.in_flight() < REQUESTS_MAX
+            && self.in_flight() < PARTITION_REQUESTS_MAX
     }
 
     /// Returns whether a request should wait because this replica expects to win the election.
@@ -161,7 +162,7 @@ impl Partition {
             && !group.is_leader()
             && group.leader().is_none()
             && !admission_state.clock_ahead
-            && self.in_flight() < REQUESTS_MAX
+            && self.in_flight() < PARTITION_REQUESTS_MAX
     }
 
     /// Starts the wait for a leader once per leader transfer, and ends a wait that has succeeded or

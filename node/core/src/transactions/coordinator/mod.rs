@@ -44,8 +44,6 @@ use crate::ids::GroupId;
 use crate::partition::{Effects, Partition};
 use crate::time::{HlcTimestamp, Now};
 
-/// The maximum number of transactions in flight in one coordinator.
-const RUNNING_MAX: usize = 4_000;
 /// The timeout of the prepare phase, in µs.
 const PREPARE_TIMEOUT_US: u64 = 4_000_000;
 /// The maximum number of rounds that a read transaction runs to find two with the same versions.

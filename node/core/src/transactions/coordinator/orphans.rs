@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 
-use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose, QUERY_TIMEOUT_US, RUNNING_MAX};
+use super::{CLEANUP_TIMEOUT_US, Coordinator, Purpose, QUERY_TIMEOUT_US};
+use crate::admission::TRANSACTIONS_MAX;
 use crate::api::{Caller, Error, Operation, Response};
 use crate::context::Context;
 use crate::ids::GroupId;
@@ -75,7 +76,7 @@ impl Coordinator {
         }
         let deadline_us = cx.now.mono_us + CLEANUP_TIMEOUT_US;
         for item in page.items {
-            if self.len() >= RUNNING_MAX {
+            if self.len() >= TRANSACTIONS_MAX {
                 return;
             }
             if let Ok(record) = Record::parse(&item) {

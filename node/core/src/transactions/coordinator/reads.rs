@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 
-use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, RUNNING_MAX, ReadTransaction};
+use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, ReadTransaction};
+use crate::admission::Throttle;
 use crate::api::{Error, Get, GetResponse, Operation};
 use crate::context::Context;
 use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
@@ -20,9 +21,8 @@ impl Coordinator {
             gets,
             deadline_us,
         } = read;
-        if self.len() >= RUNNING_MAX {
-            let message = "too many transactions are in progress on this node";
-            let result = Err(TransactError::Failed(Error::Throttled(message.into())));
+        if let Err(throttle) = cx.config.admission.admit_transaction(self.len()) {
+            let result = Err(TransactError::Failed(throttle.into()));
             return cx.outbox.push(Output::TransactResult { token, result });
         }
         self.next += 1;
@@ -100,8 +100,8 @@ impl Coordinator {
         });
         reading.left -= 1;
         if *read_bytes > READ_BYTES_MAX {
-            let message = "the read transactions on this node hold too much data";
-            let error = TransactError::Failed(Error::Throttled(message.into()));
+            let throttle = cx.config.admission.reject(Throttle::ReadMemory);
+            let error = TransactError::Failed(throttle.into());
             return self.end_reading(cx, number, Err(error));
         }
         if reading.left > 0 {

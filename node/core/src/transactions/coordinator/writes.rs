@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{
-    CLEANUP_TIMEOUT_US, Coordinator, PREPARE_TIMEOUT_US, Purpose, RETRY_US, RUNNING_MAX,
-    WriteTransaction,
+    CLEANUP_TIMEOUT_US, Coordinator, PREPARE_TIMEOUT_US, Purpose, RETRY_US, WriteTransaction,
 };
 use crate::api::{Attempt, Caller, Error, Finish, Operation, Prepare, WriteResponse};
 use crate::context::Context;
@@ -56,9 +55,8 @@ impl Coordinator {
             token,
             result: Err(TransactError::Failed(error)),
         };
-        if self.len() >= RUNNING_MAX {
-            let message = "too many transactions are in progress on this node";
-            return cx.outbox.push(reject(Error::Throttled(message.into())));
+        if let Err(throttle) = cx.config.admission.admit_transaction(self.len()) {
+            return cx.outbox.push(reject(throttle.into()));
         }
         let Some(table) = cx.records_table() else {
             let message = "the table of transaction records does not exist yet";
