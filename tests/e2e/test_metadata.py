@@ -2,6 +2,7 @@
 
 import random
 import re
+import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -150,10 +151,11 @@ def test_a_cluster_with_100_mib_of_metadata_restarts_scales_and_repairs(cluster,
     settle(rides, 5)
     done("scale out")
 
-    status, _, err = rides.run("replace", "rides-2")
-    assert status == 0, err
+    # The operator would restart a killed node, so the node hangs instead.
+    rides.write("spec:\n  nodes: 5\n  rebalance:\n    movesPerNode: 32\n  repair:\n    after: 30s\n")
+    rides.send_signal("rides-2", signal.SIGSTOP)
     settle(rides, 5, without="rides-2")
-    done("replace a node")
+    done("repair a failed node")
 
 
 @pytest.mark.part("test")

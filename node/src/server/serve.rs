@@ -204,14 +204,15 @@ impl Parts {
             }
             None => None,
         };
+        let transport = transport.map(|(transport, _)| transport);
         let monitor_task = tokio::spawn(monitor(
             control.clone(),
+            transport.clone(),
             runtime.mailboxes.clone(),
             node_metrics,
             clock,
         ));
         wait_until_ready(&control, transport.is_some()).await;
-        let transport = transport.map(|(transport, _)| transport);
         Ok(Node {
             runtime,
             control,
@@ -246,9 +247,10 @@ async fn wait_until_ready(control: &NodeControl, clustered: bool) {
 }
 
 /// Periodically checks free space and the clock offset, copies the core's counters into the
-/// metrics, and exchanges hints with gossip.
+/// metrics, exchanges hints with gossip, and disconnects peers that have been removed.
 async fn monitor(
     control: Arc<NodeControl>,
+    transport: Option<Arc<Transport>>,
     mailboxes: Arc<Mailboxes>,
     metrics: NodeMetrics,
     clock: Arc<dynamo::WallClock>,
@@ -290,6 +292,9 @@ async fn monitor(
             let suspects: BTreeSet<NodeId> = gossip.suspects().into_iter().collect();
             metrics.set_suspects(suspects.len());
             mailboxes.set_suspects(suspects);
+        }
+        if let Some(transport) = &transport {
+            transport.recheck_peers();
         }
         tokio::time::sleep(MONITOR_INTERVAL).await;
     }

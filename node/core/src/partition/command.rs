@@ -397,13 +397,6 @@ pub struct DedupEntry {
     pub more: Vec<DedupEntry>,
 }
 
-/// The rows of the metadata group's initial state.
-#[derive(Clone, PartialEq, Message)]
-pub struct MetaRows {
-    #[prost(message, repeated, tag = "1")]
-    pub rows: Vec<Row>,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

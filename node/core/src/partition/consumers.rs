@@ -442,12 +442,6 @@ impl Partition {
             end,
         });
     }
-
-    /// Returns the greatest applied HLC timestamp, which is in the past for every reader of this
-    /// partition.
-    pub fn applied_timestamp(&self) -> HlcTimestamp {
-        HlcTimestamp(self.state.timestamp)
-    }
 }
 
 /// Updates the parent's consumers for a split and initializes the child's. Log entry `index`
