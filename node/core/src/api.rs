@@ -165,7 +165,9 @@ impl Write {
             expression.check_size()?;
             if expression.text.len() > Self::TEXT_BYTES_MAX {
                 return Err(Error::Validation(
-                    "AttributeUpdates or Expected has too many attributes or values".into(),
+                    "AttributeUpdates or Expected exceeds the limit of 256 KiB as an expression. \
+                     Use fewer attributes or values per request."
+                        .into(),
                 ));
             }
         }
