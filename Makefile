@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run check test test-full sim operator-sim soak fuzz advisories bench images crds fmt clean
+.PHONY: help setup build run check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -55,9 +55,12 @@ images: build ## Pack both programs into OCI archives in the target directory
 	scripts/images
 	@echo "To install the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
 
-crds: build ## Regenerate crds/ and the chart's copies
+generate: build ## Regenerate the CRDs, the DynamoDB input schemas and the schema of the formats
 	$(BIN)/kv-operator crds --write crds
 	cp crds/*.yaml charts/ringkv/files/
+	"$$(scripts/setup python)/bin/python" scripts/generate_inputs.py
+	cargo fmt --all
+	python3 scripts/generate_schema.py
 
 fmt: ## Format the Rust code
 	cargo fmt --all

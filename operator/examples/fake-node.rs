@@ -5,24 +5,20 @@
 //! - `fail`, containing "STATUS MESSAGE": the node prints the message and exits with the status.
 //! - `ignore-term`: the node ignores SIGTERM and SIGINT.
 //!
-//! The nodes of a cluster share their metadata (the model in `tests/model`) through a file in the
+//! The nodes of a cluster share their metadata (a `kv_fake_dataplane::Model`) through a file in the
 //! cluster's directory. In the same directory, each `Bootstrap` call appends a line to
 //! `bootstraps`, and each exit on a signal appends a line to `stopped`.
-
-#[path = "../tests/model/mod.rs"]
-#[expect(dead_code, reason = "the fake node uses only part of the model")]
-mod model;
 
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use kv_fake_dataplane::Model;
 use kv_operator::admin_client::Call;
 use kv_operator::platform::local::node_config::{self, NodeConfig};
 use kv_proto::admin::admin_server::{Admin, AdminServer};
 use kv_proto::admin::*;
-use model::Model;
 use rustix::fs::FlockOperation;
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::transport::{Certificate, Identity, Server, ServerTlsConfig};

@@ -15,7 +15,7 @@ from harness.suites import AUTH_ARGUMENTS, KEY
 
 pytestmark = pytest.mark.part("sdks")
 
-FOLDER = Path(__file__).parent / "clients" / "javascript"
+FOLDER = Path(__file__).parent / "javascript"
 
 
 @pytest.fixture(scope="module")

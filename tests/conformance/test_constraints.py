@@ -1,7 +1,7 @@
 """Violates each constraint in the service model, one at a time, and expects DynamoDB's error.
 
 DynamoDB Local is not a reference here, because it has its own messages for invalid shapes.
-`api/shape_differences.json` lists the responses that differ from what the model predicts, each with
+`differences/constraints.json` lists the responses that differ from what the model predicts, each with
 a rule, a request and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
@@ -10,10 +10,10 @@ import re
 from pathlib import Path
 
 import pytest
-from api.model_requests import Shapes, cases
+from support.model_requests import Shapes, cases
 from harness.client import ApiError, RawClient
 
-KNOWN = Path(__file__).parent / "api" / "shape_differences.json"
+KNOWN = Path(__file__).parent / "differences" / "constraints.json"
 #: DynamoDB quotes values in full. They are removed from messages longer than this.
 SHOWN_MAX = 2000
 

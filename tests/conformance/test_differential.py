@@ -1,8 +1,8 @@
 """Sends the same requests to `kv-node dev` and DynamoDB Local, and compares the responses.
 
-`api/differences.json` lists the known differences, each with a rule, a request, both responses and
+`differences/responses.json` lists the known differences, each with a rule, a request, both responses and
 a source. The test fails for an unlisted difference and for an obsolete entry. Random requests avoid
-the cases in `api/random_differences.json`.
+the cases in `differences/random_requests.json`.
 """
 
 import itertools
@@ -11,21 +11,21 @@ import os
 from pathlib import Path
 
 import pytest
-from api.answers import empty_table, full_response, is_same_error_as_cancellation, normalized_response, sort_sets, to_json
-from api.cases import ITEM, TABLE, cases
-from api.local import Local
-from api.random_indexes import Indexed
-from api.random_legacy import Legacy
-from api.random_requests import Requests
-from api.random_statements import Statements
-from api.random_transactions import Transactions
-from api.statements import ITEMS, STATEMENTS
-from api.streams import Stream
+from support.responses import empty_table, full_response, is_same_error_as_cancellation, normalized_response, sort_sets, to_json
+from support.cases import ITEM, TABLE, cases
+from support.dynamodb_local import Local
+from support.random_indexes import Indexed
+from support.random_legacy import Legacy
+from support.random_requests import Requests
+from support.random_statements import Statements
+from support.random_transactions import Transactions
+from support.statements import ITEMS, STATEMENTS
+from support.streams import Stream
 from harness.client import ApiError, RawClient
 from harness.dev import Dev
 
-KNOWN = Path(__file__).parent / "api" / "differences.json"
-EXCLUDED = Path(__file__).parent / "api" / "random_differences.json"
+KNOWN = Path(__file__).parent / "differences" / "responses.json"
+EXCLUDED = Path(__file__).parent / "differences" / "random_requests.json"
 
 
 #: The request generator and the number of sequences for each family.

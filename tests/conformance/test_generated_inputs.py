@@ -2,10 +2,7 @@
 
 import re
 
-from api.inputs import generated
-from harness.binaries import REPOSITORY
-
-FILE = "node/src/dynamo/input/generated.rs"
+from generate_inputs import OUTPUT, generated
 
 
 def without_formatting(text):
@@ -14,6 +11,5 @@ def without_formatting(text):
 
 
 def test_generated_inputs_match_service_model():
-    committed = (REPOSITORY / FILE).read_text()
-    command = f"python tests/e2e/api/inputs.py > {FILE} && cargo fmt"
-    assert without_formatting(committed) == without_formatting(generated()), f"{FILE} does not match the service model. Run: {command}"
+    is_current = without_formatting(OUTPUT.read_text()) == without_formatting(generated())
+    assert is_current, f"{OUTPUT} does not match the service model; run `make generate`"

@@ -7,7 +7,7 @@ projected.
 import random
 
 import pytest
-from api.local import Local
+from support.dynamodb_local import Local
 from harness.client import RawClient
 from harness.wait import eventually
 

@@ -1,6 +1,6 @@
 """Tests each DynamoDB quota at its boundary, and compares the errors with DynamoDB Local.
 
-`api/limit_differences.json` lists the known differences, each with a rule, a request, both
+`differences/limits.json` lists the known differences, each with a rule, a request, both
 responses and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
@@ -9,12 +9,12 @@ import re
 from pathlib import Path
 
 import pytest
-from api.limits import ITEM_BYTES, TABLES, cases, item_of_size, pages, table
-from api.local import Local, normalized_error
+from support.limits import ITEM_BYTES, TABLES, cases, item_of_size, pages, table
+from support.dynamodb_local import Local, normalized_error
 from harness.client import ApiError, RawClient
 from harness.wait import eventually
 
-KNOWN = Path(__file__).parent / "api" / "limit_differences.json"
+KNOWN = Path(__file__).parent / "differences" / "limits.json"
 SHOWN_MAX = 300
 
 

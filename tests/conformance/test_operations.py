@@ -1,16 +1,16 @@
-"""`api/operations.json` lists the support for each operation. The README and a node must agree."""
+"""`operations.json` lists the support for each operation. The README and a node must agree."""
 
 import json
 from pathlib import Path
 
-from api.inputs import model
-from api.model_requests import Shapes
+from generate_inputs import model
+from support.model_requests import Shapes
 from harness.client import ApiError, RawClient, create_table
 from harness.wait import eventually
 
 HERE = Path(__file__).parent
 README = HERE.parent.parent / "README.md"
-OPERATIONS = json.loads((HERE / "api" / "operations.json").read_text())
+OPERATIONS = json.loads((HERE / "operations.json").read_text())
 HEADING = "## What of the API is there"
 TABLE = "rides"
 NOT_OFFERED = ("is not offered here", "global tables version 2017.11.29 is not supported")

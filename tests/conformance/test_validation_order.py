@@ -1,7 +1,7 @@
-"""A request with two errors gets the message of the one that is first in `api.pairs.ORDER`.
+"""A request with two errors gets the message of the one that is first in `support.error_pairs.ORDER`.
 
 DynamoDB Local uses a different order in places: it looks up the table first, and validates shapes
-itself. `api/order_differences.json` lists the stages that it reverses, each with a rule, a request
+itself. `differences/validation_order.json` lists the stages that it reverses, each with a rule, a request
 and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
@@ -9,14 +9,14 @@ import json
 from pathlib import Path
 
 import pytest
-from api.cases import ITEM, TABLE
-from api import local as dynamodb_local
-from api.local import Local
-from api.pairs import ORDER, pairs, singles, stage
+from support.cases import ITEM, TABLE
+from support import dynamodb_local
+from support.dynamodb_local import Local
+from support.error_pairs import ORDER, pairs, singles, stage
 from harness.client import ApiError, RawClient
 from harness.wait import eventually
 
-KNOWN = Path(__file__).parent / "api" / "order_differences.json"
+KNOWN = Path(__file__).parent / "differences" / "validation_order.json"
 
 
 def outcome(server, operation, parameters):

@@ -164,7 +164,7 @@ def test_crds_match_the_repository():
     status, out, err = run(binary("kv-operator"), "crds")
     assert status == 0, err
     written = sorted((REPOSITORY / "crds").glob("*.yaml"))
-    assert out == "---\n".join(file.read_text() for file in written), "run: make crds"
+    assert out == "---\n".join(file.read_text() for file in written), "run: make generate"
 
 
 def test_operator_rejects_invalid_invocations(tmp_path):

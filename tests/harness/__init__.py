@@ -1,9 +1,9 @@
-"""Real processes, clients and file systems for the end-to-end tests.
+"""Real processes, clients and file systems for the Python tests.
 
 - Programs: `binaries`, `process`, `dev` (one node) and `cluster` (a local cluster).
 - Clients: `client` (boto3 and raw HTTP) and `suites` (SDK tests in other languages).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
 - Fault injection: `disk`, `netns`, `cgroup` and `shim`.
 - Inspection: `metrics` and `certificates`.
-- Test support: `wait` (polling) and `parts` (test selection).
+- Test support: `fixtures`, `wait` (polling) and `parts` (test selection).
 """

@@ -1,4 +1,4 @@
-"""Fixtures of the end-to-end tests.
+"""A pytest plugin with the fixtures of the conformance, client and end-to-end tests.
 
 Everything that a test starts is stopped when the test ends. The report of a failed test includes
 the end of each process's log.
@@ -9,9 +9,9 @@ import random
 
 import pytest
 
-from harness.cluster import Cluster
-from harness.dev import Dev
-from harness.process import STARTED
+from .cluster import Cluster
+from .dev import Dev
+from .process import STARTED
 
 
 @pytest.hookimpl(wrapper=True)

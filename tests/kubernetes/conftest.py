@@ -17,10 +17,10 @@ import pytest
 from harness.parts import keep
 from kube.cluster import KvCluster
 from kube.control_plane import ControlPlane
-from kube.given import ExistingCluster
+from kube.existing import ExistingCluster
 from kube.kind import CACHE, HERE, Kind, run
 from kube.operator import Operator
-from rounds import EXISTING_KUBECONFIG, ROUNDS, STANDALONE, round_of
+from run_on_kind import EXISTING_KUBECONFIG, PHASES, STANDALONE, phase_of
 
 FAILURES = Path(os.environ.get("RINGKV_KIND_FAILURES") or CACHE / "kubernetes-failures")
 NUMBERS = itertools.count(1)
@@ -31,13 +31,13 @@ PARALLEL = "PYTEST_XDIST_WORKER" in os.environ
 
 
 def pytest_addoption(parser):
-    rounds = [STANDALONE, *ROUNDS]
-    parser.addoption("--round", action="append", choices=rounds, help="run only this round (see rounds.py)")
+    phases = [STANDALONE, *PHASES]
+    parser.addoption("--phase", action="append", choices=phases, help="run only this phase (see run_on_kind.py)")
 
 
 def pytest_collection_modifyitems(config, items):
-    if rounds := config.getoption("round"):
-        keep(config, items, lambda item: round_of(item) in rounds)
+    if phases := config.getoption("phase"):
+        keep(config, items, lambda item: phase_of(item) in phases)
     if EXISTING_KUBECONFIG:
         DESELECTED.extend(item for item in items if item.get_closest_marker("kind"))
         keep(config, items, lambda item: item not in DESELECTED)
@@ -58,7 +58,7 @@ def api_server(request, tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def kind(tmp_path_factory):
-    yield from existing_cluster(tmp_path_factory.mktemp("given")) if EXISTING_KUBECONFIG else kind_cluster(tmp_path_factory.mktemp("kind"))
+    yield from existing_cluster(tmp_path_factory.mktemp("existing")) if EXISTING_KUBECONFIG else kind_cluster(tmp_path_factory.mktemp("kind"))
 
 
 def existing_cluster(folder):
@@ -72,7 +72,7 @@ def existing_cluster(folder):
 
 
 def kind_cluster(folder):
-    """Attaches to the kind cluster that `rounds.py` has created."""
+    """Attaches to the kind cluster that `run_on_kind.py` has created."""
     missing = Kind.missing()
     assert not missing, missing
     with closing(Kind(folder)) as kind:
@@ -84,7 +84,7 @@ def kind_cluster(folder):
 
 @pytest.fixture(scope="session")
 def once(tmp_path_factory):
-    """Returns `once(name, action)`, which runs an action once per round across all processes."""
+    """Returns `once(name, action)`, which runs an action once per phase across all processes."""
     folder = tmp_path_factory.getbasetemp().parent if PARALLEL else tmp_path_factory.getbasetemp()
 
     def once(name, action):
@@ -111,7 +111,7 @@ def bare_operator(kind):
 def operator(bare_operator, once):
     """The operator, installed by Helm with default values.
 
-    In the serial round it is reinstalled for each test, because the previous one may have changed
+    In the serial phase it is reinstalled for each test, because the previous one may have changed
     it.
     """
     if PARALLEL:

@@ -1,7 +1,7 @@
-"""Creates the kind cluster, runs pytest on it in two rounds, and deletes the cluster.
+"""Creates the kind cluster, runs pytest on it in two phases, and deletes the cluster.
 
 `scripts/kind` calls this script, and the arguments go to pytest. Most tests stay in one namespace
-and mostly wait, so they run in parallel. Tests marked `alone` run one at a time before them.
+and mostly wait, so they run in parallel. Tests marked `serial` run one at a time before them.
 """
 
 import os
@@ -17,19 +17,19 @@ from kube.operator import NAMESPACE, images
 #: Keeps the cluster after the run and reuses a running one, which helps when writing tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
 IMAGES = os.environ.get("RINGKV_IMAGES") or str(TARGET / "images")
-#: The rounds in order, with their pytest options. With four tests at a time on two cores,
+#: The phases in order, with their pytest options. With four tests at a time on two cores,
 #: kube-proxy cannot keep up.
-ROUNDS = {"alone": (), "together": ("-n", "2", "--dist", "worksteal")}
-#: The round of the tests that need no cluster. `scripts/api-server` runs it.
+PHASES = {"serial": (), "parallel": ("-n", "2", "--dist", "worksteal")}
+#: The phase of the tests that need no cluster. `scripts/api-server` runs it.
 STANDALONE = "standalone"
 #: The kubeconfig of an existing cluster. KUBECONFIG is not used, because it may name any cluster.
 EXISTING_KUBECONFIG = os.environ.get("RINGKV_KUBECONFIG")
 
 
-def round_of(test):
+def phase_of(test):
     fixtures = test.fixturenames
     if "kind" in fixtures or ("api_server" in fixtures and EXISTING_KUBECONFIG):
-        return "alone" if test.get_closest_marker("alone") else "together"
+        return "serial" if test.get_closest_marker("serial") else "parallel"
     return STANDALONE
 
 
@@ -49,10 +49,10 @@ def bring_up(kind):
     kind.kubectl("delete", "pods", "-n", NAMESPACE, "--all", "--ignore-not-found", check=False)
 
 
-def run_rounds(arguments):
-    """The exit status: a round may be empty, but not all of them."""
+def run_phases(arguments):
+    """The exit status: a phase may be empty, but not all of them."""
     command = (sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", HERE)
-    statuses = [subprocess.run([*command, f"--round={name}", *options, *arguments]).returncode for name, options in ROUNDS.items()]
+    statuses = [subprocess.run([*command, f"--phase={name}", *options, *arguments]).returncode for name, options in PHASES.items()]
     empty = pytest.ExitCode.NO_TESTS_COLLECTED
     return max((abs(status) for status in statuses if status != empty), default=empty)
 
@@ -63,7 +63,7 @@ def main():
     with tempfile.TemporaryDirectory() as folder, closing(Kind(folder)) as kind:
         try:
             bring_up(kind)
-            return run_rounds(sys.argv[1:])
+            return run_phases(sys.argv[1:])
         finally:
             if not KEEP:
                 kind.delete()

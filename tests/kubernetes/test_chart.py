@@ -59,7 +59,7 @@ def test_lint(values):
 
 def test_crds_and_versions_match_the_operator():
     for path in (ROOT / "crds").glob("*.yaml"):
-        assert (CHART / "files" / path.name).read_text() == path.read_text(), "run make crds"
+        assert (CHART / "files" / path.name).read_text() == path.read_text(), "run make generate"
     chart = (CHART / "Chart.yaml").read_text()
     workspace = next(line for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version = "))
     version = workspace.split('"')[1]

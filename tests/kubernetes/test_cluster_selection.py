@@ -42,7 +42,7 @@ def test_existing_cluster_skips_only_kind_tests():
     for test in everywhere:
         needs = [pattern for pattern in NEEDS_KIND if pattern in source(test)]
         assert not (test in elsewhere and needs), f"{test} needs {needs}: mark it `kind`"
-    for file in ("test_admission.py", "test_install.py", "test_objects.py", "test_server_suite.py", "test_tables.py"):
+    for file in ("test_admission.py", "test_install.py", "test_objects.py", "test_api_server_model.py", "test_tables.py"):
         assert any(file in test for test in elsewhere), f"{file} should run on any cluster"
 
 

@@ -43,7 +43,7 @@ def test_missing_image_breaks_one_pod_until_corrected(operator, cluster, log_res
     finish(load, log_result)
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_corrected_spec_is_applied_without_quorum(kind, operator, cluster, log_result):
     rides = cluster(repair={"after": "1h"})
     load = loaded(rides)
@@ -96,7 +96,7 @@ def test_deleted_cluster_is_adopted_with_its_data(operator, cluster, log_result)
     load.verify()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_restart_of_all_kubernetes_nodes(kind, operator, cluster, log_result):
     rides = cluster().apply()
     rides.wait_ready()
@@ -151,7 +151,7 @@ def zones_of(kind):
     return {name: found["topology.kubernetes.io/zone"] for name, found in labels.items() if "topology.kubernetes.io/zone" in found}
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_kubernetes_node_failure_replaces_the_node(kind, operator, cluster, log_result):
     rides = cluster(repair={"after": "20s"})
     load = loaded(rides)
@@ -160,7 +160,7 @@ def test_kubernetes_node_failure_replaces_the_node(kind, operator, cluster, log_
     load.verify()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 @pytest.mark.part("kubernetes-operator")
 def test_node_replacement_survives_operator_crashes(kind, operator, cluster, log_result):
     rides = cluster(repair={"after": "20s"})
@@ -174,7 +174,7 @@ def test_node_replacement_survives_operator_crashes(kind, operator, cluster, log
     operator.wait_up()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_zone_outage_keeps_serving(kind, operator, cluster, log_result):
     rides = cluster(repair={"after": "20s"})
     load = loaded(rides)
@@ -202,7 +202,7 @@ def test_zone_outage_keeps_serving(kind, operator, cluster, log_result):
     operator.wait_up()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 @pytest.mark.part("kubernetes-operator")
 def test_operator_isolated_from_api_server_does_no_harm(operator, cluster, log_result):
     rides = cluster()
@@ -222,7 +222,7 @@ def test_operator_isolated_from_api_server_does_no_harm(operator, cluster, log_r
     operator.wait_up()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_concurrent_drains_evict_one_pod_at_a_time(kind, operator, cluster, log_result):
     rides = cluster()
     load = loaded(rides)

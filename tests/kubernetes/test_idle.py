@@ -33,7 +33,7 @@ def usage(pod):
     return int(fields[0]), int(fields[1])
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_idle_cluster_causes_no_writes(operator, cluster, log_result):
     rides = cluster().apply()
     rides.wait_ready()

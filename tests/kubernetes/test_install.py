@@ -23,7 +23,7 @@ def assert_serves(rides):
         dynamodb(rides.url(), access_key="RKVOTHER", secret_key="other").list_tables()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_plain_manifests_with_retained_volumes(kind, bare_operator, cluster, log_result):
     bare_operator.uninstall()
     bare_operator.apply()
@@ -43,7 +43,7 @@ def test_plain_manifests_with_retained_volumes(kind, bare_operator, cluster, log
         bare_operator.remove()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 def test_helm_install_with_deleted_volumes(kind, operator, cluster, log_result):
     rides = cluster(auth=None, storage={"size": "1Gi", "policy": "Delete"}).apply()
     seconds = rides.wait_ready()

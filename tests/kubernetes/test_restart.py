@@ -42,7 +42,7 @@ def test_resource_change_rolls_one_pod_at_a_time(operator, cluster, log_result):
     finish(load, log_result)
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 @pytest.mark.part("kubernetes-operator")
 def test_rolling_restart_survives_operator_crashes(kind, operator, cluster, log_result):
     rides = cluster(resources={"requests": {"cpu": "20m", "memory": "64Mi"}})
@@ -58,7 +58,7 @@ def test_rolling_restart_survives_operator_crashes(kind, operator, cluster, log_
     operator.wait_up()
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 @pytest.mark.part("kubernetes-operator")
 def test_operator_upgrade_restarts_no_pods(kind, operator, cluster, log_result):
     rides = cluster()

@@ -56,7 +56,7 @@ def test_cancelled_scale_out_without_failed_requests(operator, cluster, log_resu
     finish(load, log_result)
 
 
-@pytest.mark.alone
+@pytest.mark.serial
 @pytest.mark.part("kubernetes-operator")
 def test_scaling_survives_operator_crashes(operator, cluster, log_result):
     rides = cluster()

@@ -36,7 +36,7 @@ def is_waiting_for(rides, phrases):
 
 
 @pytest.mark.kind
-@pytest.mark.alone
+@pytest.mark.serial
 @pytest.mark.part("kubernetes-failures")
 def test_scale_in_waits_for_a_down_node(kind, operator, cluster, log_result):
     rides = cluster(nodes=4, repair={"after": "1h"})

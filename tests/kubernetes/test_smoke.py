@@ -14,7 +14,7 @@ from test_failures import kill_kubernetes_node
 from test_scale import TABLE, failed_requests
 from test_upgrade import ROLL_SECONDS, roll
 
-pytestmark = [pytest.mark.kind, pytest.mark.alone]
+pytestmark = [pytest.mark.kind, pytest.mark.serial]
 
 
 def upgrade_and_kill_the_operator(operator, rides):

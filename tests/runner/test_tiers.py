@@ -14,11 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 import tiers
 from steps import count_cargo
 
-#: The test directory and the pytest options of the scripts that steps call.
+#: The test directories and the pytest options of the scripts that steps call.
 SUITES = {
-    "scripts/e2e": ("tests/e2e",),
-    "scripts/api-server": ("tests/kubernetes", "--round=standalone"),
-    "scripts/kind": ("tests/kubernetes", "--round=alone", "--round=together"),
+    "scripts/e2e": ("tests/conformance", "tests/clients", "tests/e2e"),
+    "scripts/api-server": ("tests/kubernetes", "--phase=standalone"),
+    "scripts/kind": ("tests/kubernetes", "--phase=serial", "--phase=parallel"),
     "scripts/pytest": (),
 }
 
@@ -32,10 +32,11 @@ def output(*command, stderr=subprocess.PIPE):
     return done.stdout
 
 
-def python_tests(directory, *options):
+def python_tests(*arguments):
+    """Lists the tests that pytest would run, with paths relative to the repository."""
     collect = (sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider")
-    lines = output(*collect, directory, *options).splitlines()
-    return [f"{directory}/{line}" for line in lines if "::test_" in line]
+    lines = output(*collect, f"--rootdir={tiers.ROOT}", *arguments).splitlines()
+    return [line for line in lines if "::test_" in line]
 
 
 def rust_tests(*command):

@@ -34,11 +34,17 @@ FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000"}
 SIMULATION = "simulation_"
 #: An ignored Rust test that only prints measurements.
 MEASUREMENT = "transport_costs"
-#: Features that enable further test and benchmark targets, which are linted in every run.
-LINTED_FEATURES = "kv-tests/bench,kv-tests/mutants,kv-operator-sim/mutants"
+#: Features that enable further test targets, which are linted in every run.
+LINTED_FEATURES = "kv-sim/mutants,kv-operator-sim/mutants"
 
 WORKSPACE = ("--workspace",)
 BUILD_PROGRAMS = Step("Build programs", ("scripts/build", "programs", "next"))
+FORMAT_SCHEMA = Step("Schema of the formats", ("python3", "scripts/generate_schema.py", "--check"))
+RUST_DOCUMENTATION = Step(
+    "Rust documentation",
+    ("scripts/cargo", "doc", "--locked", "--no-deps", "--keep-going", *WORKSPACE),
+    {"RUSTDOCFLAGS": "-D warnings"},
+)
 
 
 def cargo_test(name, selection, *arguments, env=FIXED_CASES, **options):
@@ -73,6 +79,7 @@ def check(crate=None):
     selection = ("--package", crate) if crate else WORKSPACE
     return [
         setup(),
+        FORMAT_SCHEMA,
         *rust_lints(selection),
         build_rust_tests(selection),
         cargo_test("Rust tests", selection),
@@ -84,7 +91,9 @@ def test():
     return [
         Step("Kubernetes settings", ("scripts/kind", "check")),
         setup("python", "faults", "java"),
+        FORMAT_SCHEMA,
         *rust_lints(WORKSPACE),
+        RUST_DOCUMENTATION,
         Step("Other lints", ("scripts/lint",)),
         Step("Advisories", ("scripts/advisories",)),
         Step(tools, ("scripts/kind", "prepare"), background=True),
@@ -110,7 +119,7 @@ def test():
 
 
 #: Optimized, because these steps run the node simulator for many minutes.
-NODE_SIMULATOR = ("--release", "--package", "kv-tests", "--features", "mutants")
+NODE_SIMULATOR = ("--release", "--package", "kv-sim", "--features", "mutants")
 OPERATOR_MUTANTS = ("--features", "kv-operator-sim/mutants", "--test", "operator_mutants")
 
 

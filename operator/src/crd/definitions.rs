@@ -116,7 +116,7 @@ mod tests {
             let file = std::fs::read_to_string(&path).unwrap_or_default();
             assert!(
                 file == definition.yaml().expect("definition serializes"),
-                "{path} is out of date; run `cargo run -p kv-operator -- crds --write crds`"
+                "{path} is out of date; run `make generate`"
             );
         }
     }

@@ -6,8 +6,6 @@
 
 mod losses;
 mod manual_changes;
-#[path = "../model/mod.rs"]
-mod model;
 mod restarts;
 mod scale;
 mod status;
@@ -18,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use kv_fake_dataplane::Model;
 use kv_operator::admin_client::{self, Call, DataPlane, ObserveNodes, Targets};
 use kv_operator::crd::condition::{ConditionType, Reason, find, holds};
 use kv_operator::crd::{
@@ -37,7 +36,6 @@ use kv_proto::admin::{
     GetIdentityResponse, GetNodeStatusResponse,
 };
 use kv_ring::NodeId;
-use model::Model;
 use proptest::prelude::*;
 
 #[derive(Debug, thiserror::Error)]

@@ -26,6 +26,11 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use report::Report;
 
+/// kv-node uses the same allocator, so the constant handler differs from it only in the work per
+/// request.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 #[derive(Debug, Parser)]
 #[command(name = "bench", about)]
 struct Cli {

@@ -15,7 +15,7 @@ from harness.wait import eventually
 
 def jar_directory():
     """Returns the directory of its JAR files, which Maven downloads on first use."""
-    result = subprocess.run([REPOSITORY / "scripts" / "rivals", "dynamodb-local"], capture_output=True, text=True, timeout=600, check=False)
+    result = subprocess.run([REPOSITORY / "scripts" / "baselines", "dynamodb-local"], capture_output=True, text=True, timeout=600, check=False)
     assert result.returncode == 0, f"cannot download DynamoDB Local: {result.stderr}"
     return result.stdout.strip()
 

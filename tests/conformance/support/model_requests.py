@@ -9,7 +9,7 @@ import copy
 import dataclasses
 import re
 
-from api.inputs import HANDWRITTEN, model
+from generate_inputs import HANDWRITTEN, model
 
 #: Attribute values are not expanded, because the data model has its own tests.
 OPAQUE = "AttributeValue"

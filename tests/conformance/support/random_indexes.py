@@ -1,7 +1,7 @@
 """Random writes, queries and scans, valid or nearly so, on a table with every kind of index."""
 
-from api.limits import index, table
-from api.random_requests import ATTRIBUTES, COMPARISONS, PATHS, Requests
+from support.limits import index, table
+from support.random_requests import ATTRIBUTES, COMPARISONS, PATHS, Requests
 
 ALL = {"ProjectionType": "ALL"}
 

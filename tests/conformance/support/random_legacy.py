@@ -3,8 +3,8 @@
 These are `Expected`, `AttributeUpdates`, `KeyConditions`, the filters and `AttributesToGet`.
 """
 
-from api.cases import TABLE
-from api.random_requests import ATTRIBUTES, HASHES, Requests
+from support.cases import TABLE
+from support.random_requests import ATTRIBUTES, HASHES, Requests
 
 #: The number of values that each operator takes, and their allowed types (None means any).
 OPERATORS = {

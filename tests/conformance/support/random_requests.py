@@ -8,7 +8,7 @@ shortest form, updates of a new item that set nothing, overlapping paths, `ADD` 
 
 import random
 
-from api.cases import TABLE
+from support.cases import TABLE
 
 HASHES = ["a", "b", "c"]
 ATTRIBUTES = ["n", "s", "l", "m", "ss", "ns", "flag", "none"]
@@ -26,7 +26,7 @@ class Requests:
         self.names, self.values = {}, {}
         #: The paths that conditions may use.
         self.paths = PATHS
-        #: How the items of the last read are ordered. See `api.answers.full_response`.
+        #: How the items of the last read are ordered. See `support.responses.full_response`.
         self.order_by = ...
 
     def chance(self, percent):

@@ -1,10 +1,10 @@
-"""Random PartiQL statements for the table of `api.random_indexes`.
+"""Random PartiQL statements for the table of `support.random_indexes`.
 
 They use literals and parameters, and run alone, in batches and in transactions.
 """
 
-from api.random_indexes import KEYS, TABLE, TYPES, Indexed, filter_paths, projected
-from api.random_requests import COMPARISONS, PATHS
+from support.random_indexes import KEYS, TABLE, TYPES, Indexed, filter_paths, projected
+from support.random_requests import COMPARISONS, PATHS
 
 NAME = TABLE["TableName"]
 

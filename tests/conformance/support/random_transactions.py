@@ -1,7 +1,7 @@
 """Random transactions, batches and single writes, on one table for each stream view type."""
 
-from api.limits import table
-from api.random_requests import HASHES, Requests
+from support.limits import table
+from support.random_requests import HASHES, Requests
 
 VIEWS = "KEYS_ONLY NEW_IMAGE OLD_IMAGE NEW_AND_OLD_IMAGES".split()
 TABLES = [

@@ -4,7 +4,7 @@ import itertools
 import json
 import re
 
-from api.local import normalized_error
+from support.dynamodb_local import normalized_error
 from harness.client import ApiError
 
 #: No paginated read in the tests has more pages than this.

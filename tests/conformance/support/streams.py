@@ -1,6 +1,6 @@
 """Reads the records of a table's stream page by page, and groups them by item."""
 
-from api.answers import sort_sets, to_json
+from support.responses import sort_sets, to_json
 from harness.client import RawClient
 
 #: Fields that depend on the server's identifiers or clock, and are therefore not compared.

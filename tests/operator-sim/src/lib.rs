@@ -21,11 +21,3 @@ pub mod api;
 pub mod clock;
 pub mod sim;
 pub mod suite;
-
-#[path = "../../tests/model/mod.rs"]
-#[allow(
-    dead_code,
-    clippy::all,
-    reason = "shared with the operator's tests, which use all of it"
-)]
-mod dataplane;

@@ -1,5 +1,5 @@
 //! Runs the conformance suite against the model of the API server.
-//! `tests/kubernetes/test_server_suite.py` runs it against a real one.
+//! `tests/kubernetes/test_api_server_model.py` runs it against a real one.
 
 use std::sync::Arc;
 

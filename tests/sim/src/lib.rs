@@ -51,6 +51,10 @@ use std::panic::{UnwindSafe, catch_unwind};
 pub use counts::Counts;
 pub use world::World;
 
+/// With the system's allocator, the simulator spends a fifth of its time allocating.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// The length of a run, in simulated µs.
 pub const RUN_US: u64 = 60_000_000;
 

@@ -5,9 +5,7 @@
 //! with each mutant.
 
 use kv_core::mutants::{Mutant, activate};
-use kv_tests::sim::{
-    Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-};
+use kv_sim::{Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth};
 use rayon::prelude::*;
 
 /// Returns the number of seeds within which the mutant must be caught. Bugs that need a move, a

@@ -6,7 +6,7 @@
 //! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
 //! the prefix `simulation_`.
 
-use kv_tests::sim::{
+use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
     run_with_lying_gossip, run_with_scale_out,
 };

@@ -10,7 +10,7 @@ use serde_json::Value;
 /// Returns the workspace root. It is read at run time, because clones can share compiled tests.
 fn root() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("the test runs under Cargo"))
-        .join("..")
+        .join("../..")
 }
 
 /// Runs Cargo in the workspace and returns its standard output.
@@ -111,7 +111,7 @@ fn crates_have_no_forbidden_dependencies() {
                 "kube",
             ],
         ),
-        ("kv-node", &["kube", "kv-operator", "kv-tests"]),
+        ("kv-node", &["kube", "kv-operator", "kv-sim"]),
         (
             "kv-operator",
             &[
@@ -188,7 +188,8 @@ fn mutants_are_not_in_default_builds() {
             .any(|line| line.contains("\"mutants\"") || line.contains("kv-core/mutants"));
         assert!(!enabled, "{manifest} enables the mutants");
     }
-    assert_eq!(kv_core::mutants::COMPILED_IN, cfg!(feature = "mutants"));
+    // A constant assertion would fail the Clippy run, which enables the mutants.
+    assert!(!std::hint::black_box(kv_core::mutants::COMPILED_IN));
 }
 
 #[test]
@@ -223,7 +224,12 @@ fn shipped_programs_have_no_test_only_features() {
 
 #[test]
 fn the_next_version_is_not_in_default_builds() {
-    for manifest in ["node/Cargo.toml", "operator/Cargo.toml", "tests/Cargo.toml"] {
+    for manifest in [
+        "node/Cargo.toml",
+        "operator/Cargo.toml",
+        "tests/sim/Cargo.toml",
+        "tests/bench/Cargo.toml",
+    ] {
         let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
         let enabled = text.lines().any(|line| {
             line.starts_with("default") || line.contains("\"next\"") && line.contains("kv-")
@@ -238,6 +244,8 @@ fn documents_name_files_that_exist() {
     let documents = [
         "README.md",
         "docs/testing.md",
+        "docs/reference/formats.md",
+        "tests/README.md",
         "node/DESIGN.md",
         "operator/DESIGN.md",
         "node/ring/DESIGN.md",

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use kv_tests::ideal_balance::loads;
+use kv_bench::ideal_balance::loads;
 use serde_json::Value;
 use tokio::time::sleep;
 

@@ -67,13 +67,13 @@ async fn compare(
         puts
     };
     let rpc = if read { Rpc::Range } else { Rpc::Put };
-    let (mut mine, mut rival) = (Vec::new(), Vec::new());
+    let (mut mine, mut baseline) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         let connections = http(setup, ours, &requests).await?;
         mine.push(drive(connections, KEYS, &ours.pids, setup.time()).await?);
         if !theirs.addresses.is_empty() {
             let connections = grpc(setup, theirs, rpc, &pairs).await?;
-            rival.push(drive(connections, KEYS, &theirs.pids, setup.time()).await?);
+            baseline.push(drive(connections, KEYS, &theirs.pids, setup.time()).await?);
         }
     }
     let what = format!(
@@ -87,10 +87,10 @@ async fn compare(
     report.heading(&what);
     let mine = median(mine);
     report.side("ringkv", &mine);
-    if rival.is_empty() {
+    if baseline.is_empty() {
         report.note("skipping etcd; pass --etcd to compare with it");
     } else {
-        evaluate(report, &what, &mine, &median(rival));
+        evaluate(report, &what, &mine, &median(baseline));
     }
     Ok(())
 }

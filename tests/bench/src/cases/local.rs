@@ -8,8 +8,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use kv_bench::ideal_balance::Zones;
 use kv_proto::client::ClientTls;
-use kv_tests::ideal_balance::Zones;
 use serde_json::Value;
 
 use crate::Setup;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use kv_tests::ideal_balance::to_copy;
+use kv_bench::ideal_balance::to_copy;
 use tokio::time::sleep;
 
 use super::foreground::{Foreground, LOAD_PERCENT};

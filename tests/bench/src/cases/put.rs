@@ -18,15 +18,15 @@ const TARGET: f64 = 5.0;
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (node, address) = dev(setup).await?;
     create_table(address, TABLE).await?;
-    let rival = dynamodb_local(setup).await?;
-    if let Some((_, address)) = &rival {
+    let baseline = dynamodb_local(setup).await?;
+    if let Some((_, address)) = &baseline {
         create_table(*address, TABLE).await?;
     }
     let puts = Requests::puts(KEYS, BYTES);
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         ours.push(measure(setup, address, node.pid(), &puts).await?);
-        if let Some((server, address)) = &rival {
+        if let Some((server, address)) = &baseline {
             theirs.push(measure(setup, *address, server.pid(), &puts).await?);
         }
     }

@@ -24,15 +24,15 @@ const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"p","AttributeT
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (node, address) = dev(setup).await?;
     prepare(setup, address).await?;
-    let rival = dynamodb_local(setup).await?;
-    if let Some((_, address)) = &rival {
+    let baseline = dynamodb_local(setup).await?;
+    if let Some((_, address)) = &baseline {
         prepare(setup, *address).await?;
     }
     let queries = queries();
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         ours.push(measure(setup, address, node.pid(), &queries).await?);
-        if let Some((server, address)) = &rival {
+        if let Some((server, address)) = &baseline {
             theirs.push(measure(setup, *address, server.pid(), &queries).await?);
         }
     }

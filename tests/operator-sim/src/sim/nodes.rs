@@ -1,4 +1,4 @@
-//! The nodes' admin API as an operator sees it: the model from `tests/model`, with lost calls.
+//! The nodes' admin API as an operator sees it: the model from `tests/fake-dataplane`, with lost calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::state::{Shared, State};
 use crate::clock;
-use crate::dataplane::Model;
+use kv_fake_dataplane::Model;
 
 /// One operator's client of the nodes.
 pub struct Nodes {

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::counts::Counts;
 use super::trace::Trace;
 use crate::api::{Key, Server, kinds};
-use crate::dataplane::Model;
+use kv_fake_dataplane::Model;
 
 /// The namespace of all objects.
 pub const NAMESPACE: &str = "there";

@@ -332,7 +332,7 @@ pub fn tick_nodes(shared: &Shared) {
     let late = { state.processes.iter() }.filter(|(_, process)| process.ready_at > now);
     state.model.behind = late.map(|(&id, _)| id).collect();
     state.model.tick(&up);
-    let is_short = |(part, before): (&crate::dataplane::Partition, usize)| {
+    let is_short = |(part, before): (&kv_fake_dataplane::Partition, usize)| {
         part.members.len() < before.min(replicas)
     };
     if state.model.parts.iter().zip(before).any(is_short) {

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::Parser;
-use kv_tests::sim::{
+use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
     run_with_lying_gossip, run_with_scale_out,
 };

@@ -11,7 +11,7 @@ use kv_core::store::memory::MemoryStore;
 use kv_core::store::{KeyRange, Keyspace, Reader};
 
 use super::Result;
-use crate::sim::schedule::FAULTS_END_US;
+use crate::schedule::FAULTS_END_US;
 
 /// The time allowed for the deletion, in µs: twice the truncation interval, plus a margin for clock
 /// drift.

@@ -14,7 +14,7 @@ use kv_model::value::AttributeValue;
 use prost::Message as _;
 
 use super::Result;
-use crate::sim::workload::EXPIRY;
+use crate::workload::EXPIRY;
 
 /// The `cause` of a change that TTL made.
 const EXPIRED: u32 = 1;

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use super::RECOVERY_US;
 use super::World;
-use crate::sim::invariants::change_log::ChangeLogs;
-use crate::sim::invariants::coverage;
-use crate::sim::invariants::indexes::Indexes;
-use crate::sim::invariants::no_leftovers;
-use crate::sim::invariants::quorum_kept;
-use crate::sim::invariants::tombstones;
-use crate::sim::ledger::LEDGER;
-use crate::sim::linearizability;
-use crate::sim::linearizability::Verdict;
-use crate::sim::schedule::FAULTS_END_US;
-use crate::sim::workload::ACCOUNT;
-use crate::sim::workload::TABLE;
+use crate::invariants::change_log::ChangeLogs;
+use crate::invariants::coverage;
+use crate::invariants::indexes::Indexes;
+use crate::invariants::no_leftovers;
+use crate::invariants::quorum_kept;
+use crate::invariants::tombstones;
+use crate::ledger::LEDGER;
+use crate::linearizability;
+use crate::linearizability::Verdict;
+use crate::schedule::FAULTS_END_US;
+use crate::workload::ACCOUNT;
+use crate::workload::TABLE;
 use kv_core::ids::GroupId;
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Returns all reactors, each with its node's storage engine.
-    pub(in crate::sim) fn reactors(&self) -> Vec<(&Reactor, &MemoryStore)> {
+    pub(crate) fn reactors(&self) -> Vec<(&Reactor, &MemoryStore)> {
         let reactors = self.nodes.iter().flat_map(|node| {
             let slots = node.slots.iter();
             slots.map(|slot| (&slot.reactor, &node.disk.store))

@@ -3,7 +3,7 @@
 use super::LocalEvent;
 use super::World;
 use super::describe::describe_frame;
-use crate::sim::node::REACTORS;
+use crate::node::REACTORS;
 use bytes::Bytes;
 use kv_core::ids::GroupId;
 use kv_core::ids::NodeId;

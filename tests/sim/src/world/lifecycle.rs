@@ -4,18 +4,18 @@ use super::LocalEvent;
 use super::MILLISECOND;
 use super::World;
 use super::describe::describe_input;
-use crate::sim::disk::RETRY_US;
-use crate::sim::invariants::ReactorContext;
-use crate::sim::node::Process;
-use crate::sim::node::REACTORS;
-use crate::sim::node::StartError;
+use crate::disk::RETRY_US;
+use crate::invariants::ReactorContext;
+use crate::node::Process;
+use crate::node::REACTORS;
+use crate::node::StartError;
 use kv_core::reactor::Input;
 use kv_core::reactor::Output;
 use kv_core::reactor::RecoverError;
 use kv_core::store::Error;
 
 impl World {
-    pub(in crate::sim) fn start(&mut self, id: u64) {
+    pub(crate) fn start(&mut self, id: u64) {
         let (seeds, at) = (self.ids(), self.at_us);
         if self.node(id).process != Process::Off {
             return;
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    pub(in crate::sim) fn crash(&mut self, id: u64) {
+    pub(crate) fn crash(&mut self, id: u64) {
         if !matches!(self.node(id).process, Process::Running | Process::Suspended) {
             return;
         }
@@ -96,13 +96,13 @@ impl World {
     }
 
     /// Removes a node and its data permanently.
-    pub(in crate::sim) fn lose_disk(&mut self, id: u64) {
+    pub(crate) fn lose_disk(&mut self, id: u64) {
         self.crash(id);
         self.node(id).process = Process::Gone;
     }
 
     /// Stops a node after a storage error. If the engine is corrupt, the node never restarts.
-    pub(in crate::sim) fn stop_on_error(&mut self, id: u64, error: &Error) {
+    pub(crate) fn stop_on_error(&mut self, id: u64, error: &Error) {
         match error {
             Error::Corrupt { .. } if self.node(id).disk.is_corrupt => {
                 self.lose_disk(id);
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    pub(in crate::sim) fn wake(&mut self, node: u64, reactor: u32, after_us: u64) {
+    pub(crate) fn wake(&mut self, node: u64, reactor: u32, after_us: u64) {
         let after_us = after_us + self.node(node).cpu_wait_us;
         let at = self.at_us + after_us;
         let slot = &mut self.node(node).slots[reactor as usize];
@@ -126,7 +126,7 @@ impl World {
 
     /// Queues an input for a reactor. The reactor steps shortly afterwards, with all inputs that
     /// have arrived by then.
-    pub(in crate::sim) fn deliver(&mut self, node: u64, reactor: u32, input: Input) {
+    pub(crate) fn deliver(&mut self, node: u64, reactor: u32, input: Input) {
         self.node(node).slots[reactor as usize].inbox.push(input);
         let most = if self.random.chance(10) {
             3 * MILLISECOND

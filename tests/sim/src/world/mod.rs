@@ -23,29 +23,29 @@ use super::Outcome;
 use super::RUN_US;
 use super::schedule::Plan;
 use super::schedule::plan;
-use crate::sim::backfill;
-use crate::sim::clock::Clock;
-use crate::sim::counts::Counts;
-use crate::sim::disk::RETRY_US;
-use crate::sim::growth;
-use crate::sim::invariants::Invariants;
-use crate::sim::invariants::restart_locks::RestartLock;
-use crate::sim::ledger::Ledger;
-use crate::sim::network::Network;
-use crate::sim::node::Node;
-use crate::sim::node::Process;
-use crate::sim::operator::BEGINS_US;
-use crate::sim::operator::Operator;
-use crate::sim::random::Random;
-use crate::sim::restart_locks::Restarts;
-use crate::sim::scale_out;
-use crate::sim::schedule::Fault;
-use crate::sim::schedule::OperatorRequest;
-use crate::sim::schedule::Scenario;
-use crate::sim::topology::DownNodes;
-use crate::sim::trace::Trace;
-use crate::sim::workload::PARTITIONS;
-use crate::sim::workload::Workload;
+use crate::backfill;
+use crate::clock::Clock;
+use crate::counts::Counts;
+use crate::disk::RETRY_US;
+use crate::growth;
+use crate::invariants::Invariants;
+use crate::invariants::restart_locks::RestartLock;
+use crate::ledger::Ledger;
+use crate::network::Network;
+use crate::node::Node;
+use crate::node::Process;
+use crate::operator::BEGINS_US;
+use crate::operator::Operator;
+use crate::random::Random;
+use crate::restart_locks::Restarts;
+use crate::scale_out;
+use crate::schedule::Fault;
+use crate::schedule::OperatorRequest;
+use crate::schedule::Scenario;
+use crate::topology::DownNodes;
+use crate::trace::Trace;
+use crate::workload::PARTITIONS;
+use crate::workload::Workload;
 use bytes::Bytes;
 use event_queue::EventQueue;
 use kv_core::api::Operation;
@@ -420,7 +420,7 @@ impl World {
         }
     }
 
-    pub(in crate::sim) fn check(&mut self, result: super::invariants::Result) {
+    pub(crate) fn check(&mut self, result: super::invariants::Result) {
         if let Err(why) = result {
             self.fail(why);
         }

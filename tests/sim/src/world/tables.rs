@@ -3,13 +3,13 @@
 use super::Event;
 use super::MILLISECOND;
 use super::World;
-use crate::sim::bootstrap;
-use crate::sim::ledger::LEDGER;
-use crate::sim::workload::ACCOUNT;
-use crate::sim::workload::CHURN;
-use crate::sim::workload::PARTITIONS;
-use crate::sim::workload::TABLE;
-use crate::sim::workload::caller;
+use crate::bootstrap;
+use crate::ledger::LEDGER;
+use crate::workload::ACCOUNT;
+use crate::workload::CHURN;
+use crate::workload::PARTITIONS;
+use crate::workload::TABLE;
+use crate::workload::caller;
 use kv_core::meta::View;
 use kv_core::meta::wire::Change;
 use kv_core::reactor::Input;
@@ -66,7 +66,7 @@ impl World {
     }
 
     /// Writes to a table whose items are not checked.
-    pub(in crate::sim) fn churn_write(&mut self, node: u64, view: &View, table: &str) {
+    pub(crate) fn churn_write(&mut self, node: u64, view: &View, table: &str) {
         let Some(table) = view.state.table_named(ACCOUNT, table) else {
             return;
         };

@@ -1,0 +1,6 @@
+//! The calculations of the benchmarks. They are apart from the program in `main.rs`, so that their
+//! unit tests do not link a node.
+//!
+//! - [`ideal_balance`]: the best possible balance, as a baseline.
+
+pub mod ideal_balance;
