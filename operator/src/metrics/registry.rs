@@ -1,7 +1,6 @@
 //! The operator's metrics and their Prometheus text encoding.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -28,8 +27,6 @@ pub struct Metrics(Arc<Inner>);
 struct Inner {
     registry: Registry,
     reconciles: Family<Vec<(&'static str, &'static str)>, Counter>,
-    /// Not exported. Panics also count as failed reconciles.
-    panics: AtomicU64,
     seconds: Histogram,
     queue: Queue,
     queue_depth: Gauge,
@@ -126,7 +123,6 @@ impl Default for Metrics {
         Self(Arc::new(Inner {
             registry,
             reconciles,
-            panics: AtomicU64::new(0),
             seconds,
             queue: Queue::default(),
             queue_depth,
@@ -161,18 +157,6 @@ impl Metrics {
         let labels: Labels<1> = [("outcome", outcome)];
         self.0.reconciles.get_or_create(&labels.to_vec()).inc();
         self.0.seconds.observe(took.as_secs_f64());
-    }
-
-    /// Records a reconcile that panicked, as a failed one.
-    pub fn panicked(&self, took: Duration) {
-        self.0.panics.fetch_add(1, Ordering::Relaxed);
-        self.reconciled("failed", took);
-    }
-
-    /// Returns the number of reconciles that panicked, for tests.
-    #[must_use]
-    pub fn panics(&self) -> u64 {
-        self.0.panics.load(Ordering::Relaxed)
     }
 
     /// Counts a request to the API server.

@@ -111,7 +111,7 @@ async fn reconcile<D: DataPlane>(
     let future = AssertUnwindSafe(reconciler.reconcile(&context, &object));
     let Ok(result) = future.catch_unwind().await else {
         *reconciler = new_reconciler();
-        metrics.panicked(start.elapsed());
+        metrics.reconciled("failed", start.elapsed());
         return Err(Error::Panicked);
     };
     context.connections.note(key, reconciler.certificates());

@@ -5,11 +5,13 @@
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.
 //! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
+//! - `panics`: detects the panics that the operator catches.
 //! - `state`, `counts` and `trace`: the shared state, coverage counters and the event trace.
 
 mod counts;
 mod interceptor;
 mod nodes;
+mod panics;
 mod run;
 mod scenario;
 mod state;
@@ -52,6 +54,7 @@ pub fn run(options: Options) -> Outcome {
         .expect("a runtime");
     // `kube` uses `fastrand` for the jitter with which it restarts watches.
     fastrand::seed(options.seed);
+    panics::watch();
     runtime.block_on(async {
         crate::clock::start();
         let shared = state::Shared::new(options.seed, options.with_text);

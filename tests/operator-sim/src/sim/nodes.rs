@@ -1,4 +1,4 @@
-//! The nodes' admin API as an operator sees it: the model from `tests/fake-dataplane`, with lost calls.
+//! The nodes' admin API as an operator sees it: a [`Model`] with lost calls.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

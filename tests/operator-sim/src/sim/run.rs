@@ -15,7 +15,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::world;
+use super::{panics, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -35,8 +35,6 @@ pub struct Run {
     pub shared: Shared,
     /// The operators that take part in leader election.
     operators: Vec<(u32, JoinHandle<()>)>,
-    /// The metrics that all operators share.
-    metrics: Metrics,
     /// An operator that ignores the lease, to simulate two leaders.
     rogue: Option<(u32, JoinHandle<()>)>,
     rogue_ends: Instant,
@@ -64,7 +62,6 @@ impl Run {
         Self {
             shared,
             operators: Vec::new(),
-            metrics: Metrics::default(),
             rogue: None,
             rogue_ends: now,
             next_operator_id: 1,
@@ -102,7 +99,7 @@ impl Run {
             }),
             now: clock::now,
         };
-        let metrics = self.metrics.clone();
+        let metrics = Metrics::default();
         let task = tokio::spawn(async move {
             let readiness = Readiness::default();
             if has_lease {
@@ -151,8 +148,8 @@ impl Run {
 
     /// Restarts operators so that two are always running.
     async fn keep_operators(&mut self) {
-        if self.metrics.panics() > 0 {
-            self.shared.get().fail("a reconcile panicked".to_owned());
+        if panics::has_panicked() {
+            self.shared.get().fail("the operator panicked".to_owned());
         }
         for at in (0..self.operators.len()).rev() {
             if self.operators[at].1.is_finished() {
