@@ -1,8 +1,8 @@
 """Sends the same requests to `kv-node dev` and DynamoDB Local, and compares the responses.
 
-`differences/responses.json` lists the known differences, each with a rule, a request, both responses and
-a source. The test fails for an unlisted difference and for an obsolete entry. Random requests avoid
-the cases in `differences/random_requests.json`.
+`differences/responses.json` lists the known differences, each with a rule, a request, both
+responses and a source. The test fails for an unlisted difference and for an obsolete entry. Random
+requests avoid the cases in `differences/random_requests.json`.
 """
 
 import itertools

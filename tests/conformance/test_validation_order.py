@@ -1,8 +1,8 @@
-"""A request with two errors gets the message of the one that is first in `support.error_pairs.ORDER`.
+"""A request with two errors gets the message of the first one in `support.error_pairs.ORDER`.
 
 DynamoDB Local uses a different order in places: it looks up the table first, and validates shapes
-itself. `differences/validation_order.json` lists the stages that it reverses, each with a rule, a request
-and a source. The test fails for an unlisted difference and for an obsolete entry.
+itself. `differences/validation_order.json` lists the stages that it reverses, each with a rule, a
+request and a source. The test fails for an unlisted difference and for an obsolete entry.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""The real API server behaves like the model that the operator's simulation uses (tests/operator-sim)."""
+"""The real API server behaves like its model in tests/operator-sim."""
 
 from kube.kind import TARGET, run
 

@@ -98,7 +98,7 @@ class Execution:
         self.seconds = time.monotonic() - self.started
 
     def finish(self):
-        """Waits for the step, shows any output that was held back, and returns whether it passed."""
+        """Waits for the step, shows any buffered output, and returns whether it passed."""
         self.waiter.join()
         # A process that the step has left behind may keep the pipe open.
         self.reader.join(10)
@@ -123,7 +123,7 @@ class Execution:
 
 
 def stop(executions):
-    """Interrupts steps as Ctrl-C would, and kills them if they do not exit or on a second Ctrl-C."""
+    """Interrupts steps as Ctrl-C would, and kills them after a timeout or a second Ctrl-C."""
     deadline = time.monotonic() + CLEANUP_SECONDS
     try:
         for execution in executions:

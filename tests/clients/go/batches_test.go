@@ -30,7 +30,7 @@ func TestBatchesReadWhatBatchesWrote(t *testing.T) {
 			left = must(client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: left}))(t).UnprocessedItems
 		}
 	}
-	// An answer has at most 16 MiB: what does not fit is asked for again.
+	// A response has at most 16 MiB, so the remaining keys are requested again.
 	var wanted []Item
 	for r := range count {
 		wanted = append(wanted, key("a", r))
@@ -65,12 +65,12 @@ func TestBatchesThatCantBeAreRefused(t *testing.T) {
 		_, err := client.BatchWriteItem(ctx, &dynamodb.BatchWriteItemInput{RequestItems: map[string][]types.WriteRequest{*name: requests}})
 		return err
 	}
-	refused(t, write(writes(key("a", 1), key("a", 1))...), "ValidationException", "Provided list of item keys contains duplicates")
+	rejected(t, write(writes(key("a", 1), key("a", 1))...), "ValidationException", "Provided list of item keys contains duplicates")
 	var many []Item
 	for r := range 26 {
 		many = append(many, key("a", r))
 	}
-	refused(t, write(writes(many...)...), "ValidationException", "length less than or equal to 25")
+	rejected(t, write(writes(many...)...), "ValidationException", "length less than or equal to 25")
 	var wanted []Item
 	for r := range 101 {
 		wanted = append(wanted, key(fmt.Sprint(r), r))
@@ -79,8 +79,8 @@ func TestBatchesThatCantBeAreRefused(t *testing.T) {
 		_, err := client.BatchGetItem(ctx, &dynamodb.BatchGetItemInput{RequestItems: map[string]types.KeysAndAttributes{*name: {Keys: keys}}})
 		return err
 	}
-	refused(t, read(wanted...), "ValidationException", "length less than or equal to 100")
-	refused(t, read(key("a", 1), key("a", 1)), "ValidationException", "Provided list of item keys contains duplicates")
+	rejected(t, read(wanted...), "ValidationException", "length less than or equal to 100")
+	rejected(t, read(key("a", 1), key("a", 1)), "ValidationException", "Provided list of item keys contains duplicates")
 	_, err := client.BatchGetItem(ctx, &dynamodb.BatchGetItemInput{RequestItems: map[string]types.KeysAndAttributes{"no-such-table": {Keys: []Item{key("a", 1)}}}})
 	as[*types.ResourceNotFoundException](t, err)
 }

@@ -1,4 +1,4 @@
-// Package clients drives the node at DYNAMODB_ENDPOINT with the AWS SDK for Go v2, as programs do that were written for DynamoDB.
+// Package clients tests the node at DYNAMODB_ENDPOINT with the AWS SDK for Go v2.
 package clients
 
 import (
@@ -33,9 +33,10 @@ var (
 	streams *dynamodbstreams.Client
 )
 
-// onlyLostConnections lets a test see every answer but those that the client loses itself: it closes its request's body as soon as an answer begins,
-// net/http may look for that body's end only afterwards, takes what it hears for a failure, and closes the connection below a long answer. The
-// default retryer repeats that too (issue 2737 of aws-sdk-go-v2).
+// onlyLostConnections retries only the responses that the client loses itself, so that tests see
+// all others. The SDK closes a request's body as soon as the response begins. If net/http reads to
+// the end of that body only afterwards, it sees an error and closes the connection in the middle of
+// a long response. The default retryer also retries this (aws-sdk-go-v2 issue 2737).
 func onlyLostConnections(o *retry.StandardOptions) {
 	o.Retryables = []retry.IsErrorRetryable{retry.IsErrorRetryableFunc(func(err error) aws.Ternary { return aws.BoolTernary(errors.Is(err, net.ErrClosed)) })}
 }
@@ -56,7 +57,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// must takes what a call answers and fails the test if that is an error: must(client.GetItem(…))(t).
+// must returns a call's result, or fails the test on an error: must(client.GetItem(…))(t).
 func must[T any](value T, err error) func(*testing.T) T {
 	return func(t *testing.T) T {
 		t.Helper()
@@ -67,8 +68,8 @@ func must[T any](value T, err error) func(*testing.T) T {
 	}
 }
 
-// refused fails the test unless a call ended with the service's error of this code and a message that contains this text.
-func refused(t *testing.T, err error, code, message string) {
+// rejected fails the test unless the error has this code and its message contains this text.
+func rejected(t *testing.T, err error, code, message string) {
 	t.Helper()
 	var answer smithy.APIError
 	if !errors.As(err, &answer) {
@@ -79,7 +80,7 @@ func refused(t *testing.T, err error, code, message string) {
 	}
 }
 
-// as answers the error of one type in a chain; the test fails without one.
+// as returns the error of the given type in a chain, and fails the test if there is none.
 func as[T error](t *testing.T, err error) T {
 	t.Helper()
 	var found T
@@ -104,10 +105,10 @@ func show(value any) string {
 	return string(text)
 }
 
-// eventually waits until look answers true.
-func eventually(t *testing.T, what string, look func() bool) {
+// eventually polls until the condition holds.
+func eventually(t *testing.T, what string, poll func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !look(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(patience); !poll(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%s: not within %v", what, patience)
 		}
@@ -121,7 +122,7 @@ func attribute(name string, kind types.ScalarAttributeType) types.AttributeDefin
 	return types.AttributeDefinition{AttributeName: &name, AttributeType: kind}
 }
 
-// keys is the schema of a hash key, and of a range key if there is a second name.
+// keys returns a key schema with a hash key, and with a range key if there is a second name.
 func keys(names ...string) []types.KeySchemaElement {
 	schema := []types.KeySchemaElement{{AttributeName: &names[0], KeyType: types.KeyTypeHash}}
 	if len(names) > 1 {
@@ -130,7 +131,8 @@ func keys(names ...string) []types.KeySchemaElement {
 	return schema
 }
 
-// table makes one that is named after the test, with the string key p and the numeric range key r, and waits for it.
+// table creates a table that is named after the test, with the string key p and the numeric range
+// key r, and waits until it is active.
 func table(t *testing.T, change ...func(*dynamodb.CreateTableInput)) *string {
 	t.Helper()
 	name := aws.String(strings.NewReplacer("/", "-", " ", "-").Replace(t.Name()))
@@ -158,7 +160,7 @@ func exists(t *testing.T, name *string) *types.TableDescription {
 
 func key(p string, r int) Item { return Item{"p": str(p), "r": num(fmt.Sprint(r))} }
 
-// with is a key with further attributes.
+// with returns a key with additional attributes.
 func with(key Item, more Item) Item {
 	item := Item{}
 	for _, part := range []Item{key, more} {

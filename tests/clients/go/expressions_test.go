@@ -10,7 +10,7 @@ import (
 
 func number(digits string) expression.ValueBuilder { return expression.Value(num(digits)) }
 
-// Each condition is asked of one item, as a filter and as the condition of a delete that fails.
+// Each condition is evaluated on one item, as a filter and as the condition of a failing delete.
 func TestConditionsOfTheBuilder(t *testing.T) {
 	t.Parallel()
 	name, k := table(t), key("a", 1)
@@ -126,7 +126,8 @@ func TestUpdatesOfTheBuilder(t *testing.T) {
 	_, err := client.UpdateItem(ctx, input)
 	as[*types.ConditionalCheckFailedException](t, err)
 
-	// Elements of lists: beyond the end appends, several go at once, and the last value of a set takes the set along.
+	// Setting an element past the end of a list appends it, several elements can be removed at
+	// once, and deleting the last member of a set removes the set.
 	update = expression.Set(expression.Name("list[20]"), expression.Value("z")).Remove(expression.Name("list[0]")).Remove(expression.Name("list[2]")).
 		Delete(expression.Name("set"), expression.Value(&types.AttributeValueMemberNS{Value: []string{"1", "2", "3", "4"}}))
 	built = must(expression.NewBuilder().WithUpdate(update).Build())(t)

@@ -45,7 +45,7 @@ func TestAFailedConditionReturnsTheItem(t *testing.T) {
 		TableName: name, Item: k, ConditionExpression: aws.String("attribute_not_exists(p)"), ReturnValuesOnConditionCheckFailure: "ALL_OLD",
 	})
 	equal(t, as[*types.ConditionalCheckFailedException](t, err).Item, item)
-	refused(t, err, "ConditionalCheckFailedException", "The conditional request failed")
+	rejected(t, err, "ConditionalCheckFailedException", "The conditional request failed")
 	_, err = client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName: name, Key: k, UpdateExpression: aws.String("SET v = :two"), ConditionExpression: aws.String("v = :two"),
 		ExpressionAttributeValues: Item{":two": num("2")}, ReturnValuesOnConditionCheckFailure: "ALL_OLD",
@@ -81,11 +81,11 @@ func TestRequestsThatCantBeAreRefused(t *testing.T) {
 	t.Parallel()
 	name, k := table(t), key("a", 1)
 	_, err := client.GetItem(ctx, &dynamodb.GetItemInput{TableName: name, Key: Item{"p": str("a")}})
-	refused(t, err, "ValidationException", "The provided key element does not match the schema")
+	rejected(t, err, "ValidationException", "The provided key element does not match the schema")
 	_, err = client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: Item{"p": str("a")}})
-	refused(t, err, "ValidationException", "Missing the key r in the item")
+	rejected(t, err, "ValidationException", "Missing the key r in the item")
 	_, err = client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: Item{"p": num("1"), "r": num("1")}})
-	refused(t, err, "ValidationException", "Type mismatch for key p expected: S actual: N")
+	rejected(t, err, "ValidationException", "Type mismatch for key p expected: S actual: N")
 	for expression, message := range map[string]string{
 		"SET #unknown = :v":      "An expression attribute name used in the document path is not defined; attribute name: #unknown",
 		"SET v = :none":          "An expression attribute value used in expression is not defined; attribute value: :none",
@@ -101,10 +101,10 @@ func TestRequestsThatCantBeAreRefused(t *testing.T) {
 		"SET":                    "Syntax error",
 	} {
 		_, err = client.UpdateItem(ctx, &dynamodb.UpdateItemInput{TableName: name, Key: k, UpdateExpression: &expression, ExpressionAttributeValues: Item{":v": num("1")}})
-		refused(t, err, "ValidationException", message)
+		rejected(t, err, "ValidationException", message)
 	}
 	_, err = client.UpdateItem(ctx, &dynamodb.UpdateItemInput{
 		TableName: name, Key: k, UpdateExpression: aws.String("SET v = :v"), ExpressionAttributeValues: Item{":v": num("1"), ":w": num("1")},
 	})
-	refused(t, err, "ValidationException", "Value provided in ExpressionAttributeValues unused in expressions: keys: {:w}")
+	rejected(t, err, "ValidationException", "Value provided in ExpressionAttributeValues unused in expressions: keys: {:w}")
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
 )
 
-// indexed has a global index by colour and a local one by weight.
+// indexed creates a table with a global index on colour and a local index on weight.
 func indexed(in *dynamodb.CreateTableInput) {
 	in.AttributeDefinitions = append(in.AttributeDefinitions, attribute("colour", "S"), attribute("weight", "N"))
 	in.GlobalSecondaryIndexes = []types.GlobalSecondaryIndex{{
@@ -49,7 +49,7 @@ func TestQueriesAreReadInPages(t *testing.T) {
 	for r := range 25 {
 		want = append(want, fmt.Sprint(r))
 	}
-	// 1 MiB a page by itself.
+	// Without a limit, a page ends at 1 MiB.
 	items, pages, _ := query(func(*dynamodb.QueryInput) {})
 	equal(t, ranges(items), want)
 	equal(t, pages, 3)
@@ -159,11 +159,11 @@ func TestIndexesAreReadByTheirKeys(t *testing.T) {
 	_, err := client.Query(ctx, &dynamodb.QueryInput{
 		TableName: name, IndexName: aws.String("by-colour"), KeyConditionExpression: aws.String("colour = :c"), ExpressionAttributeValues: Item{":c": str("red")}, ConsistentRead: aws.Bool(true),
 	})
-	refused(t, err, "ValidationException", "Consistent reads are not supported on global secondary indexes")
+	rejected(t, err, "ValidationException", "Consistent reads are not supported on global secondary indexes")
 	_, err = client.Query(ctx, &dynamodb.QueryInput{
 		TableName: name, IndexName: aws.String("by-nothing"), KeyConditionExpression: aws.String("colour = :c"), ExpressionAttributeValues: Item{":c": str("red")},
 	})
-	refused(t, err, "ValidationException", "The table does not have the specified index: by-nothing")
+	rejected(t, err, "ValidationException", "The table does not have the specified index: by-nothing")
 	_, err = client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: with(key("a", 1), Item{"colour": num("1")})})
-	refused(t, err, "ValidationException", "Type mismatch for Index Key colour Expected: S Actual: N IndexName: by-colour")
+	rejected(t, err, "ValidationException", "Type mismatch for Index Key colour Expected: S Actual: N IndexName: by-colour")
 }

@@ -43,7 +43,7 @@ func TestStatements(t *testing.T) {
 	}
 	equal(t, found, []string{"0", "1", "3", "4", "5", "6", "7", "8", "9"})
 	_, err = run("SELEC * FROM %s")
-	refused(t, err, "ValidationException", "Statement wasn't well formed, can't be processed")
+	rejected(t, err, "ValidationException", "Statement wasn't well formed, can't be processed")
 }
 
 func TestStatementsInBatchesAndTransactions(t *testing.T) {

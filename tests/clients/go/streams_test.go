@@ -14,7 +14,7 @@ func streaming(in *dynamodb.CreateTableInput) {
 	in.StreamSpecification = &types.StreamSpecification{StreamEnabled: aws.Bool(true), StreamViewType: types.StreamViewTypeNewAndOldImages}
 }
 
-// shards are read in pages of one.
+// shards lists the shards of a stream, one per page.
 func shards(t *testing.T, arn *string) (all []streamtypes.Shard) {
 	t.Helper()
 	input := &dynamodbstreams.DescribeStreamInput{StreamArn: arn, Limit: aws.Int32(1)}
@@ -27,7 +27,7 @@ func shards(t *testing.T, arn *string) (all []streamtypes.Shard) {
 	}
 }
 
-// records reads until there are `count`, two a page, from all shards.
+// records reads `count` records from all shards, two per page.
 func records(t *testing.T, arn *string, kind streamtypes.ShardIteratorType, count int) (all []streamtypes.Record) {
 	t.Helper()
 	var iterators []*string
@@ -60,7 +60,7 @@ func TestAStreamTellsWhatChanged(t *testing.T) {
 	equal(t, *described.KeySchema[0].AttributeName, "p")
 
 	put(t, name, with(k, Item{"v": num("1")}))
-	put(t, name, with(k, Item{"v": num("1")})) // Changes nothing, and so tells nothing.
+	put(t, name, with(k, Item{"v": num("1")})) // A write without a change has no record.
 	put(t, name, with(k, Item{"v": num("2")}))
 	must(client.DeleteItem(ctx, &dynamodb.DeleteItemInput{TableName: name, Key: k}))(t)
 	must(client.DeleteItem(ctx, &dynamodb.DeleteItemInput{TableName: name, Key: k}))(t)
@@ -89,7 +89,7 @@ func TestAStreamTellsWhatChanged(t *testing.T) {
 	if *got[0].Dynamodb.SequenceNumber >= *got[1].Dynamodb.SequenceNumber {
 		t.Fatal("sequence numbers don't rise")
 	}
-	// Again from the middle.
+	// Read again from the middle.
 	for kind, first := range map[streamtypes.ShardIteratorType]streamtypes.OperationType{"AT_SEQUENCE_NUMBER": "MODIFY", "AFTER_SEQUENCE_NUMBER": "REMOVE"} {
 		var found []streamtypes.Record
 		for _, shard := range shards(t, arn) {
@@ -101,7 +101,7 @@ func TestAStreamTellsWhatChanged(t *testing.T) {
 		equal(t, found[0].EventName, first)
 	}
 	_, err := streams.GetRecords(ctx, &dynamodbstreams.GetRecordsInput{ShardIterator: aws.String("nothing like it")})
-	refused(t, err, "ValidationException", "Invalid ShardIterator")
+	rejected(t, err, "ValidationException", "Invalid ShardIterator")
 	_, err = streams.DescribeStream(ctx, &dynamodbstreams.DescribeStreamInput{StreamArn: aws.String(*arn + "0")})
 	as[*streamtypes.ResourceNotFoundException](t, err)
 }

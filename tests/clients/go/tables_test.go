@@ -35,9 +35,9 @@ func TestWaitersSeeTablesComeAndGo(t *testing.T) {
 	}
 	_, err = client.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: name})
 	as[*types.ResourceNotFoundException](t, err)
-	refused(t, err, "ResourceNotFoundException", "Requested resource not found: Table: "+*name+" not found")
+	rejected(t, err, "ResourceNotFoundException", "Requested resource not found: Table: "+*name+" not found")
 	_, err = client.GetItem(ctx, &dynamodb.GetItemInput{TableName: name, Key: key("a", 1)})
-	refused(t, err, "ResourceNotFoundException", "Requested resource not found")
+	rejected(t, err, "ResourceNotFoundException", "Requested resource not found")
 }
 
 func TestTablesAreListedInPages(t *testing.T) {
@@ -109,7 +109,7 @@ func TestTimeToLiveTagsAndLimits(t *testing.T) {
 	live = must(client.DescribeTimeToLive(ctx, &dynamodb.DescribeTimeToLiveInput{TableName: name}))(t).TimeToLiveDescription
 	equal(t, *live.AttributeName, "until")
 	_, err := client.UpdateTimeToLive(ctx, change)
-	refused(t, err, "ValidationException", "TimeToLive")
+	rejected(t, err, "ValidationException", "TimeToLive")
 
 	arn := exists(t, name).TableArn
 	must(client.TagResource(ctx, &dynamodb.TagResourceInput{ResourceArn: arn, Tags: []types.Tag{{Key: aws.String("stage"), Value: aws.String("")}}}))(t)
@@ -132,7 +132,7 @@ func TestProvisionedThroughputAndProtection(t *testing.T) {
 	})
 	equal(t, *exists(t, name).ProvisionedThroughput.WriteCapacityUnits, int64(6))
 	_, err := client.DeleteTable(ctx, &dynamodb.DeleteTableInput{TableName: name})
-	refused(t, err, "ValidationException", "deletion protection")
+	rejected(t, err, "ValidationException", "deletion protection")
 	must(client.UpdateTable(ctx, &dynamodb.UpdateTableInput{
 		TableName: name, ProvisionedThroughput: &types.ProvisionedThroughput{ReadCapacityUnits: aws.Int64(7), WriteCapacityUnits: aws.Int64(8)},
 	}))(t)

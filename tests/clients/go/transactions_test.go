@@ -35,7 +35,7 @@ func TestTransactionsWriteAllOrNothing(t *testing.T) {
 	equal(t, reasons[0].Item, with(key("check", 1), Item{"v": num("1")}))
 	equal(t, *reasons[1].Code, "None")
 	equal(t, reasons[1].Message, (*string)(nil))
-	refused(t, err, "TransactionCanceledException",
+	rejected(t, err, "TransactionCanceledException",
 		"Transaction cancelled, please refer cancellation reasons for specific reasons [ConditionalCheckFailed, None, None, None]")
 	equal(t, get(t, name, key("put", 1)), Item(nil))
 
@@ -78,14 +78,14 @@ func TestTransactionsThatCantBeAreRefused(t *testing.T) {
 		return err
 	}
 	one := types.TransactWriteItem{Put: &types.Put{TableName: name, Item: key("a", 1)}}
-	refused(t, write(one, one), "ValidationException", "Transaction request cannot include multiple operations on one item")
-	refused(t, write(types.TransactWriteItem{Put: one.Put, Delete: &types.Delete{TableName: name, Key: key("a", 2)}}), "ValidationException",
+	rejected(t, write(one, one), "ValidationException", "Transaction request cannot include multiple operations on one item")
+	rejected(t, write(types.TransactWriteItem{Put: one.Put, Delete: &types.Delete{TableName: name, Key: key("a", 2)}}), "ValidationException",
 		"TransactItems can only contain one of Check, Put, Update or Delete")
 	var many []types.TransactWriteItem
 	for r := range 101 {
 		many = append(many, types.TransactWriteItem{Put: &types.Put{TableName: name, Item: key("a", r)}})
 	}
-	refused(t, write(many...), "ValidationException", "Member must have length less than or equal to 100")
+	rejected(t, write(many...), "ValidationException", "Member must have length less than or equal to 100")
 	if err := write(many[:100]...); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func TestTransfersBetweenAccountsKeepTheirSum(t *testing.T) {
 						TableName: name, Key: key("account", account%accounts), UpdateExpression: &update, ExpressionAttributeValues: Item{":n": num(fmt.Sprint(n))},
 					}}
 				}
-				// Conflicts are told, not waited for: the client decides.
+				// A conflict is returned immediately, and the client decides whether to retry.
 				_, err := client.TransactWriteItems(ctx, &dynamodb.TransactWriteItemsInput{
 					TransactItems: []types.TransactWriteItem{move(thread+n, "SET v = v - :n"), move(thread+n+1, "SET v = v + :n")},
 				})

@@ -18,7 +18,7 @@ type address struct {
 	Notes  map[string]string `dynamodbav:"notes"`
 }
 
-// level is kept as a word, by a marshaler of its own.
+// level is stored as a string by a custom marshaler.
 type level int
 
 func (l level) MarshalDynamoDBAttributeValue() (types.AttributeValue, error) {
@@ -105,7 +105,7 @@ func TestValuesOfEveryTypeAreExact(t *testing.T) {
 	}
 	put(t, name, with(key("a", 1), values))
 	equal(t, get(t, name, key("a", 1)), with(key("a", 1), values))
-	// What is written otherwise than the service writes it comes back in its form.
+	// Values are returned in DynamoDB's canonical form.
 	for wrote, read := range map[string]string{"1E2": "100", "-0": "0", "007": "7", "1.500": "1.5", "1e-3": "0.001", "+5": "5", ".5": "0.5"} {
 		put(t, name, with(key("n", 1), Item{"v": num(wrote)}))
 		equal(t, get(t, name, key("n", 1))["v"], num(read))
@@ -118,7 +118,7 @@ func TestValuesOfEveryTypeAreExact(t *testing.T) {
 		"":                      "cannot be converted to a numeric value",
 	} {
 		_, err := client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: with(key("n", 1), Item{"v": num(digits)})})
-		refused(t, err, "ValidationException", message)
+		rejected(t, err, "ValidationException", message)
 	}
 	for message, wrong := range map[string]types.AttributeValue{
 		"An string set  may not be empty":                        &types.AttributeValueMemberSS{Value: []string{}},
@@ -127,12 +127,12 @@ func TestValuesOfEveryTypeAreExact(t *testing.T) {
 		"Null attribute value types must have the value of true": &types.AttributeValueMemberNULL{Value: false},
 	} {
 		_, err := client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: with(key("n", 1), Item{"v": wrong})})
-		refused(t, err, "ValidationException", message)
+		rejected(t, err, "ValidationException", message)
 	}
 	_, err := client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: key("", 1)})
-	refused(t, err, "ValidationException", "empty string value")
+	rejected(t, err, "ValidationException", "empty string value")
 	_, err = client.PutItem(ctx, &dynamodb.PutItemInput{TableName: name, Item: with(key("big", 1), Item{"v": str(strings.Repeat("x", 410_000))})})
-	refused(t, err, "ValidationException", "Item size has exceeded the maximum allowed size")
+	rejected(t, err, "ValidationException", "Item size has exceeded the maximum allowed size")
 }
 
 func TestAnswersMayBeCompressed(t *testing.T) {

@@ -1,5 +1,7 @@
 "use strict";
-/** The bare client: waiters, paginators, errors as classes, batches, transactions, statements. */
+/**
+ * The low-level client: waiters, paginators, error classes, batches, transactions and statements.
+ */
 const assert = require("node:assert/strict");
 const { before, test } = require("node:test");
 const sdk = require("@aws-sdk/client-dynamodb");
@@ -58,7 +60,7 @@ test("paginators list tables, items of a key and all items", async () => {
     pages.flatMap((page) => page.Items.map((item) => +item.n.N)),
     range(60).reverse(),
   );
-  // Over a mebibyte: the service ends pages by itself.
+  // The items exceed 1 MiB, so pages end without a limit.
   const big = await all(sdk.paginateQuery({ client }, key));
   assert.equal(big.length, 2);
   const counted = await all(sdk.paginateScan({ client }, { TableName: SERIES, Select: "COUNT" }));
@@ -170,7 +172,7 @@ test("batches are asked for again until nothing is left", async () => {
     found.push(...answer.Responses[THINGS].map((item) => item.id.S));
     RequestItems = answer.UnprocessedKeys;
   }
-  // 18 MB, and an answer has 16 MiB at most.
+  // The items have 18 MB, and a response has at most 16 MiB.
   assert.equal(rounds, 2);
   assert.deepEqual(found.sort(), ids.sort());
 });

@@ -1,5 +1,5 @@
 "use strict";
-/** Dynamoose: it makes tables of its models, waits for them, and changes them when models change. */
+/** Dynamoose, which creates tables from models, waits for them, and updates them. */
 const assert = require("node:assert/strict");
 const { before, test } = require("node:test");
 const dynamoose = require("dynamoose");
@@ -9,7 +9,7 @@ const { Condition, Schema, Table, model, transaction } = dynamoose;
 const service = new dynamoose.aws.ddb.DynamoDB(options);
 dynamoose.aws.ddb.set(service);
 
-/** Makes the table of a model, or changes it to what the model says. */
+/** Creates the table of a model, or updates it to match the model. */
 async function table(name, made, more) {
   const waitForActive = { enabled: true, check: { timeout: 30_000, frequency: 50 } };
   await new Table(name, [made], { create: true, update: true, waitForActive, throughput: "ON_DEMAND", initialize: false, ...more }).initialize();

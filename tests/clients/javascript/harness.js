@@ -1,9 +1,9 @@
 "use strict";
-/** Clients of the node at RINGKV_URL, and tables on it that are there when a test gets them. */
+/** Clients of the node at RINGKV_URL, and helpers that create tables and wait for them. */
 const { CreateTableCommand, DeleteTableCommand, DynamoDBClient, waitUntilTableExists, waitUntilTableNotExists } = require("@aws-sdk/client-dynamodb");
 const { DynamoDBDocument } = require("@aws-sdk/lib-dynamodb");
 
-/** No retries, so that a test sees every answer. */
+/** Retries are disabled, so that a test sees every response. */
 const options = {
   endpoint: process.env.RINGKV_URL,
   region: "us-east-1",
@@ -13,7 +13,7 @@ const options = {
 const client = new DynamoDBClient(options);
 const documents = DynamoDBDocument.from(client, { marshallOptions: { removeUndefinedValues: true } });
 
-/** A waiter's times, in seconds. */
+/** The delays and the timeout of waiters, in seconds. */
 const patience = { client, maxWaitTime: 30, minDelay: 0.05, maxDelay: 0.2 };
 
 function keySchema(hash, range) {
@@ -21,7 +21,10 @@ function keySchema(hash, range) {
   return range ? [hashKey, { AttributeName: range, KeyType: "RANGE" }] : [hashKey];
 }
 
-/** `types` names the type of each attribute of a key, such as { id: "S", n: "N" }; the first ones are the table's, `keys` of them. */
+/**
+ * `types` maps each key attribute to its type, such as { id: "S", n: "N" }. The first `keys`
+ * attributes form the table's key.
+ */
 async function createTable(TableName, types, { keys = 1, ...more } = {}) {
   await client.send(
     new CreateTableCommand({
@@ -44,17 +47,17 @@ function index(IndexName, hash, range, ProjectionType = "ALL") {
   return { IndexName, KeySchema: keySchema(hash, range), Projection: { ProjectionType } };
 }
 
-/** Calls `look` until it answers something true, and answers that: for what the service promises in the end only. */
-async function eventually(what, look, seconds = 20) {
+/** Polls until the result is truthy, and returns it. Use it for eventually consistent results. */
+async function eventually(what, poll, seconds = 20) {
   for (const deadline = Date.now() + seconds * 1000; Date.now() < deadline;) {
-    const found = await look();
+    const found = await poll();
     if (found) return found;
     await new Promise((go) => setTimeout(go, 20));
   }
   throw new Error(`waited ${seconds} s in vain: ${what}`);
 }
 
-/** All that an asynchronous iterator brings. */
+/** Collects the values of an asynchronous iterator. */
 async function all(pages) {
   const found = [];
   for await (const page of pages) found.push(page);

@@ -1,5 +1,5 @@
 "use strict";
-/** Of each test one line of JSON: whether it passed, its name, and else the error. */
+/** Prints one line of JSON per test, with its name, whether it passed, and any error. */
 module.exports = async function* (source) {
   for await (const { type, data } of source) {
     if (type !== "test:pass" && type !== "test:fail") continue;

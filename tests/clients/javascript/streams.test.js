@@ -1,5 +1,5 @@
 "use strict";
-/** The client of streams. */
+/** The DynamoDB Streams client. */
 const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const sdk = require("@aws-sdk/client-dynamodb-streams");
@@ -8,7 +8,7 @@ const { UpdateTimeToLiveCommand } = require("@aws-sdk/client-dynamodb");
 
 const streams = new sdk.DynamoDBStreams(options);
 
-/** The records of a shard from an iterator on, until there are as many as wanted. */
+/** Reads the wanted number of records from a shard, starting at an iterator. */
 async function records(shard, wanted) {
   const found = [];
   let { ShardIterator } = await streams.getShardIterator(shard);
@@ -34,7 +34,7 @@ test("a stream tells of every change, in order, from where it is asked for", asy
 
   await documents.put({ TableName, Item: { id: "1", v: 1 } });
   await documents.put({ TableName, Item: { id: "1", v: 2 } });
-  // What changes nothing makes no record.
+  // A write without a change has no record.
   await documents.put({ TableName, Item: { id: "1", v: 2 } });
   await documents.delete({ TableName, Key: { id: "1" } });
 

@@ -2,8 +2,8 @@
 //! requests and in transactions.
 //!
 //! If the outcome is unknown, some clients retry on another node with the same client token. The
-//! transaction must still take effect only once. [`super::serializability`] checks the history. The table
-//! also has indexes, which must stay consistent with it.
+//! transaction must still take effect only once. [`super::serializability`] checks the history. The
+//! table also has indexes, which must stay consistent with it.
 
 use std::collections::BTreeMap;
 

@@ -15,8 +15,9 @@
 //! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
 //!   metadata reads.
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
-//! - Checks: [`invariants`] during a run, and [`linearizability`] (linearizability of a [`history`]) and
-//!   [`serializability`] (serializability) at its end.
+//! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
+//! the
+//!   [`history`] at its end.
 //! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
 
 mod backfill;

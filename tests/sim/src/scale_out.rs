@@ -30,8 +30,8 @@ pub fn plan() -> Plan {
 }
 
 impl World {
-    /// Each new or deleted table makes balancing due again. A scale-out can therefore be expected to
-    /// end only after the tables have stopped changing.
+    /// Each new or deleted table makes balancing due again. A scale-out can therefore be expected
+    /// to end only after the tables have stopped changing.
     pub(super) fn has_stopped_changing_tables(&self) -> bool {
         self.plan.scenario == Scenario::ScaleOut && self.at_us > 25 * SECOND
     }

@@ -168,8 +168,8 @@ impl Writer {
         result
     }
 
-    /// Applies an object unless the cached copy, `existing`, already matches. Returns whether it was
-    /// sent.
+    /// Applies an object unless the cached copy, `existing`, already matches. Returns whether it
+    /// was sent.
     ///
     /// # Errors
     /// The request failed, or an object of this name belongs to someone else.
@@ -343,7 +343,8 @@ impl Writer {
     /// Evicts exactly the pod that was observed.
     ///
     /// # Errors
-    /// The request failed, or the disruption budget blocks the eviction ([`Error::EvictionBlocked`]).
+    /// The request failed, or the disruption budget blocks the eviction
+    /// ([`Error::EvictionBlocked`]).
     pub async fn evict(&self, seen: &Pod) -> Result<(), Error> {
         let name = seen.name_any();
         if seen.metadata.deletion_timestamp.is_some() {
@@ -420,8 +421,8 @@ fn preconditions<K: Kind>(seen: &K) -> Preconditions {
     }
 }
 
-/// Whether `desired` is a subset of `existing`. Lists must have equal lengths and are compared element
-/// by element.
+/// Whether `desired` is a subset of `existing`. Lists must have equal lengths and are compared
+/// element by element.
 fn is_subset(desired: &Value, existing: &Value) -> bool {
     match (desired, existing) {
         (Value::Object(desired), Value::Object(existing)) => desired.iter().all(|(key, value)| {

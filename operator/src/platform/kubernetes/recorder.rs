@@ -33,8 +33,8 @@ impl Recorded {
     }
 }
 
-/// Returns a writer for the namespace `existing`, and its recorded requests. The server looks up reads
-/// in `stored` by path, echoes written objects, and reports success for all other requests.
+/// Returns a writer for the namespace `existing`, and its recorded requests. The server looks up
+/// reads in `stored` by path, echoes written objects, and reports success for all other requests.
 pub fn writer(stored: BTreeMap<String, Value>) -> (Writer, Recorded) {
     let requests = Recorded::default();
     let recorded = requests.clone();

@@ -16,7 +16,10 @@ import org.junit.jupiter.api.Test;
 import software.amazon.awssdk.core.SdkBytes;
 import software.amazon.awssdk.services.dynamodb.model.*;
 
-/** The low-level client: values, conditions, paginators, waiters, transactions, streams, statements. */
+/**
+ * The low-level client: values, conditions, paginators, waiters, transactions, streams and
+ * statements.
+ */
 class ClientTest {
   @Test
   void tablesComeAndGo() {
@@ -26,10 +29,10 @@ class ClientTest {
     assertEquals(BillingMode.PAY_PER_REQUEST, table.billingModeSummary().billingMode());
     assertEquals(0L, table.provisionedThroughput().readCapacityUnits());
     assertFalse(table.hasGlobalSecondaryIndexes());
-    Node.refused("ResourceInUseException", name, () -> Node.table("comes-and-goes"));
+    Node.rejected("ResourceInUseException", name, () -> Node.table("comes-and-goes"));
     Node.CLIENT.deleteTable(r -> r.tableName(name));
     assertTrue(Node.WAITER.waitUntilTableNotExists(r -> r.tableName(name)).matched().exception().isPresent());
-    Node.refused("ResourceNotFoundException", "Requested resource not found", () -> Node.CLIENT.deleteTable(r -> r.tableName(name)));
+    Node.rejected("ResourceNotFoundException", "Requested resource not found", () -> Node.CLIENT.deleteTable(r -> r.tableName(name)));
   }
 
   @Test
@@ -53,9 +56,9 @@ class ClientTest {
         Map.entry("map", AttributeValue.fromM(Map.of())), Map.entry("word", Node.s("žluťoučký 🐎"))));
     Node.CLIENT.putItem(r -> r.tableName(name).item(item));
     assertEquals(item, Node.get(name, Node.key("a", 1)));
-    Node.refused("ValidationException", "more than 38 significant digits",
+    Node.rejected("ValidationException", "more than 38 significant digits",
         () -> Node.CLIENT.putItem(r -> r.tableName(name).item(Node.with(Node.key("a", 1), Map.of("v", Node.n("1".repeat(39)))))));
-    Node.refused("ValidationException", "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes",
+    Node.rejected("ValidationException", "Supplied AttributeValue is empty, must contain exactly one of the supported datatypes",
         () -> Node.CLIENT.putItem(r -> r.tableName(name).item(Node.with(Node.key("a", 1), Map.of("v", AttributeValue.builder().build())))));
   }
 
@@ -74,11 +77,11 @@ class ClientTest {
     var name = Node.table("conditions");
     var item = Node.with(Node.key("a", 1), Map.of("v", Node.n(1)));
     Node.CLIENT.putItem(r -> r.tableName(name).item(item));
-    var error = Node.refused("ConditionalCheckFailedException", "The conditional request failed", () -> Node.CLIENT.updateItem(r -> r.tableName(name)
+    var error = Node.rejected("ConditionalCheckFailedException", "The conditional request failed", () -> Node.CLIENT.updateItem(r -> r.tableName(name)
         .key(Node.key("a", 1)).updateExpression("SET v = v + :one").conditionExpression("v > :one")
         .expressionAttributeValues(Map.of(":one", Node.n(1))).returnValuesOnConditionCheckFailure("ALL_OLD")));
     assertEquals(item, assertInstanceOf(ConditionalCheckFailedException.class, error).item());
-    error = Node.refused("ConditionalCheckFailedException", "", () -> Node.CLIENT.putItem(r -> r.tableName(name).item(item).conditionExpression("attribute_not_exists(p)")));
+    error = Node.rejected("ConditionalCheckFailedException", "", () -> Node.CLIENT.putItem(r -> r.tableName(name).item(item).conditionExpression("attribute_not_exists(p)")));
     assertFalse(((ConditionalCheckFailedException) error).hasItem());
   }
 
@@ -156,7 +159,7 @@ class ClientTest {
     Node.eventually("the index follows", () -> Node.CLIENT.query(global.build()).count() == 6);
     assertEquals(6, Node.CLIENT.queryPaginator(global.limit(1).build()).items().stream().distinct().count());
     assertEquals(Set.of("p", "r", "g"), Node.CLIENT.query(global.build()).items().get(0).keySet());
-    Node.refused("ValidationException", "Select type ALL_ATTRIBUTES is not supported for global secondary index by-g because its projection type is not ALL",
+    Node.rejected("ValidationException", "Select type ALL_ATTRIBUTES is not supported for global secondary index by-g because its projection type is not ALL",
         () -> Node.CLIENT.query(global.select(Select.ALL_ATTRIBUTES).build()));
     var local = QueryRequest.builder().tableName(name).indexName("by-l").keyConditionExpression("p = :p").expressionAttributeValues(Map.of(":p", Node.s("a")));
     assertEquals(Node.n(5), Node.CLIENT.query(local.build()).items().get(0).get("r"));
@@ -175,7 +178,7 @@ class ClientTest {
     var put = TransactWriteItem.builder().put(p -> p.tableName(name).item(Node.key("a", 2))).build();
     var failing = TransactWriteItem.builder().put(p -> p.tableName(name).item(Node.key("a", 1)).conditionExpression("attribute_not_exists(p)")
         .returnValuesOnConditionCheckFailure("ALL_OLD")).build();
-    var error = Node.refused("TransactionCanceledException", "[None, ConditionalCheckFailed]", () -> Node.CLIENT.transactWriteItems(r -> r.transactItems(put, failing)));
+    var error = Node.rejected("TransactionCanceledException", "[None, ConditionalCheckFailed]", () -> Node.CLIENT.transactWriteItems(r -> r.transactItems(put, failing)));
     var reasons = assertInstanceOf(TransactionCanceledException.class, error).cancellationReasons();
     assertEquals(List.of("None", "ConditionalCheckFailed"), reasons.stream().map(CancellationReason::code).toList());
     assertFalse(reasons.get(0).hasItem());
@@ -227,7 +230,7 @@ class ClientTest {
   void statements() {
     var name = Node.table("statements");
     Node.CLIENT.executeStatement(r -> r.statement("INSERT INTO statements VALUE {'p': ?, 'r': ?, 'tags': <<'x', 'y'>>}").parameters(Node.s("a"), Node.n(1)));
-    Node.refused("DuplicateItemException", "Duplicate primary key exists in table", () -> Node.CLIENT.executeStatement(r -> r.statement("INSERT INTO statements VALUE {'p': 'a', 'r': 1}")));
+    Node.rejected("DuplicateItemException", "Duplicate primary key exists in table", () -> Node.CLIENT.executeStatement(r -> r.statement("INSERT INTO statements VALUE {'p': 'a', 'r': 1}")));
     assertEquals(Set.of("x", "y"), Set.copyOf(Node.CLIENT.executeStatement(r -> r.statement("SELECT tags FROM statements WHERE p = 'a' AND r = 1")).items().get(0).get("tags").ss()));
     var answers = Node.CLIENT.batchExecuteStatement(r -> r.statements(
         BatchStatementRequest.builder().statement("UPDATE statements SET v = 1 WHERE p = 'a' AND r = 1").build(),

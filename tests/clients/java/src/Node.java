@@ -26,7 +26,7 @@ import software.amazon.awssdk.services.dynamodb.model.KeyType;
 import software.amazon.awssdk.services.dynamodb.streams.DynamoDbStreamsClient;
 import software.amazon.awssdk.services.dynamodb.waiters.DynamoDbWaiter;
 
-/** The clients of the node at DYNAMODB_ENDPOINT, and what all tests say. */
+/** The clients of the node at DYNAMODB_ENDPOINT, and helpers that all tests share. */
 final class Node {
   static final DynamoDbClient CLIENT = made(DynamoDbClient.builder()).build();
   static final DynamoDbAsyncClient ASYNC = made(DynamoDbAsyncClient.builder()).build();
@@ -38,14 +38,14 @@ final class Node {
 
   private Node() {}
 
-  /** No retries, so that a test sees every answer. */
+  /** Retries are disabled, so that a test sees every response. */
   private static <B extends AwsClientBuilder<B, ?>> B made(B builder) {
     return builder.endpointOverride(URI.create(System.getenv("DYNAMODB_ENDPOINT"))).region(Region.US_EAST_1)
         .credentialsProvider(EnvironmentVariableCredentialsProvider.create())
         .overrideConfiguration(o -> o.retryStrategy(r -> r.maxAttempts(1)));
   }
 
-  /** Makes a table with the string key p and the numeric range key r, and waits for it. */
+  /** Creates a table with the string key p and the numeric range key r, and waits for it. */
   @SafeVarargs
   static String table(String name, Consumer<CreateTableRequest.Builder>... changes) {
     var request = CreateTableRequest.builder().tableName(name).billingMode(BillingMode.PAY_PER_REQUEST)
@@ -85,8 +85,8 @@ final class Node {
     return CLIENT.getItem(r -> r.tableName(table).key(key).consistentRead(true)).item();
   }
 
-  /** The service's error with this code and a message that contains this text. */
-  static DynamoDbException refused(String code, String message, Executable call) {
+  /** Asserts that a call fails with this error code and a message that contains this text. */
+  static DynamoDbException rejected(String code, String message, Executable call) {
     var error = assertThrows(DynamoDbException.class, call);
     assertEquals(code, error.awsErrorDetails().errorCode(), error.getMessage());
     assertTrue(error.awsErrorDetails().errorMessage().contains(message), error.getMessage());

@@ -10,7 +10,7 @@ import software.amazon.awssdk.enhanced.dynamodb.extensions.annotations.DynamoDbV
 import software.amazon.awssdk.enhanced.dynamodb.mapper.UpdateBehavior;
 import software.amazon.awssdk.enhanced.dynamodb.mapper.annotations.*;
 
-/** A bean with what annotations offer: keys of the table and of two indexes, extensions, documents inside. */
+/** An annotated bean with the keys of a table and two indexes, extensions and nested documents. */
 @DynamoDbBean
 public class Ride {
   private String city;
@@ -28,7 +28,7 @@ public class Ride {
   private Map<String, String> notes;
   private Set<String> tags;
 
-  /** A document inside, one of them within itself. */
+  /** A nested document, which can contain another one. */
   @DynamoDbBean
   public static class Stop {
     private String street;

@@ -24,9 +24,9 @@ import software.amazon.awssdk.enhanced.dynamodb.mapper.StaticImmutableTableSchem
 import software.amazon.awssdk.enhanced.dynamodb.mapper.StaticTableSchema;
 import software.amazon.awssdk.enhanced.dynamodb.model.QueryConditional;
 
-/** The Enhanced Client with schemas made by hand, and with documents that have none. */
+/** The Enhanced Client with static schemas, and with documents that have no schema. */
 class SchemaTest {
-  /** What a static schema maps. */
+  /** The class that a static schema maps. */
   static final class Thing {
     String id;
     BigDecimal size;

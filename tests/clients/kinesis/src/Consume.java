@@ -25,8 +25,8 @@ import software.amazon.kinesis.metrics.NullMetricsFactory;
 import software.amazon.kinesis.processor.RecordProcessorCheckpointer;
 
 /**
- * Reads a stream for an application until it has seen so many changes, and prints each: `change ID N`. The library keeps in a table of the same
- * server what was read, so that the next run goes on from there.
+ * Reads a number of changes from a stream, and prints each as `change ID N`. The library stores its
+ * checkpoints in a table on the same server, so that the next run resumes from them.
  *
  * <p>Arguments: endpoint, ARN of the stream, name of the application, number of changes.
  */
@@ -79,14 +79,14 @@ public class Consume {
         var anyone = StaticCredentialsProvider.create(AwsBasicCredentials.create("kcl", "any"));
         var tables = DynamoDbAsyncClient.builder().endpointOverride(endpoint).region(region).credentialsProvider(anyone).build();
         var streams = DynamoDbStreamsClient.builder().endpointOverride(endpoint).region(region).credentialsProvider(anyone).build();
-        // Never asked: the metrics go nowhere.
+        // This client is never called, because metrics are disabled.
         var metrics = CloudWatchAsyncClient.builder().endpointOverride(endpoint).region(region).credentialsProvider(anyone).build();
         var adapter = new AmazonDynamoDBStreamsAdapterClient(streams, region);
         var oldest = InitialPositionInStreamExtended.newInitialPosition(InitialPositionInStream.TRIM_HORIZON);
         var tracker = StreamsSchedulerFactory.createSingleStreamTracker(stream, oldest);
         var worker = "worker-" + ProcessHandle.current().pid();
         var configs = new ConfigsBuilder(tracker, application, adapter, tables, metrics, worker, Processor::new);
-        // All waits as short as they can be.
+        // Use the shortest possible intervals.
         var leases = configs.leaseManagementConfig()
             .failoverTimeMillis(1000)
             .shardSyncIntervalMillis(0)
@@ -112,9 +112,10 @@ public class Consume {
         while (SEEN.get() < wanted) {
             Thread.sleep(50);
         }
-        // Whoever waits for nothing more may still get too much.
+        // Keep reading briefly, to detect changes beyond the expected number.
         Thread.sleep(1000);
-        // All that was printed is kept as read. Who ends without a word is waited for for two minutes by the next run.
+        // A graceful shutdown checkpoints all printed changes. Without it, the next run would wait
+        // two minutes for this worker's leases.
         scheduler.shutdown();
         thread.join(20_000);
         System.exit(0);

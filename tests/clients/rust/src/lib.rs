@@ -1,1 +1,1 @@
-//! Nothing: the tests are all there is.
+//! This crate contains only tests.

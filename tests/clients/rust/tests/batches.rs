@@ -1,10 +1,10 @@
-//! Batches, and what they leave to be asked for again.
+//! Batches and their unprocessed keys.
 
 use std::collections::HashMap;
 
 use aws_sdk_dynamodb::types::{DeleteRequest, KeysAndAttributes, PutRequest, WriteRequest};
 
-use crate::support::{Item, client, get, key, ranges, refused, s, table, with};
+use crate::support::{Item, client, get, key, ranges, rejected, s, table, with};
 
 fn write(item: Item) -> WriteRequest {
     let put = PutRequest::builder().set_item(Some(item));
@@ -26,7 +26,7 @@ async fn what_a_batch_leaves_is_asked_for_again() {
             left = answer.unprocessed_items.unwrap_or_default();
         }
     }
-    // An answer has at most 16 MiB.
+    // A response has at most 16 MiB.
     let wanted = KeysAndAttributes::builder()
         .set_keys(Some((0..60).map(|r| key("a", r)).collect()))
         .consistent_read(true)
@@ -74,12 +74,12 @@ async fn batches_that_cant_be_are_refused() {
         ),
     ] {
         let batch = client.batch_write_item().request_items(&table, writes);
-        refused(batch.send().await, "ValidationException", message);
+        rejected(batch.send().await, "ValidationException", message);
     }
     let keys = KeysAndAttributes::builder().keys(key("a", 1));
     let nowhere = client
         .batch_get_item()
         .request_items("no-such-table", keys.build().expect("whole"));
-    let error = refused(nowhere.send().await, "ResourceNotFoundException", "");
+    let error = rejected(nowhere.send().await, "ResourceNotFoundException", "");
     assert!(error.into_service_error().is_resource_not_found_exception());
 }

@@ -8,7 +8,7 @@ use aws_sdk_dynamodb::types::{
     AttributeValue, ReturnConsumedCapacity, ReturnValue, ReturnValuesOnConditionCheckFailure,
 };
 
-use crate::support::{client, get, item, key, n, put, refused, s, table, with};
+use crate::support::{client, get, item, key, n, put, rejected, s, table, with};
 
 #[tokio::test]
 async fn values_of_every_type_come_back_as_they_went() {
@@ -100,7 +100,7 @@ async fn a_failed_condition_is_an_error_of_its_own_with_the_item() {
         .send()
         .await;
     let name = "ConditionalCheckFailedException";
-    let error = refused(failed, name, "The conditional request failed");
+    let error = rejected(failed, name, "The conditional request failed");
     let response = error.raw_response().expect("an answer");
     assert_eq!(response.status().as_u16(), 400);
     assert!(error.request_id().is_some_and(|id| !id.is_empty()));
@@ -119,14 +119,14 @@ async fn a_failed_condition_is_an_error_of_its_own_with_the_item() {
         .expression_attribute_values(":two", n(2))
         .send()
         .await;
-    match refused(failed, name, "").into_service_error() {
+    match rejected(failed, name, "").into_service_error() {
         UpdateItemError::ConditionalCheckFailedException(failed) => assert_eq!(failed.item, None),
         other => panic!("{other:?}"),
     }
     assert_eq!(get(&client, &table, key("a", 1)).await, Some(there));
     let nowhere = client.get_item().table_name("nowhere");
     let nowhere = nowhere.set_key(Some(key("a", 1))).send().await;
-    let error = refused(nowhere, "ResourceNotFoundException", "not found");
+    let error = rejected(nowhere, "ResourceNotFoundException", "not found");
     assert!(error.into_service_error().is_resource_not_found_exception());
 }
 
@@ -168,7 +168,7 @@ async fn what_is_invalid_is_refused() {
     let client = client();
     let table = table(&client, "invalid").await;
     let no_range = client.put_item().table_name(&table).item("p", s("a"));
-    refused(
+    rejected(
         no_range.send().await,
         "ValidationException",
         "Missing the key r in the item",
@@ -198,7 +198,7 @@ async fn what_is_invalid_is_refused() {
             .set_key(Some(key("a", 1)))
             .update_expression(expression)
             .expression_attribute_values(":v", n(1));
-        refused(update.send().await, "ValidationException", message);
+        rejected(update.send().await, "ValidationException", message);
     }
     assert_eq!(get(&client, &table, key("a", 1)).await, None);
 }

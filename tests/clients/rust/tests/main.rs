@@ -1,5 +1,5 @@
-//! Drives the node at `DYNAMODB_ENDPOINT` with the AWS SDK for Rust, as programs do that were written for DynamoDB: its typed errors,
-//! builders, paginators and waiters.
+//! Tests the node at `DYNAMODB_ENDPOINT` with the AWS SDK for Rust: its typed errors, builders,
+//! paginators and waiters.
 
 mod batches;
 mod items;

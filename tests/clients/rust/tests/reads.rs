@@ -1,4 +1,4 @@
-//! Query and Scan, by paginators; indexes.
+//! Query and Scan with paginators, on tables and indexes.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use aws_sdk_dynamodb::types::{
 };
 
 use crate::support::{
-    Item, attribute, client, eventually, key, keys, n, put, ranges, refused, s, table, table_with,
+    Item, attribute, client, eventually, key, keys, n, put, ranges, rejected, s, table, table_with,
     with,
 };
 
@@ -29,7 +29,7 @@ async fn queries_are_read_in_pages() {
             .expression_attribute_values(":p", s("a"))
             .consistent_read(true)
     };
-    // 1 MiB a page by itself, or as many items as asked for.
+    // A page ends at 1 MiB, or at the requested number of items.
     for (query, count) in [(query(), 3), (query().limit(10), 3)] {
         let mut pages = query.into_paginator().send();
         let (mut items, mut seen) = (Vec::new(), 0);
@@ -141,7 +141,7 @@ async fn indexes_are_read_by_their_keys() {
     let more = [("colour", s("red")), ("weight", n(96)), ("note", s("n"))];
     assert_eq!(items[0], with(key("a", 4), more));
     let strong = red().consistent_read(true).send().await;
-    refused(
+    rejected(
         strong,
         "ValidationException",
         "Consistent reads are not supported on global secondary indexes",

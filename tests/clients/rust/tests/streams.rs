@@ -1,4 +1,4 @@
-//! Streams, by their own client.
+//! The DynamoDB Streams client.
 
 use aws_sdk_dynamodb::types::{StreamSpecification, StreamViewType};
 use aws_sdk_dynamodbstreams::types::{
@@ -6,10 +6,10 @@ use aws_sdk_dynamodbstreams::types::{
 };
 
 use crate::support::{
-    client, eventually, exists, key, n, put, refused, streams_client, table_with, with,
+    client, eventually, exists, key, n, put, rejected, streams_client, table_with, with,
 };
 
-/// Read in pages of one.
+/// Lists the shards of a stream, one per page.
 async fn shards(client: &aws_sdk_dynamodbstreams::Client, arn: &str) -> Vec<Shard> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
@@ -24,7 +24,7 @@ async fn shards(client: &aws_sdk_dynamodbstreams::Client, arn: &str) -> Vec<Shar
     }
 }
 
-/// Reads two records a page from the begin of all shards, until there are as many.
+/// Reads the wanted number of records from the start of all shards, two per page.
 async fn records(client: &aws_sdk_dynamodbstreams::Client, arn: &str, count: usize) -> Vec<Record> {
     let mut iterators = Vec::new();
     for shard in shards(client, arn).await {
@@ -66,7 +66,7 @@ async fn a_stream_tells_what_changed() {
     assert_eq!(listed.streams()[0].stream_arn(), Some(&*arn));
 
     put(&client, &name, with(key("a", 1), [("v", n(1))])).await;
-    // Changes nothing, and so tells nothing.
+    // A write without a change has no record.
     put(&client, &name, with(key("a", 1), [("v", n(1))])).await;
     put(&client, &name, with(key("a", 1), [("v", n(2))])).await;
     let delete = client.delete_item().table_name(&name);
@@ -95,12 +95,12 @@ async fn a_stream_tells_what_changed() {
     assert_eq!(told, wanted);
 
     let bad = streams.get_records().shard_iterator("nothing like it");
-    refused(
+    rejected(
         bad.send().await,
         "ValidationException",
         "Invalid ShardIterator",
     );
     let other = streams.describe_stream().stream_arn(format!("{arn}0"));
-    let error = refused(other.send().await, "ResourceNotFoundException", "");
+    let error = rejected(other.send().await, "ResourceNotFoundException", "");
     assert!(error.into_service_error().is_resource_not_found_exception());
 }

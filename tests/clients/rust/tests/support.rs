@@ -1,4 +1,4 @@
-//! Clients of the node, tables, and short words for items and refusals.
+//! Clients of the node, and helpers for tables, items and errors.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -21,7 +21,7 @@ use aws_sdk_dynamodb::types::{
 pub type Item = HashMap<String, AttributeValue>;
 
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// What waiters may take by their own count: they would ask every 20 seconds.
+/// The timeout of waiters on their own accelerated clock, on which they poll every 20 seconds.
 const WAITERS_PATIENCE: Duration = Duration::from_secs(3600);
 
 fn variable(name: &str) -> String {
@@ -41,7 +41,7 @@ fn region() -> Region {
     Region::new("us-east-1")
 }
 
-/// No retries: a test sees every answer.
+/// Retries are disabled, so that a test sees every response.
 fn config() -> Builder {
     aws_sdk_dynamodb::Config::builder()
         .behavior_version(BehaviorVersion::latest())
@@ -52,7 +52,7 @@ fn config() -> Builder {
         .retry_config(RetryConfig::disabled())
 }
 
-/// One of each test, as each has its own runtime.
+/// Each test needs its own client, because it has its own runtime.
 pub fn client() -> Client {
     Client::from_conf(config().build())
 }
@@ -68,7 +68,7 @@ pub fn streams_client() -> aws_sdk_dynamodbstreams::Client {
     aws_sdk_dynamodbstreams::Client::from_conf(config.build())
 }
 
-/// Sleeps a thousandth of what it is told.
+/// Sleeps for a thousandth of the requested time.
 #[derive(Debug)]
 struct Hurried;
 
@@ -78,7 +78,7 @@ impl AsyncSleep for Hurried {
     }
 }
 
-/// For waiters, whose pauses can't be set. Nothing but they may sleep.
+/// A client for waiters, whose delays cannot be configured. Do not use it for other calls.
 fn hurried_client() -> Client {
     let config = config()
         .sleep_impl(Hurried)
@@ -102,7 +102,8 @@ pub async fn is_gone(name: &str) {
     waiter.wait(WAITERS_PATIENCE).await.expect("it goes");
 }
 
-/// Makes a table with the string key p and the numeric range key r, and waits for it; answers its name.
+/// Creates a table with the string key p and the numeric range key r, waits for it, and returns its
+/// name.
 pub async fn table(client: &Client, name: &str) -> String {
     table_with(client, name, |table| table).await
 }
@@ -156,7 +157,7 @@ pub fn key(p: &str, r: usize) -> Item {
     item([("p", s(p)), ("r", n(r))])
 }
 
-/// A key with further attributes.
+/// Returns a key with additional attributes.
 pub fn with<const N: usize>(mut key: Item, more: [(&str, AttributeValue); N]) -> Item {
     key.extend(item(more));
     key
@@ -173,14 +174,14 @@ pub async fn get(client: &Client, table: &str, key: Item) -> Option<Item> {
     got.expect("answered").item
 }
 
-/// The number of each item's range key.
+/// Returns the numeric range key of each item.
 pub fn ranges(items: &[Item]) -> Vec<usize> {
     let range = |item: &Item| item["r"].as_n().expect("a number").parse().expect("small");
     items.iter().map(range).collect()
 }
 
-/// The error of a call; it must be of this exception, with a message that has this text.
-pub fn refused<A: Debug, E>(answer: Result<A, SdkError<E>>, code: &str, text: &str) -> SdkError<E>
+/// Returns a call's error, which must be this exception with a message that contains this text.
+pub fn rejected<A: Debug, E>(answer: Result<A, SdkError<E>>, code: &str, text: &str) -> SdkError<E>
 where
     E: ProvideErrorMetadata + Debug,
 {
@@ -191,11 +192,11 @@ where
     error
 }
 
-/// Waits until `look` answers something.
-pub async fn eventually<A>(what: &str, mut look: impl AsyncFnMut() -> Option<A>) -> A {
+/// Polls until there is a result, and returns it.
+pub async fn eventually<A>(what: &str, mut poll: impl AsyncFnMut() -> Option<A>) -> A {
     let end = Instant::now() + PATIENCE;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return found;
         }
         assert!(Instant::now() < end, "{what}: not in time");

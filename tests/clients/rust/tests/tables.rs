@@ -1,4 +1,4 @@
-//! Tables: waiters, pages, indexes that come later, time to live.
+//! Tables: waiters, pagination, indexes that are added later, and time to live.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,8 @@ use aws_sdk_dynamodb::types::{
 };
 
 use crate::support::{
-    attribute, client, eventually, exists, is_gone, key, keys, put, ranges, refused, s, table, with,
+    attribute, client, eventually, exists, is_gone, key, keys, put, ranges, rejected, s, table,
+    with,
 };
 
 #[tokio::test]
@@ -25,14 +26,14 @@ async fn waiters_see_tables_come_and_go() {
         .attribute_definitions(attribute("r", ScalarAttributeType::N))
         .set_key_schema(Some(keys("p", "r")))
         .billing_mode(aws_sdk_dynamodb::types::BillingMode::PayPerRequest);
-    let error = refused(again.send().await, "ResourceInUseException", "");
+    let error = rejected(again.send().await, "ResourceInUseException", "");
     assert!(error.into_service_error().is_resource_in_use_exception());
     let deleted = client.delete_table().table_name(&name).send().await;
     let deleted = deleted.expect("deleted").table_description.expect("told");
     assert_eq!(deleted.table_status(), Some(&TableStatus::Deleting));
     is_gone(&name).await;
     let gone = client.describe_table().table_name(&name).send().await;
-    let error = refused(
+    let error = rejected(
         gone,
         "ResourceNotFoundException",
         "Requested resource not found: Table: waiters not found",
@@ -123,5 +124,5 @@ async fn time_to_live_is_turned_on_once() {
     let found = describe().await.expect("described");
     let found = found.time_to_live_description.expect("told");
     assert_eq!(found.attribute_name(), Some("until"));
-    refused(turn_on().await, "ValidationException", "TimeToLive");
+    rejected(turn_on().await, "ValidationException", "TimeToLive");
 }

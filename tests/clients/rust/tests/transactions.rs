@@ -6,7 +6,7 @@ use aws_sdk_dynamodb::types::{
     TransactWriteItem, Update,
 };
 
-use crate::support::{Item, client, get, item, key, n, put, refused, table, with};
+use crate::support::{Item, client, get, item, key, n, put, rejected, table, with};
 
 fn put_action(table: &str, item: Item) -> TransactWriteItem {
     let put = Put::builder().table_name(table).set_item(Some(item));
@@ -24,7 +24,7 @@ fn add(table: &str, key: Item, amount: i32) -> TransactWriteItem {
     TransactWriteItem::builder().update(update).build()
 }
 
-/// All four kinds; the check holds if `v` is as expected.
+/// A transaction with all four kinds of action. Its check holds if `v` has the expected value.
 fn actions(table: &str, expected: i32) -> Vec<TransactWriteItem> {
     let check = ConditionCheck::builder()
         .table_name(table)
@@ -58,7 +58,7 @@ async fn transactions_write_all_or_nothing_and_say_why() {
         let write = client.transact_write_items();
         write.set_transact_items(actions).send()
     };
-    let error = refused(
+    let error = rejected(
         write(2).await,
         "TransactionCanceledException",
         "[ConditionalCheckFailed, None, None, None]",
@@ -116,7 +116,7 @@ async fn a_token_makes_a_transaction_once() {
     let found = get(&client, &table, key("a", 1)).await.expect("there");
     assert_eq!(found["v"], n(1));
     let other = write(2).await;
-    let error = refused(other, "IdempotentParameterMismatchException", "");
+    let error = rejected(other, "IdempotentParameterMismatchException", "");
     let error = error.into_service_error();
     assert!(error.is_idempotent_parameter_mismatch_exception());
 }
@@ -136,7 +136,7 @@ async fn transactions_that_cant_be_are_refused() {
     ] {
         let write = client.transact_write_items();
         let write = write.set_transact_items(Some(actions));
-        refused(write.send().await, "ValidationException", message);
+        rejected(write.send().await, "ValidationException", message);
     }
     assert_eq!(get(&client, &table, key("a", 1)).await, None);
 }
