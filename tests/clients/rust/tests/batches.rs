@@ -60,9 +60,9 @@ async fn what_a_batch_leaves_is_asked_for_again() {
 }
 
 #[tokio::test]
-async fn batches_that_cant_be_are_refused() {
+async fn invalid_batches_are_rejected() {
     let client = client();
-    let table = table(&client, "refused-batches").await;
+    let table = table(&client, "rejected-batches").await;
     for (writes, message) in [
         (
             vec![write(key("a", 1)), write(key("a", 1))],

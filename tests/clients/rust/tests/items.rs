@@ -164,7 +164,7 @@ async fn answers_tell_their_request_and_capacity() {
 }
 
 #[tokio::test]
-async fn what_is_invalid_is_refused() {
+async fn invalid_requests_are_rejected() {
     let client = client();
     let table = table(&client, "invalid").await;
     let no_range = client.put_item().table_name(&table).item("p", s("a"));

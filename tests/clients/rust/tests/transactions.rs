@@ -122,9 +122,9 @@ async fn a_token_makes_a_transaction_once() {
 }
 
 #[tokio::test]
-async fn transactions_that_cant_be_are_refused() {
+async fn invalid_transactions_are_rejected() {
     let client = client();
-    let table = table(&client, "refused-transactions").await;
+    let table = table(&client, "rejected-transactions").await;
     let one = || put_action(&table, key("a", 1));
     let many: Vec<TransactWriteItem> = (0..101).map(|r| put_action(&table, key("a", r))).collect();
     for (actions, message) in [
