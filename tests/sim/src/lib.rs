@@ -16,8 +16,7 @@
 //!   metadata reads.
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
-//!   the
-//!   [`history`] at its end.
+//!   the [`history`] at its end.
 //! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
 
 mod backfill;
