@@ -1,0 +1,105 @@
+//! Mutation tests for the node simulator: it must catch each bug in [`Mutant`] within a fixed
+//! number of seeds.
+//!
+//! `MUTANT=name` selects one mutant. `SAMPLE=n` also reports how many of the first `n` seeds fail
+//! with each mutant.
+
+use kv_core::mutants::{Mutant, activate};
+use kv_sim::{Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth};
+use rayon::prelude::*;
+
+/// Returns the number of seeds within which the mutant must be caught. Bugs that need a move, a
+/// split or a restart at the right moment get more seeds.
+fn seeds_max(mutant: Mutant) -> u64 {
+    match mutant {
+        Mutant::ReplicaIdReused
+        | Mutant::FourVoters
+        | Mutant::RemovesBeforeJoint
+        | Mutant::LeaseKeptOverSplit
+        | Mutant::RequestIdsLostAtSplit
+        | Mutant::SplitReplayedOverChild
+        | Mutant::ChildForgetsVote
+        | Mutant::SnapshotAcrossRangeChange
+        | Mutant::RestartLockBelowQuorum
+        | Mutant::RestartLockForgotten => 500,
+        _ => 300,
+    }
+}
+
+/// Returns the seed to try first. It is the last seed known to catch the mutant, which saves
+/// running the seeds before it. If it no longer catches the mutant, all other seeds are tried.
+fn likely_seed(mutant: Mutant) -> u64 {
+    match mutant {
+        Mutant::EvaluatesBeforeOwnTerm => 25,
+        Mutant::TransfersWithFollowerLeases => 48,
+        Mutant::VotesWithinLeaseAfterRestart => 50,
+        Mutant::DedupTableStaysFull => 45,
+        Mutant::DeadlinesFromWallClock => 17,
+        Mutant::RequestIdsLostAtSplit => 26,
+        Mutant::LeaseKeptOverSplit => 16,
+        Mutant::RestartLockForgotten => 32,
+        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
+        _ => 1,
+    }
+}
+
+/// Returns the scenario in which the mutant has an effect.
+fn world(mutant: Mutant) -> fn(Options) -> Outcome {
+    match mutant {
+        Mutant::KeepsNoCatchUpLog => run_with_growth,
+        Mutant::LogsNothingDuringBackfill
+        | Mutant::LogsNoOldItems
+        | Mutant::BackfillsOnePage
+        | Mutant::TruncatesPastTombstones
+        | Mutant::AddsConsumerDespiteIntents => run_with_backfill,
+        Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => run_with_contention,
+        _ => run,
+    }
+}
+
+/// Runs one seed of the mutant's scenario with the bug `active`, and returns the failure, if any.
+fn failure(mutant: Mutant, active: Option<Mutant>, seed: u64) -> Option<String> {
+    activate(active);
+    let options = Options {
+        seed,
+        with_text: false,
+    };
+    world(mutant)(options).failure
+}
+
+/// Describes the seed that catches the mutant. Returns an error if there is no such seed, or if the
+/// seed also fails without the mutant and therefore proves nothing.
+fn hunt(mutant: Mutant) -> Result<String, String> {
+    let (first, last) = (likely_seed(mutant), seeds_max(mutant));
+    let (seed, reason) = std::iter::once(first)
+        .chain((1..=last).filter(|seed| *seed != first))
+        .find_map(|seed| Some((seed, failure(mutant, Some(mutant), seed)?)))
+        .ok_or_else(|| format!("not caught by {last} seeds"))?;
+    match failure(mutant, None, seed) {
+        None => Ok(format!("caught by seed {seed}: {reason}")),
+        Some(control) => Err(format!("seed {seed} fails without the mutant: {control}")),
+    }
+}
+
+#[test]
+fn every_mutant_is_caught() {
+    let wanted = std::env::var("MUTANT").ok();
+    let sample = std::env::var("SAMPLE").map_or(0, |n| n.parse().expect("SAMPLE is a number"));
+    let mut mutants = Mutant::ALL.to_vec();
+    mutants.retain(|mutant| wanted.as_ref().is_none_or(|w| *w == format!("{mutant:?}")));
+    assert!(!mutants.is_empty(), "there is no mutant named {wanted:?}");
+
+    let errors: Vec<String> = mutants
+        .into_par_iter()
+        .with_max_len(1)
+        .filter_map(|mutant| {
+            if sample > 0 {
+                let failed = (1..=sample).filter_map(|seed| failure(mutant, Some(mutant), seed));
+                println!("{mutant:?}: {} of {sample} seeds fail", failed.count());
+            }
+            let result = hunt(mutant).map(|caught| println!("{mutant:?}: {caught}"));
+            result.err().map(|error| format!("{mutant:?}: {error}"))
+        })
+        .collect();
+    assert!(errors.is_empty(), "{errors:#?}");
+}
