@@ -127,11 +127,12 @@ impl Admin for Fake {
         _: Request<GetNodeStatusRequest>,
     ) -> Result<Response<GetNodeStatusResponse>, Status> {
         let node_id = self.config.node_id;
+        let is_empty = self.model(|model| model.is_done(node_id)).unwrap_or(false);
         Ok(Response::new(GetNodeStatusResponse {
             node_id,
             ready: true,
             leaders: 1,
-            partitions: 3,
+            partitions: if is_empty { 0 } else { 3 },
             ..Default::default()
         }))
     }

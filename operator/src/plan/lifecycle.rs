@@ -434,6 +434,13 @@ impl<'a> PlanContext<'a> {
             && entry.member.replicas == 0
     }
 
+    /// Whether a node itself reports that it still has partition replicas.
+    fn reports_replicas(&self, id: NodeId) -> bool {
+        let node = self.world.view.nodes.get(&id);
+        let status = node.and_then(|node| node.status.as_ref());
+        status.is_some_and(|status| status.partitions > 0)
+    }
+
     /// Drains nodes that are leaving or have a drain request, once the others can hold their data.
     /// Cancels drains that are no longer wanted. Stops and removes empty nodes.
     fn decommission(&self, ring: &Ring, plan: &mut Plan) {
@@ -483,6 +490,8 @@ impl<'a> PlanContext<'a> {
                         // A node that is marked failed receives no requests, so it need not stop
                         // first.
                         _ if entry.member.failed => Some(Step::Remove(id)),
+                        // The metadata may be from before a drain was cancelled and begun again.
+                        Some(Phase::Running) if self.reports_replicas(id) => None,
                         Some(Phase::Starting | Phase::Running) => Some(Step::Stop(id)),
                         Some(Phase::Terminating) => None,
                         Some(Phase::Absent | Phase::Unknown) | None => Some(Step::Remove(id)),

@@ -318,8 +318,10 @@ impl ObserveNodes for Shared {
                     .map_or(0, |peer| peer.incarnation),
                 ..GetIdentityResponse::default()
             };
+            let parts = world.model.parts.iter();
             let status = identity.joined.then(|| GetNodeStatusResponse {
                 ready: true,
+                partitions: parts.filter(|part| part.members.contains(&id.0)).count() as u64,
                 disk_total_bytes: world.disk.0,
                 disk_free_bytes: world.disk.1,
                 ..GetNodeStatusResponse::default()
