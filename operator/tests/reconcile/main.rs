@@ -6,8 +6,6 @@
 
 mod losses;
 mod manual_changes;
-#[path = "../model/mod.rs"]
-mod model;
 mod restarts;
 mod scale;
 mod status;
@@ -18,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use kv_fake_dataplane::Model;
 use kv_operator::admin_client::{self, Call, DataPlane, ObserveNodes, Targets};
 use kv_operator::crd::condition::{ConditionType, Reason, find, holds};
 use kv_operator::crd::{
@@ -37,7 +36,6 @@ use kv_proto::admin::{
     GetIdentityResponse, GetNodeStatusResponse,
 };
 use kv_ring::NodeId;
-use model::Model;
 use proptest::prelude::*;
 
 #[derive(Debug, thiserror::Error)]
@@ -320,8 +318,10 @@ impl ObserveNodes for Shared {
                     .map_or(0, |peer| peer.incarnation),
                 ..GetIdentityResponse::default()
             };
+            let parts = world.model.parts.iter();
             let status = identity.joined.then(|| GetNodeStatusResponse {
                 ready: true,
+                partitions: parts.filter(|part| part.members.contains(&id.0)).count() as u64,
                 disk_total_bytes: world.disk.0,
                 disk_free_bytes: world.disk.1,
                 ..GetNodeStatusResponse::default()

@@ -1,0 +1,304 @@
+//! Executes the outputs of reactors: messages, log appends, engine writes, reads and responses.
+
+use super::LocalEvent;
+use super::MILLISECOND;
+use super::World;
+use super::describe::abbreviate;
+use crate::disk::Pending;
+use crate::disk::RETRY_US;
+use crate::node::REACTORS;
+use kv_core::api;
+use kv_core::api::Operation;
+use kv_core::partition::ReadResult;
+use kv_core::reactor::Fatal;
+use kv_core::reactor::Input;
+use kv_core::reactor::Output;
+use kv_core::read;
+use kv_core::store::Error;
+use kv_core::store::Keyspace;
+use kv_core::store::Reader as _;
+use kv_core::store::Store as _;
+use kv_core::wire;
+
+impl World {
+    pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
+        let at = self.at_us;
+        self.trace.mix(&fingerprint(&output));
+        match output {
+            Output::Send { to, lane: _, frame } => self.send(id, to, frame),
+            Output::Append {
+                number,
+                writes,
+                sync,
+            } => {
+                let sum = writes
+                    .iter()
+                    .flat_map(|w| &w.entries)
+                    .fold(0, |sum, e| sum ^ e.index << 20 ^ e.term);
+                self.trace.note(at, &[5, id, number, sum], || {
+                    format!(
+                        "node {id}.{reactor} appends {number}: {}",
+                        abbreviate(&format!("{writes:?}"))
+                    )
+                });
+                self.invariants
+                    .note_replicas(&self.nodes[id as usize - 1].slots[reactor as usize].reactor);
+                let result = self.invariants.on_append(&writes);
+                self.check(result);
+                let mut random = self.random.fork();
+                match self.node(id).disk.append(
+                    Pending {
+                        reactor,
+                        number,
+                        writes,
+                        sync,
+                    },
+                    &mut random,
+                ) {
+                    Ok(Some(after)) => self.push_at(after, id, LocalEvent::Synced),
+                    Ok(None) => {}
+                    Err(_) => self.crash(id),
+                }
+            }
+            Output::Write(batch) => {
+                if self.node(id).disk.store.write(&batch).is_err() {
+                    self.crash(id);
+                }
+            }
+            Output::Read {
+                id: read,
+                group,
+                operation,
+                raw,
+            } => {
+                let most = self.node(id).disk.speed.read_us;
+                let after = if self.random.chance(500) {
+                    0
+                } else {
+                    self.random.below(most)
+                };
+                let event = LocalEvent::Read {
+                    reactor,
+                    id: read,
+                    group,
+                    operation: Box::new(operation),
+                    raw,
+                };
+                if after == 0 {
+                    self.dispatch_local(id, event)
+                } else {
+                    self.push_at(after, id, event)
+                }
+            }
+            Output::Reply { token, result } => self.reply(id, token, result),
+            Output::MetaResponse { token, result } => {
+                self.check_barrier(token, &result);
+                self.meta_reply(token, &result);
+            }
+            Output::TransactResult { token, result } => self.transacted(token, result),
+            Output::Flush(number) => self.flush(id, reactor, number),
+            Output::Install {
+                group,
+                stage,
+                clear,
+                batch,
+            } => {
+                let after = self.random.below(20 * MILLISECOND);
+                self.push_at(
+                    after,
+                    id,
+                    LocalEvent::Install {
+                        reactor,
+                        group,
+                        stage,
+                        clear,
+                        batch,
+                    },
+                );
+            }
+            Output::RecordVersion(version) => {
+                let disk = &mut self.node(id).disk;
+                disk.version = disk.version.max(version);
+            }
+            Output::View(view) => {
+                let result = self.invariants.on_view(&view, at);
+                self.check(result);
+                self.count_down_nodes(&view.state);
+                self.trace.note(at, &[6, id, view.revision()], || {
+                    format!("node {id} sees revision {}", view.revision())
+                });
+                self.node(id).view = view.clone();
+                self.bootstrapped = true;
+                for other in (0..REACTORS).filter(|other| *other != reactor) {
+                    self.deliver(id, other, Input::View(view.clone()));
+                }
+            }
+            Output::Measure {
+                group,
+                range,
+                log,
+                cut_above,
+            } => {
+                let store = &self.node(id).disk.store;
+                let measure = |range| store.approximate_bytes(range).unwrap_or(0);
+                let (bytes, log_bytes) = (measure(&range), log.as_ref().map_or(0, measure));
+                let cuts = match bytes > cut_above {
+                    true => store.split_sample(&range, 15).unwrap_or_default(),
+                    false => Vec::new(),
+                };
+                self.counts.splits_by_size += u64::from(bytes > cut_above);
+                let input = Box::new(Input::Measured {
+                    group,
+                    bytes,
+                    log_bytes,
+                    cuts,
+                });
+                let after = self.random.below(50 * MILLISECOND);
+                self.push_at(after, id, LocalEvent::Input { reactor, input });
+            }
+            Output::SplitInit(birth) => {
+                let reactor = wire::reactor_of(birth.state.group(), REACTORS);
+                self.deliver(id, reactor, Input::SplitInit(birth));
+            }
+            Output::Fatal(Fatal::Removed(_)) if self.operator.has_requested_removal(id) => {
+                self.retire(id)
+            }
+            Output::Fatal(Fatal::Removed(_)) if self.down_nodes.marked_failed.contains(&id) => {
+                self.crash(id)
+            }
+            Output::Fatal(fatal) => {
+                self.fail(format!("node {id} stopped with a fatal error: {fatal}"))
+            }
+            snapshots => self.execute_snapshot(id, reactor, snapshots),
+        }
+    }
+
+    pub(super) fn execute_snapshot(&mut self, id: u64, reactor: u32, output: Output) {
+        if let Output::OpenSnapshot { ranges, .. } = &output
+            && let Some(range) = ranges.iter().find(|r| r.keyspace == Keyspace::Data)
+        {
+            self.on_snapshot_opened(id, &range.start);
+        }
+        let node = self.node(id);
+        let done = match output {
+            Output::OpenSnapshot { transfer, ranges } => node.open_snapshot(transfer, ranges),
+            Output::ReadSnapshot {
+                transfer,
+                max_bytes,
+            } => match node.read_snapshot(transfer, max_bytes) {
+                Ok(Some(piece)) => {
+                    let after = self.random.below(3 * MILLISECOND);
+                    return self.push_at(
+                        after,
+                        id,
+                        LocalEvent::Input {
+                            reactor,
+                            input: Box::new(piece),
+                        },
+                    );
+                }
+                Ok(None) => Ok(()),
+                Err(error) => Err(error),
+            },
+            Output::CloseSnapshot(transfer) => {
+                node.close_snapshot(transfer);
+                Ok(())
+            }
+            Output::Stage { stage, pairs } => node.disk.store.stage(stage, &pairs),
+            Output::Unstage(stage) => node.disk.store.unstage(stage),
+            other => {
+                return self.fail(format!("unsupported output: {other:?}"));
+            }
+        };
+        if let Err(error) = done {
+            self.stop_on_error(id, &error);
+        }
+    }
+
+    pub(super) fn flush(&mut self, id: u64, reactor: u32, number: u64) {
+        let most = self.node(id).disk.speed.flush_us;
+        let after = 100 + self.random.below(most);
+        match self.node(id).disk.store.flush() {
+            Ok(()) => {
+                let input = Box::new(Input::Flushed(number));
+                self.push_at(after, id, LocalEvent::Input { reactor, input });
+            }
+            Err(Error::Full(_)) => {
+                self.push_at(RETRY_US, id, LocalEvent::Flush { reactor, number })
+            }
+            Err(_) => self.crash(id),
+        }
+    }
+
+    pub(super) fn synced(&mut self, id: u64) {
+        let mut random = self.random.fork();
+        let (done, next) = match self.node(id).disk.synced(&mut random) {
+            Ok(done) => done,
+            Err(_) => return self.crash(id),
+        };
+        for pending in done {
+            let result = self.invariants.on_synced(id, &pending.writes);
+            self.check(result);
+            self.deliver(id, pending.reactor, Input::Appended(pending.number));
+        }
+        if let Some(after) = next {
+            self.push_at(after, id, LocalEvent::Synced);
+        }
+    }
+
+    /// Reads from a node's storage engine. The caller stops the node if the data is corrupt.
+    pub(super) fn read(
+        &mut self,
+        id: u64,
+        operation: &Operation,
+        raw: bool,
+    ) -> Result<ReadResult, Error> {
+        let store = &self.node(id).disk.store;
+        Ok(match operation {
+            Operation::Get(get) if raw => ReadResult::Record(store.get(Keyspace::Data, &get.row)?),
+            Operation::Get(get) => ReadResult::Response(api::Response::Get(read::get(store, get)?)),
+            Operation::Page(page) => match read::page(store, page) {
+                Ok(paged) => ReadResult::Response(api::Response::Page(paged)),
+                Err(read::Error::Request(error)) => ReadResult::Invalid(error.to_string()),
+                Err(read::Error::Store(error)) => return Err(error),
+            },
+            Operation::Entries(entries) => {
+                let found = entries.entries.iter();
+                let found = found.map(|entry| store.get(Keyspace::Data, &entry.row));
+                ReadResult::Records(found.collect::<Result<_, Error>>()?)
+            }
+            Operation::Rows(rows) => {
+                ReadResult::Response(api::Response::Rows(read::rows(store, rows)?))
+            }
+            Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
+                ReadResult::Failed("a write is not read".to_owned())
+            }
+        })
+    }
+}
+
+/// The kind of an output and a number that tells it from others of its kind. The trace's checksum
+/// includes them, so that a refactoring cannot reorder outputs unnoticed.
+fn fingerprint(output: &Output) -> [u64; 2] {
+    match output {
+        Output::Send { frame, .. } => [1, frame.len() as u64],
+        Output::Append { sync, .. } => [2, u64::from(*sync)],
+        Output::Write(batch) => [3, batch.bytes() as u64],
+        Output::Read { id, .. } => [4, *id],
+        Output::Reply { token, .. } => [5, *token],
+        Output::MetaResponse { token, .. } => [6, *token],
+        Output::TransactResult { token, .. } => [7, *token],
+        Output::Flush(number) => [8, *number],
+        Output::OpenSnapshot { transfer, .. } => [9, *transfer],
+        Output::ReadSnapshot { transfer, .. } => [10, *transfer],
+        Output::CloseSnapshot(transfer) => [11, *transfer],
+        Output::Stage { stage, .. } => [12, *stage],
+        Output::Unstage(stage) => [13, *stage],
+        Output::Install { stage, .. } => [14, *stage],
+        Output::RecordVersion(version) => [15, u64::from(*version)],
+        Output::View(view) => [16, view.revision()],
+        Output::Measure { group, .. } => [17, group.0],
+        Output::SplitInit(_) => [18, 0],
+        Output::Fatal(_) => [19, 0],
+    }
+}
