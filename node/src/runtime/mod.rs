@@ -149,8 +149,8 @@ pub struct Config {
     pub replicas_max: u32,
     /// See [`reactor::Config::buffer_scale`].
     pub buffer_scale: usize,
-    /// The tuning of the reactors. The runtime replaces `flush_log_bytes` with a value that suits the
-    /// memory.
+    /// The tuning of the reactors. The runtime replaces `flush_log_bytes` with a value that suits
+    /// the memory.
     pub tuning: reactor::Tuning,
 }
 

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! This makes a thousand idle groups cheap. A quiesced group detects the loss of its leader, and
-//! accepts a write, as quickly as an awake one. See [`consensus::group::quiesce`](crate::consensus).
+//! accepts a write, as quickly as an awake one. See `consensus::group::quiesce`.
 
 use super::lifecycle::Lifecycle;
 use crate::changefeed::ChangefeedWorker;
