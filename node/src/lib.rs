@@ -4,8 +4,7 @@
 //! Client requests:
 //! - [`dynamo`] and [`grpc`]: the DynamoDB API and the gRPC API.
 //! - [`frontend`]: the connections and memory limits that both APIs share.
-//! - [`database`]: the interface through which the APIs use the cluster.
-//! - [`router`]: its implementation, which serves local reads and routes other requests.
+//! - [`router`]: implements [`kv_api::Database`]. It serves local reads and routes other requests.
 //!
 //! Running the core:
 //! - [`runtime`]: the tasks and threads that drive the reactors.
@@ -21,7 +20,6 @@
 
 pub mod admin;
 pub mod config;
-pub mod database;
 pub mod dynamo;
 pub mod exit;
 pub mod frontend;

@@ -1,5 +1,5 @@
-//! Requests, responses and errors shared by the API front ends (DynamoDB over HTTP, gRPC), the
-//! gateway that routes a request, and the partition that serves it.
+//! Requests and responses, as shared by the API front ends, the gateway that routes a request, and
+//! the partition that serves it.
 //!
 //! Requests are sent between nodes in the prost encodings defined here, so fields may only be
 //! added. An [`Expression`] is sent as the client's text and placeholders, because every version
@@ -7,8 +7,15 @@
 
 use bytes::Bytes;
 use kv_model::encoding::item;
-use kv_model::expression::{MAX_SUBSTITUTION_BYTES, TooExpensive};
+use kv_model::expression::{Limits, MAX_SUBSTITUTION_BYTES, Placeholders};
 use prost::Message;
+
+use crate::Error;
+use crate::change_log::Consumer;
+use crate::counts::Count;
+
+/// An item fetched from the base table is charged in units of this size, rounded up.
+pub const FETCH_UNIT_BYTES: u64 = 4096;
 
 /// The text of an expression and the placeholders that it uses.
 #[derive(Clone, PartialEq, Message)]
@@ -25,6 +32,24 @@ pub struct Expression {
 }
 
 impl Expression {
+    /// Decodes the placeholders. Size limits do not apply, because the front end has already
+    /// checked the expressions that a client wrote.
+    ///
+    /// # Errors
+    /// Returns [`Error::Validation`] if the names or values are invalid.
+    pub fn placeholders(&self) -> Result<Placeholders, Error> {
+        let unreadable = |error| Error::Validation(format!("cannot decode item: {error}"));
+        let names = (!self.names.is_empty()).then(|| self.names.clone());
+        let values = match self.values.is_empty() {
+            true => None,
+            false => Some(item::decode(&self.values).map_err(unreadable)?)
+                .filter(|values| !values.is_empty()),
+        };
+        let placeholders = Placeholders::new(names, values)
+            .map_err(|error| Error::Validation(error.to_string()))?;
+        Ok(placeholders.limited_by(Limits::None))
+    }
+
     /// Rejects placeholders that are larger than DynamoDB allows.
     ///
     /// # Errors
@@ -191,7 +216,7 @@ pub struct IndexCapacity {
 /// The response to a [`Write`].
 #[derive(Clone, PartialEq, Message)]
 pub struct WriteResponse {
-    /// The attributes selected by [`Returns`], as an encoded item.
+    /// The attributes selected by [`ReturnValues`], as an encoded item.
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub attributes: Option<Bytes>,
     /// The item's size before the write (and in `new_size`, after it), in bytes by DynamoDB's
@@ -285,6 +310,14 @@ pub struct Page {
     pub fetch: bool,
 }
 
+impl Page {
+    /// The length of the filter and the projection with their placeholders, in bytes.
+    pub fn expression_bytes(&self) -> usize {
+        let expressions = self.filter.iter().chain(&self.projection);
+        expressions.map(prost::Message::encoded_len).sum()
+    }
+}
+
 /// The response to a [`Page`].
 #[derive(Clone, PartialEq, Message)]
 pub struct PageResponse {
@@ -310,6 +343,15 @@ pub struct PageResponse {
     /// partition was split after the request was routed.
     #[prost(bytes = "bytes", optional, tag = "50")]
     pub split_boundary: Option<Bytes>,
+}
+
+impl PageResponse {
+    /// Returns the bytes that count toward the page's size limit: the scanned items or local index
+    /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
+    /// "Local secondary indexes").
+    pub fn charged_bytes(&self) -> u64 {
+        self.bytes + self.fetched * FETCH_UNIT_BYTES
+    }
 }
 
 /// An index entry derived from one version of an item.
@@ -414,14 +456,14 @@ pub struct ChangeLogState {
     #[prost(uint64, tag = "1")]
     pub range_version: u64,
     #[prost(message, repeated, tag = "2")]
-    pub consumers: Vec<crate::partition::consumers::Consumer>,
+    pub consumers: Vec<Consumer>,
     /// The change log offset after the last applied change.
     #[prost(bytes = "bytes", tag = "3")]
     pub applied: Bytes,
     /// The partition's counts of items and index entries. Only their sum over all partitions of a
     /// table is meaningful.
     #[prost(message, repeated, tag = "4")]
-    pub counts: Vec<crate::partition::counts::Count>,
+    pub counts: Vec<Count>,
 }
 
 /// One attempt of a transaction, as its participants see it.
@@ -507,7 +549,7 @@ impl Operation {
     }
 }
 
-/// The response to an [`Operation`]. All operations that change data return `Written`.
+/// The response to an [`Operation`]. All operations that change data return `Write`.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Response {
     #[prost(message, tag = "10")]
@@ -518,67 +560,4 @@ pub enum Response {
     Page(PageResponse),
     #[prost(message, tag = "21")]
     Rows(RowsResponse),
-}
-
-/// The part of a table that receives more writes than it can handle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
-#[repr(i32)]
-pub enum ThrottleReason {
-    /// A single item.
-    Item = 1,
-    /// A global index that lags far behind its table.
-    Index = 2,
-}
-
-/// The reason that a request failed, as reported to the client.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum Error {
-    /// The condition failed and nothing was written. Contains the encoded item if it was requested
-    /// and exists.
-    #[error("the conditional request failed")]
-    ConditionFailed { item: Option<Bytes> },
-    /// A transaction in progress has prepared the item. Nothing was written.
-    #[error("a transaction is in progress for the item")]
-    Conflict {
-        /// The conflict is with another attempt that has the same client request token.
-        same_token: bool,
-    },
-    /// The request is invalid and nothing was written. The message is meant for the client.
-    #[error("{0}")]
-    Validation(String),
-    /// The table does not exist.
-    #[error("table not found: {0}")]
-    TableNotFound(String),
-    /// The table already exists, or its state does not allow the request.
-    #[error("{0}")]
-    TableInUse(String),
-    /// The policy does not have the expected revision. Nothing was changed. `current` is 0 if there
-    /// is no policy.
-    #[error("the current policy revision is {current}")]
-    PolicyMismatch { current: u64 },
-    /// The cluster is overloaded or low on space. Nothing was written. A later retry may succeed.
-    #[error("throttled: {0}")]
-    Throttled(String),
-    /// Like [`Error::Throttled`], but the overloaded part of the table is known.
-    #[error("throttled: too many writes to the same {0:?}")]
-    ThrottledBy(ThrottleReason),
-    /// The item collection has reached the size limit for tables with local indexes. Nothing was
-    /// written. Writes that shrink the collection are still accepted.
-    #[error("the item collection is full")]
-    CollectionFull,
-    /// A resource limit was reached and nothing was changed. Retrying helps only after a deletion.
-    #[error("{0}")]
-    LimitExceeded(String),
-    /// No quorum was reached in time and nothing was proposed. A retry is safe.
-    #[error("unavailable: {0}")]
-    Unavailable(String),
-    /// The deadline passed after the write was proposed. The write may or may not take effect.
-    #[error("outcome unknown: {0}")]
-    OutcomeUnknown(String),
-}
-
-impl From<TooExpensive> for Error {
-    fn from(error: TooExpensive) -> Self {
-        Error::Validation(error.to_string())
-    }
 }

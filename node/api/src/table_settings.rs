@@ -349,20 +349,20 @@ mod tests {
 
     #[test]
     fn tags_are_replaced_added_and_removed() {
-        let mut extras = TableSettings::default();
+        let mut settings = TableSettings::default();
         let change = TableSettingsChange {
             tag: vec![tag("b", "1"), tag("a", "1"), tag("b", "2")],
             ..Default::default()
         };
-        assert_eq!(extras.apply(&change), Ok(()));
-        assert_eq!(extras.tags, [tag("a", "1"), tag("b", "2")]);
+        assert_eq!(settings.apply(&change), Ok(()));
+        assert_eq!(settings.tags, [tag("a", "1"), tag("b", "2")]);
         let change = TableSettingsChange {
             tag: vec![tag("c", "3")],
             untag: vec!["a".into(), "none".into()],
             ..Default::default()
         };
-        assert_eq!(extras.apply(&change), Ok(()));
-        assert_eq!(extras.tags, [tag("b", "2"), tag("c", "3")]);
+        assert_eq!(settings.apply(&change), Ok(()));
+        assert_eq!(settings.tags, [tag("b", "2"), tag("c", "3")]);
     }
 
     #[test]
@@ -371,7 +371,7 @@ mod tests {
             read_units: 5,
             write_units: 6,
         };
-        let mut extras = TableSettings {
+        let mut settings = TableSettings {
             warm: Some(warm),
             ..Default::default()
         };
@@ -383,9 +383,9 @@ mod tests {
             class: Some(class),
             ..Default::default()
         };
-        assert_eq!(extras.apply(&change), Ok(()));
-        assert!(extras.infrequent && extras.has_class());
-        assert_eq!(extras.warm, Some(warm));
+        assert_eq!(settings.apply(&change), Ok(()));
+        assert!(settings.infrequent && settings.has_class());
+        assert_eq!(settings.warm, Some(warm));
     }
 
     #[test]
@@ -410,13 +410,13 @@ mod tests {
             on_demand: warm.map(|_| bound),
             units: None,
         };
-        let mut extras = TableSettings::default();
+        let mut settings = TableSettings::default();
         let mut change = |parts| {
             let change = TableSettingsChange {
                 indexes: parts,
                 ..Default::default()
             };
-            assert_eq!(extras.apply(&change), Ok(()));
+            assert_eq!(settings.apply(&change), Ok(()));
         };
         change(vec![
             part("b", None, Some(warm)),
@@ -430,25 +430,25 @@ mod tests {
             part("a", Some(insights(false)), None),
             part("b", Some(insights(true)), Some(warm)),
         ];
-        assert_eq!(extras.indexes, all);
-        assert_eq!(extras.index_settings("b"), Some(&all[2]));
-        assert_eq!(extras.index_settings("c"), None);
-        extras.retain_index_settings(|index| index == "b");
-        assert_eq!(extras.indexes, [all[0].clone(), all[2].clone()]);
+        assert_eq!(settings.indexes, all);
+        assert_eq!(settings.index_settings("b"), Some(&all[2]));
+        assert_eq!(settings.index_settings("c"), None);
+        settings.retain_index_settings(|index| index == "b");
+        assert_eq!(settings.indexes, [all[0].clone(), all[2].clone()]);
     }
 
     #[test]
     fn sets_changes_and_removes_the_encryption_key() {
-        let mut extras = TableSettings::default();
+        let mut settings = TableSettings::default();
         for key in [Some("a"), Some("b"), None] {
             let key = key.map(str::to_owned);
             let change = TableSettingsChange {
                 encryption: Some(EncryptionChange { key: key.clone() }),
                 ..Default::default()
             };
-            assert_eq!(extras.apply(&change), Ok(()));
-            assert_eq!(extras.apply(&TableSettingsChange::default()), Ok(()));
-            assert_eq!(extras.encryption, key.map(|key| Encryption { key }));
+            assert_eq!(settings.apply(&change), Ok(()));
+            assert_eq!(settings.apply(&TableSettingsChange::default()), Ok(()));
+            assert_eq!(settings.encryption, key.map(|key| Encryption { key }));
         }
     }
 
@@ -464,13 +464,13 @@ mod tests {
         }
     }
 
-    fn revision(extras: &TableSettings) -> Option<u64> {
-        extras.policy(0).map(|policy| policy.revision)
+    fn revision(settings: &TableSettings) -> Option<u64> {
+        settings.policy(0).map(|policy| policy.revision)
     }
 
     #[test]
     fn policy_change_requires_the_expected_revision() {
-        let mut extras = TableSettings::default();
+        let mut settings = TableSettings::default();
         let none = PolicyMismatch { current: 0 };
         let first = PolicyMismatch { current: 10 };
         for (change, outcome, then) in [
@@ -487,63 +487,26 @@ mod tests {
             // A clock that is behind does not cause a revision to be reused.
             (policy(Some("a"), Some(0), 3), Ok(()), Some(12)),
         ] {
-            assert_eq!(extras.apply(&change), outcome, "{change:?}");
-            assert_eq!(revision(&extras), then, "{change:?}");
+            assert_eq!(settings.apply(&change), outcome, "{change:?}");
+            assert_eq!(revision(&settings), then, "{change:?}");
         }
     }
 
     #[test]
     fn stream_policies_are_independent_and_dropped_with_the_stream() {
-        let mut extras = TableSettings::default();
+        let mut settings = TableSettings::default();
         for stream in [0, 5, 6] {
             let mut change = policy(Some("a"), Some(0), 10);
             change.policy.as_mut().unwrap().stream = stream;
-            assert_eq!(extras.apply(&change), Ok(()));
+            assert_eq!(settings.apply(&change), Ok(()));
         }
-        extras.retain_policies(|stream| stream == 6);
-        let left: Vec<u64> = extras.policies.iter().map(|policy| policy.stream).collect();
+        settings.retain_policies(|stream| stream == 6);
+        let left: Vec<u64> = settings
+            .policies
+            .iter()
+            .map(|policy| policy.stream)
+            .collect();
         assert_eq!(left, [0, 6]);
-        assert_eq!(revision(&extras), Some(10));
-    }
-
-    #[test]
-    fn rejects_the_second_of_two_conflicting_policy_changes() {
-        use crate::meta::MetaState;
-        use crate::meta::records::{Key, Record, Table, TableState};
-        use crate::meta::wire::{Change, MetaRejection, MetaRequest, TableName, UpdateTable};
-
-        let name = TableName {
-            account: "0".into(),
-            name: "t".into(),
-        };
-        let table = Table {
-            id: 1,
-            account: name.account.clone(),
-            name: name.name.clone(),
-            state: TableState::Active as i32,
-            ..Default::default()
-        };
-        let mut state = MetaState::default();
-        let row = Record::Table(table).encode();
-        state.put_row(&Key::table(1).encode(), Some(row)).unwrap();
-        let mut put = |number, document: &str| {
-            let change = UpdateTable {
-                table: name.clone(),
-                settings: Some(policy(Some(document), Some(0), number)),
-                ..Default::default()
-            };
-            let request = MetaRequest {
-                id: crate::wire::RequestId { origin: 1, number },
-                change: Some(Change::UpdateTable(change)),
-                ..Default::default()
-            };
-            state.apply(&request).0
-        };
-        assert_eq!(put(10, "a").rejection(), MetaRejection::None);
-        let rejected = put(11, "b");
-        assert_eq!(rejected.rejection(), MetaRejection::Stale);
-        assert_eq!(rejected.value, 10);
-        let extras = state.tables[&1].settings.as_ref().unwrap();
-        assert_eq!(extras.policy(0).unwrap().document, "a");
+        assert_eq!(revision(&settings), Some(10));
     }
 }

@@ -5,8 +5,7 @@ use kv_model::schema::{KeyAttribute, TableSchema};
 use kv_model::vector::VectorSchema;
 
 use crate::ids::TableId;
-pub use crate::meta::records::StreamView;
-pub use crate::meta::table_settings::{
+pub use crate::table_settings::{
     ClassChange, Encryption, EncryptionChange, IndexSettings, Insights, OnDemandThroughput,
     POLICY_BYTES_MAX, Policy, PolicyChange, PolicyMismatch, TableSettings, TableSettingsChange,
     Tag, ThroughputChanges, WarmThroughput,
@@ -67,6 +66,16 @@ pub struct Index {
 pub enum IndexChange {
     Create(NewIndex),
     Delete(String),
+}
+
+/// The item images that a stream's records contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum StreamView {
+    KeysOnly = 0,
+    NewImage = 1,
+    OldImage = 2,
+    NewAndOldImages = 3,
 }
 
 /// A stream of a table's changes.

@@ -15,7 +15,7 @@
 //! | [`read`] | Reads of items and ranges from applied state. |
 //! | [`read_delegate`] | The read delegate, which lets other threads serve reads locally. |
 //! | [`heat`] | Load measurement per partition. |
-//! | [`api`], [`tables`] | The requests, responses and table descriptions that front ends use. |
+//! | [`api`], [`tables`] | Re-exports of `kv-api`: requests, responses and table descriptions. |
 //! | [`wire`] | Messages between nodes and their encoding. |
 //! | [`store`] | The storage interfaces. |
 //! | [`ids`], [`time`], [`version`] | Identifiers, clocks and cluster versions. |
@@ -24,7 +24,6 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
-pub mod api;
 pub mod consensus;
 pub mod heat;
 pub mod ids;
@@ -36,8 +35,10 @@ pub mod read;
 pub mod read_delegate;
 pub mod scheduler;
 pub mod store;
-pub mod tables;
 pub mod time;
 pub mod transactions;
 pub mod version;
 pub mod wire;
+
+pub use kv_api as api;
+pub use kv_api::tables;

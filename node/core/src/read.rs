@@ -13,35 +13,16 @@ use kv_model::index::IndexSchema;
 use kv_model::value::AttributeValue;
 
 use crate::api::{
-    self, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows, RowsResponse, TtlFilter,
+    self, FETCH_UNIT_BYTES, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows,
+    RowsResponse, TtlFilter,
 };
-use crate::partition::evaluate::placeholders;
 use crate::store::{self, KeyRange, Keyspace, Reader};
 
-/// An item fetched from the base table is charged in units of this size, rounded up.
-const FETCH_UNIT_BYTES: u64 = 4096;
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
 const WORK_UNITS_MAX: usize = 8 << 20;
 /// For each item, this many bytes of the page's expressions count as one unit of work.
 const EXPRESSION_BYTES_PER_UNIT: usize = 4;
-
-impl Page {
-    /// The length of the filter and the projection with their placeholders, in bytes.
-    pub fn expression_bytes(&self) -> usize {
-        let expressions = self.filter.iter().chain(&self.projection);
-        expressions.map(prost::Message::encoded_len).sum()
-    }
-}
-
-impl PageResponse {
-    /// Returns the bytes that count toward the page's size limit: the scanned items or local index
-    /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
-    /// "Local secondary indexes").
-    pub fn charged_bytes(&self) -> u64 {
-        self.bytes + self.fetched * FETCH_UNIT_BYTES
-    }
-}
 
 /// The reason that a read failed.
 #[derive(Debug, thiserror::Error)]
@@ -131,14 +112,14 @@ impl<'p> Pager<'p> {
             |error: kv_model::expression::Error| api::Error::Validation(error.to_string());
         let filter = match &page.filter {
             Some(text) => Some(
-                parse_condition(Kind::Filter, &text.text, &mut placeholders(text)?)
+                parse_condition(Kind::Filter, &text.text, &mut text.placeholders()?)
                     .map_err(invalid)?,
             ),
             None => None,
         };
         let projection = match &page.projection {
             Some(text) => {
-                Some(parse_projection(&text.text, &mut placeholders(text)?).map_err(invalid)?)
+                Some(parse_projection(&text.text, &mut text.placeholders()?).map_err(invalid)?)
             }
             None => None,
         };

@@ -29,6 +29,7 @@ use raft::eraftpb;
 pub use self::heartbeats::{Heartbeat, HeartbeatFrame, Heartbeats};
 use crate::api;
 use crate::ids::GroupId;
+pub use crate::ids::RequestId;
 use crate::meta::wire::{MetaEvents, MetaRequest, MetaResponse, MetaWatch, NodeReport};
 
 /// The newest frame version that this build reads. A node sends frames in the version that its disk
@@ -123,17 +124,6 @@ pub struct Forward {
     pub sequence: u64,
     #[prost(oneof = "api::Operation", tags = "10, 11, 12, 20, 21, 40, 41")]
     pub operation: Option<api::Operation>,
-}
-
-/// Identifies a request across its retries. It is unique for as long as it can be kept for
-/// deduplication.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Message)]
-pub struct RequestId {
-    /// The node, incarnation and reactor that created the request.
-    #[prost(fixed64, tag = "1")]
-    pub origin: u64,
-    #[prost(fixed64, tag = "2")]
-    pub number: u64,
 }
 
 /// The reason that a node did not serve a forwarded request.

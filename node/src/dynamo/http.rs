@@ -20,10 +20,10 @@ use kv_core::api::{Caller, RequestClass};
 use super::error::Error;
 use super::operations::{Context, Operation};
 use super::{Metrics, Server, cors, gzip, input, request_id};
-use crate::database::Database;
 use crate::frontend::Client;
 use crate::frontend::body::{self, Body};
 use crate::telemetry::trace;
+use kv_api::Database;
 
 /// The largest body of a request, in bytes.
 const BODY_BYTES_MAX: usize = 16 << 20;

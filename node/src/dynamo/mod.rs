@@ -54,11 +54,11 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::database::Database;
 use crate::frontend::{Limits, Listener, Reservation, Timeouts};
 pub use auth::{AccessKey, Principal, Verifier, account_of};
 pub use clock::WallClock;
 pub(crate) use error::{Error, Reason, shortened};
+use kv_api::Database;
 pub use metrics::Metrics;
 pub use operations::{Operation, check_update_item};
 pub(crate) use request_id::{Ids, RequestId};

@@ -35,11 +35,11 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::database::Database;
 use crate::dynamo::{AccessKey, Metrics, WallClock};
 use crate::frontend::{Limits, Listener, Timeouts};
 use auth::Authority;
 pub use auth::{SCHEME, authorization};
+use kv_api::Database;
 use router::Router;
 
 /// The largest request message, in bytes.

@@ -22,9 +22,9 @@ use super::auth::{Authority, check_digest};
 use super::service::{OnlyReads, Service};
 use super::status::CallError;
 use super::{MESSAGE_BYTES_MAX, memory};
-use crate::database::Database;
 use crate::dynamo::Error;
 use crate::frontend::{Charge, Client, Limits, body};
+use kv_api::Database;
 
 /// The path of a call of the `Kv` service, without its method.
 const KV_PATH: &str = "/ringkv.kv.v1.Kv/";

@@ -21,10 +21,10 @@ use tonic::{Request, Response, Status};
 use super::auth::Principal;
 use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
-use crate::database::Database;
 use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
 use crate::frontend::{Charge, Client, Reservation};
 use crate::telemetry::trace;
+use kv_api::Database;
 
 /// An extension of the response to a call that changes nothing.
 #[derive(Clone, Copy, Debug)]

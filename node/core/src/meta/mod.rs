@@ -1,7 +1,7 @@
 //! The metadata group, the only place where cluster state is stored. See "Metadata" in
 //! `node/DESIGN.md`.
 //!
-//! - [`records`] defines the stored rows, and [`table_settings`] the table settings in them.
+//! - [`records`] defines the stored rows.
 //! - [`wire`] defines the commands, and the messages to and from the leader.
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
 //!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
@@ -20,7 +20,6 @@ pub mod records;
 pub mod shared;
 pub mod splits;
 pub mod state;
-pub mod table_settings;
 mod topology;
 pub mod view;
 pub mod watch;

@@ -2,10 +2,11 @@
 //! the value is a prost message. Fields may only be added.
 
 use bytes::{BufMut, Bytes, BytesMut};
+pub use kv_api::tables::StreamView;
 use prost::Message;
 
-use super::table_settings::TableSettings;
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
+use crate::tables::TableSettings;
 
 /// The single record of cluster-wide state.
 #[derive(Clone, PartialEq, Message)]
@@ -310,16 +311,6 @@ pub struct SearchElement {
     /// Every search must specify a value for this attribute.
     #[prost(bool, tag = "2")]
     pub hash: bool,
-}
-
-/// The item images that a stream's records contain.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
-#[repr(i32)]
-pub enum StreamView {
-    KeysOnly = 0,
-    NewImage = 1,
-    OldImage = 2,
-    NewAndOldImages = 3,
 }
 
 /// A stream of a table's changes.

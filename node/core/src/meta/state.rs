@@ -17,12 +17,12 @@ use super::records::{
     Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
 use super::shared::SharedMap;
-use super::table_settings::{TableSettings, TableSettingsChange};
 use super::wire::{
     Change, CreateTable, MetaRejection, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
     UpdateTable,
 };
 use crate::ids::{GroupId, NodeId};
+use crate::tables::{TableSettings, TableSettingsChange};
 use crate::version::{self, Feature};
 use crate::wire::RequestId;
 
@@ -720,4 +720,55 @@ pub fn token_row(table: u64, token: Token) -> Bytes {
     row.extend_from_slice(&table.to_be_bytes());
     row.extend_from_slice(&token.0.to_be_bytes());
     row.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tables::PolicyChange;
+
+    #[test]
+    fn rejects_the_second_of_two_conflicting_policy_changes() {
+        let name = TableName {
+            account: "0".into(),
+            name: "t".into(),
+        };
+        let table = Table {
+            id: 1,
+            account: name.account.clone(),
+            name: name.name.clone(),
+            state: TableState::Active as i32,
+            ..Default::default()
+        };
+        let mut state = MetaState::default();
+        let row = Record::Table(table).encode();
+        state.put_row(&Key::table(1).encode(), Some(row)).unwrap();
+        let mut put = |number, document: &str| {
+            let change = UpdateTable {
+                table: name.clone(),
+                settings: Some(TableSettingsChange {
+                    policy: Some(PolicyChange {
+                        stream: 0,
+                        document: Some(document.to_owned()),
+                        expected: Some(0),
+                        revision: number,
+                    }),
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let request = MetaRequest {
+                id: crate::wire::RequestId { origin: 1, number },
+                change: Some(Change::UpdateTable(change)),
+                ..Default::default()
+            };
+            state.apply(&request).0
+        };
+        assert_eq!(put(10, "a").rejection(), MetaRejection::None);
+        let rejected = put(11, "b");
+        assert_eq!(rejected.rejection(), MetaRejection::Stale);
+        assert_eq!(rejected.value, 10);
+        let settings = state.tables[&1].settings.as_ref().unwrap();
+        assert_eq!(settings.policy(0).unwrap().document, "a");
+    }
 }

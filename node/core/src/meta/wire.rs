@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::records::{Index, KeyAttribute, Stream, TtlSettings};
-use super::table_settings::TableSettingsChange;
+use crate::tables::TableSettingsChange;
 use crate::wire::RequestId;
 
 /// A command for the metadata group.

@@ -4,6 +4,7 @@
 //! of a new term. Fields may be added, but never changed or removed.
 
 use bytes::{BufMut, Bytes, BytesMut};
+pub use kv_api::change_log::ChangeRecord;
 use prost::Message;
 
 use crate::ids::{GroupId, ReplicaId};
@@ -352,35 +353,6 @@ pub fn replica_ranges(state: &ReplicaState) -> Vec<KeyRange> {
             end: last,
         },
     ]
-}
-
-/// A change to a row, as the consumers of the change log read it.
-#[derive(Clone, PartialEq, Message)]
-pub struct ChangeRecord {
-    #[prost(uint32, tag = "1")]
-    pub format: u32,
-    #[prost(message, optional, tag = "2")]
-    pub id: Option<RequestId>,
-    #[prost(uint64, tag = "3")]
-    pub timestamp: u64,
-    /// The region where the change originated: 0 for this region, otherwise the region's number
-    /// within the table.
-    #[prost(uint32, tag = "4")]
-    pub origin: u32,
-    /// The cause of the change: 0 for a client, 1 for TTL expiry, 2 for another region.
-    #[prost(uint32, tag = "5")]
-    pub cause: u32,
-    #[prost(bytes = "bytes", tag = "6")]
-    pub row: Bytes,
-    #[prost(bytes = "bytes", optional, tag = "7")]
-    pub new: Option<Bytes>,
-    /// The previous record. Also `None` if no consumer needs it (see `logging.rs`). It is never
-    /// omitted while the table has a stream.
-    #[prost(bytes = "bytes", optional, tag = "8")]
-    pub old: Option<Bytes>,
-    /// The value of [`ReplicaState::logged`] after this change.
-    #[prost(uint64, tag = "9")]
-    pub logged_bytes: u64,
 }
 
 /// An entry of the dedup table: an applied request and its outcome.

@@ -18,7 +18,11 @@
 //! - The stream of a deleted table contains every acknowledged write, because no write is applied
 //!   after the command that ends the stream.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+pub use kv_api::change_log::{
+    ClosedVersion, Consumer, ConsumerKind, ITERATOR_MS, STREAM_VISIBLE_MS, key_after, key_at,
+    log_end, log_position,
+};
 use prost::Message;
 use raft::eraftpb::Entry;
 
@@ -26,7 +30,6 @@ use super::command::{Command, CommandKind, ReplicaState};
 use super::{Effects, Partition, TableDefinition};
 use crate::api::ChangeLogState;
 use crate::consensus::RaftGroup;
-use crate::ids::GroupId;
 use crate::meta::indexes::ConsumerRole;
 use crate::mutants::{Mutant, active};
 use crate::store::{KeyRange, Keyspace};
@@ -36,10 +39,6 @@ use crate::time::{HlcTimestamp, Now};
 pub const BACKLOG_MAX: u64 = 64 << 20;
 /// The ID of the tombstone GC consumer, which trails all indexes.
 pub const TOMBSTONE_GC_ID: u64 = 0;
-/// How long a stream exposes a change, in milliseconds.
-pub const STREAM_VISIBLE_MS: u64 = 24 * 3600 * 1000;
-/// How long a stream iterator is valid, in milliseconds.
-pub const ITERATOR_MS: u64 = 15 * 60 * 1000;
 /// How long changes are retained for streams, in milliseconds. An iterator at the oldest visible
 /// change can still read the changes that follow it.
 pub const STREAM_RETENTION_MS: u64 = STREAM_VISIBLE_MS + ITERATOR_MS;
@@ -50,82 +49,6 @@ const CLOSED_MAX: usize = 64;
 /// Clients cannot find a shard that was dropped from the list. The list needs a bound because it is
 /// written with every change.
 const CLOSED_UNREAD_MAX: usize = 256;
-
-/// The kind of a consumer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
-#[repr(i32)]
-pub enum ConsumerKind {
-    /// A global index.
-    Index = 0,
-    /// A DynamoDB stream.
-    Stream = 1,
-    /// Tombstone GC for the global indexes.
-    TombstoneGc = 2,
-}
-
-/// A consumer of the change log.
-#[derive(Clone, PartialEq, Message)]
-pub struct Consumer {
-    /// The index's keyspace or the stream's ID.
-    #[prost(uint64, tag = "1")]
-    pub id: u64,
-    #[prost(enumeration = "ConsumerKind", tag = "2")]
-    pub kind: i32,
-    /// The checkpoint: the [`position`] of the last processed change.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub checkpoint: Bytes,
-    /// The `logged` byte offset of that change.
-    #[prost(uint64, tag = "4")]
-    pub logged_bytes: u64,
-    /// The backfill watermark: the first row that may be missing from the index. The backfill is
-    /// complete when it reaches the partition's end.
-    #[prost(bytes = "bytes", tag = "5")]
-    pub backfill_watermark: Bytes,
-    /// The range version at which the consumer began to read this partition's log.
-    #[prost(uint64, tag = "6")]
-    pub start_version: u64,
-    /// The group of the parent shard, or 0 if there is none.
-    #[prost(uint64, tag = "7")]
-    pub parent_group: u64,
-    /// The range version of the parent shard.
-    #[prost(uint64, tag = "8")]
-    pub parent_version: u64,
-    /// The range versions that splits have closed, with their end positions.
-    #[prost(message, repeated, tag = "9")]
-    pub closed: Vec<ClosedVersion>,
-    /// The position at which the consumer started.
-    #[prost(bytes = "bytes", tag = "10")]
-    pub start_position: Bytes,
-    /// The HLC time at which the oldest retained range version began, or 0 if it began with the
-    /// consumer.
-    #[prost(uint64, tag = "11")]
-    pub started_at: u64,
-    /// The HLC time at which the parent shard began, in the same terms.
-    #[prost(uint64, tag = "12")]
-    pub parent_started_at: u64,
-    /// The position at which a disabled stream ended. Empty otherwise.
-    #[prost(bytes = "bytes", tag = "13")]
-    pub end_position: Bytes,
-}
-
-/// A range version of a partition that a split has closed.
-#[derive(Clone, PartialEq, Message)]
-pub struct ClosedVersion {
-    #[prost(uint64, tag = "1")]
-    pub range_version: u64,
-    /// The position of its last possible change.
-    #[prost(bytes = "bytes", tag = "2")]
-    pub end: Bytes,
-    /// The HLC time of the split.
-    #[prost(uint64, tag = "3")]
-    pub timestamp: u64,
-    /// The range version that succeeded it.
-    #[prost(uint64, tag = "4")]
-    pub next: u64,
-    /// The `logged` byte offset at its end.
-    #[prost(uint64, tag = "5")]
-    pub logged_bytes: u64,
-}
 
 /// Returns whether a parent partition has sent its indexes all changes up to the end of range
 /// version `version`, and whether its ancestors have too.
@@ -147,26 +70,19 @@ pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
     })
 }
 
-impl Consumer {
-    /// Returns whether the backfill is complete in a partition whose range ends at `end`.
-    pub fn is_backfilled(&self, end: &[u8]) -> bool {
-        self.kind() != ConsumerKind::Index || &self.backfill_watermark[..] >= end
-    }
-
-    /// Returns how many of the oldest closed range versions exceed the retention limits.
-    fn excess_closed(&self) -> usize {
-        let limit = match self.kind() {
-            ConsumerKind::Stream => CLOSED_UNREAD_MAX,
-            ConsumerKind::Index | ConsumerKind::TombstoneGc => CLOSED_MAX,
-        };
-        let done = self
-            .closed
-            .iter()
-            .take_while(|closed| closed.end <= self.checkpoint);
-        let surplus = self.closed.len().saturating_sub(CLOSED_MAX);
-        let surplus_unread = self.closed.len().saturating_sub(limit);
-        done.count().min(surplus).max(surplus_unread)
-    }
+/// Returns how many of the oldest closed range versions exceed the retention limits.
+fn excess_closed(consumer: &Consumer) -> usize {
+    let limit = match consumer.kind() {
+        ConsumerKind::Stream => CLOSED_UNREAD_MAX,
+        ConsumerKind::Index | ConsumerKind::TombstoneGc => CLOSED_MAX,
+    };
+    let done = consumer
+        .closed
+        .iter()
+        .take_while(|closed| closed.end <= consumer.checkpoint);
+    let surplus = consumer.closed.len().saturating_sub(CLOSED_MAX);
+    let surplus_unread = consumer.closed.len().saturating_sub(limit);
+    done.count().min(surplus).max(surplus_unread)
 }
 
 /// An update to the consumers of the change log.
@@ -192,38 +108,6 @@ pub struct ConsumerUpdate {
     /// appear in the stream.
     #[prost(bool, tag = "6")]
     pub empty: bool,
-}
-
-/// Encodes the position of a change in its partition's log. This is the change's key without the
-/// group prefix.
-pub fn log_position(range_version: u64, index: u64, ordinal: u32) -> Bytes {
-    let mut out = BytesMut::with_capacity(20);
-    out.put_u64(range_version);
-    out.put_u64(index);
-    out.put_u32(ordinal);
-    out.freeze()
-}
-
-/// Returns the change log key at `position`.
-pub fn key_at(group: GroupId, position: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(8 + position.len());
-    out.put_u64(group.0);
-    out.put_slice(position);
-    out.freeze()
-}
-
-/// Returns the first change log key after `position`.
-pub fn key_after(group: GroupId, position: &[u8]) -> Bytes {
-    let mut out = BytesMut::from(&key_at(group, position)[..]);
-    if !position.is_empty() {
-        out.put_u8(0);
-    }
-    out.freeze()
-}
-
-/// Returns the exclusive upper bound of a group's change log keys.
-pub fn log_end(group: GroupId) -> Bytes {
-    Bytes::copy_from_slice(&(group.0 + 1).to_be_bytes())
 }
 
 impl Partition {
@@ -490,7 +374,7 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
             next: new_version,
             logged_bytes: parent.logged_bytes,
         });
-        let excess = feed.excess_closed();
+        let excess = excess_closed(feed);
         if let Some(last) = feed.closed.drain(..excess).next_back() {
             feed.started_at = last.timestamp;
         }
@@ -672,17 +556,6 @@ mod tests {
         assert!(child.consumers.is_empty() && partition.state.consumers[0].closed.is_empty());
         let change = partition.consumer_update(&definition(&[], &[]), 10);
         assert_eq!(change.expect("the stream is dropped").drop, [9]);
-    }
-
-    #[test]
-    fn positions_sort_in_change_order() {
-        let all = [(1, 5, 0), (1, 5, 1), (1, 6, 0), (1, 300, 0), (2, 1, 0)];
-        let all = all.map(|(version, index, ordinal)| log_position(version, index, ordinal));
-        assert!(all.windows(2).all(|pair| pair[0] < pair[1]));
-        let group = GroupId(3);
-        assert!(key_at(group, &all[0]) < key_after(group, &all[0]));
-        assert!(key_after(group, &all[0]) < key_at(group, &all[1]));
-        assert!(key_at(group, &all[4]) < log_end(group));
     }
 
     #[test]

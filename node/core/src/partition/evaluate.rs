@@ -9,12 +9,10 @@
 
 use bytes::Bytes;
 use kv_model::encoding::item;
-use kv_model::expression::{
-    Condition, Kind, Limits, Placeholders, Update, Work, parse_condition, parse_update,
-};
+use kv_model::expression::{Condition, Kind, Update, Work, parse_condition, parse_update};
 use kv_model::value::{self, AttributeValue, ITEM_SIZE_MAX, Item};
 
-use crate::api::{Action, Error, Expression, ReturnValues, Write};
+use crate::api::{Action, Error, ReturnValues, Write};
 
 /// DynamoDB's error message for an update whose statement or result is too large.
 const UPDATE_TOO_LARGE: &str = "Item size to update has exceeded the maximum allowed size";
@@ -34,7 +32,7 @@ impl Parsed {
     pub fn of(write: &Write) -> Result<Self, Error> {
         let condition = match &write.condition {
             Some(text) => Some(
-                parse_condition(Kind::Condition, &text.text, &mut placeholders(text)?)
+                parse_condition(Kind::Condition, &text.text, &mut text.placeholders()?)
                     .map_err(invalid)?,
             ),
             None => None,
@@ -42,27 +40,12 @@ impl Parsed {
         let update = match &write.action {
             // An update without an expression creates an item that has only its key.
             Some(Action::Update(text)) if !text.text.is_empty() => {
-                Some(parse_update(&text.text, &mut placeholders(text)?).map_err(invalid)?)
+                Some(parse_update(&text.text, &mut text.placeholders()?).map_err(invalid)?)
             }
             _ => None,
         };
         Ok(Parsed { condition, update })
     }
-}
-
-/// Decodes the placeholders of a forwarded expression. Size limits do not apply, because the front
-/// end has already checked the expressions that a client wrote.
-///
-/// # Errors
-/// Returns [`Error::Validation`] if the names or values are invalid.
-pub fn placeholders(expression: &Expression) -> Result<Placeholders, Error> {
-    let names = (!expression.names.is_empty()).then(|| expression.names.clone());
-    let values = match expression.values.is_empty() {
-        true => None,
-        false => Some(decode(&expression.values)?).filter(|values| !values.is_empty()),
-    };
-    let placeholders = Placeholders::new(names, values).map_err(invalid)?;
-    Ok(placeholders.limited_by(Limits::None))
 }
 
 /// The item to store and the data for the response.
@@ -227,6 +210,7 @@ fn unreadable(error: kv_model::encoding::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::Expression;
 
     fn text(value: &str) -> AttributeValue {
         AttributeValue::S(value.into())

@@ -43,6 +43,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use kv_api::counts;
 use kv_model::encoding::record;
 
 use self::collections::Collections;
@@ -64,7 +65,6 @@ mod apply;
 pub mod collections;
 pub mod command;
 pub mod consumers;
-pub mod counts;
 pub mod dedup;
 mod definition;
 mod deletes;

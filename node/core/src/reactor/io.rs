@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::api;
+pub use crate::api::{TransactError, TransactResult};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::wire::{Change, Outcome};
@@ -53,34 +54,6 @@ pub struct TransactRead {
     pub gets: Vec<api::Get>,
     /// The deadline, in monotonic µs.
     pub deadline_us: u64,
-}
-
-/// The result of a successful transaction.
-#[derive(Clone, Debug, PartialEq)]
-pub enum TransactResult {
-    /// The results of the writes, in request order.
-    Written(Vec<api::WriteResponse>),
-    /// The transaction had already committed under the same client token. Holds the billed size of
-    /// each item at that time.
-    AlreadyCommitted(Vec<u64>),
-    /// The results of the reads, in request order.
-    Read(Vec<api::GetResponse>),
-}
-
-/// Why a transaction failed.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum TransactError {
-    /// Nothing was written. Holds the reason, if any, for each item.
-    #[error("the transaction was cancelled")]
-    Cancelled(Vec<Option<api::Error>>),
-    /// The client token was used for a different request.
-    #[error("the client token was used with different parameters")]
-    Mismatch,
-    /// A transaction with the same client token is in progress.
-    #[error("a transaction with the same client token is in progress")]
-    InProgress,
-    #[error(transparent)]
-    Failed(#[from] api::Error),
 }
 
 /// Why a metadata change has no outcome.

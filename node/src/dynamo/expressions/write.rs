@@ -4,7 +4,6 @@
 //! in the cache are therefore not parsed at all, unless they touch a key attribute.
 
 use kv_core::api::Expression;
-use kv_core::partition::evaluate::placeholders;
 use kv_core::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Kind, Limits, Path, Update, parse_condition, parse_update};
@@ -147,10 +146,10 @@ impl WriteExpressions {
 
     fn trees(&self) -> Result<Trees, Error> {
         let update = |wire: &Expression| -> Result<_, Error> {
-            Ok(parse_update(&wire.text, &mut placeholders(wire)?)?)
+            Ok(parse_update(&wire.text, &mut wire.placeholders()?)?)
         };
         let condition = |wire: &Expression| -> Result<_, Error> {
-            let mut placeholders = placeholders(wire)?;
+            let mut placeholders = wire.placeholders()?;
             Ok(parse_condition(
                 Kind::Condition,
                 &wire.text,

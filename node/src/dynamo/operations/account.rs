@@ -1,10 +1,10 @@
 //! `DescribeLimits` and `DescribeEndpoints`.
 
 use super::{Context, read};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::NOTHING;
 use crate::dynamo::output;
+use kv_api::Database;
 
 /// DynamoDB's default capacity quotas per account and per table.
 const ACCOUNT_UNITS: u64 = 80_000;

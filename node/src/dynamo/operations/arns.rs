@@ -3,9 +3,9 @@
 
 use super::Context;
 use super::global_tables::REGIONS;
-use crate::database::Database;
 use crate::dynamo::auth::digits_of;
 use crate::dynamo::error::Error;
+use kv_api::Database;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Arn<'a> {

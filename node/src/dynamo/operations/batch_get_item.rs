@@ -15,7 +15,6 @@ use tokio::task::JoinSet;
 use super::batch::{Outcome, Pairs, classify_outcomes};
 use super::get_item::{selection, size};
 use super::{Context, consistency, read};
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Selection, check_parameters};
@@ -25,6 +24,7 @@ use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output::{self, Object};
 use crate::dynamo::values::{self, Layer};
 use crate::frontend::Reservation;
+use kv_api::Database;
 
 const KEYS_MAX: usize = 100;
 /// The maximum total size of the returned items. Further keys are left unprocessed.

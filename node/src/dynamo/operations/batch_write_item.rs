@@ -14,12 +14,12 @@ use serde_json::value::RawValue;
 use super::batch::{Outcome, Pairs, run_all};
 use super::write::{Collection, counts_indexes, write_collections};
 use super::{Context, read};
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{BATCH_WRITE_ITEM, Text};
 use crate::dynamo::values::{self, Layer};
 use crate::dynamo::{keys, output};
+use kv_api::Database;
 
 const WRITES_MAX: usize = 25;
 

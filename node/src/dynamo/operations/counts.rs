@@ -13,7 +13,7 @@ use kv_model::index::Place;
 use tokio::task::JoinSet;
 
 use super::{Context, streams};
-use crate::database::Database;
+use kv_api::Database;
 
 /// The maximum number of partitions that are queried concurrently.
 pub(super) const CONCURRENCY_MAX: usize = 32;

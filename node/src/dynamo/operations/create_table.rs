@@ -12,11 +12,11 @@ use serde::de::IgnoredAny;
 
 use super::encryption::{self, Encryption};
 use super::{Context, indexes, read, table_checks, tags, vectors};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, CREATE_TABLE, Int, Text, table_name_of};
 use crate::dynamo::policy::{Document, Kind, canonical};
 use crate::dynamo::{describe, output};
+use kv_api::Database;
 
 /// DynamoDB's maximum provisioned throughput, in units per second.
 const UNITS_MAX: i64 = 1_000_000_000_000;

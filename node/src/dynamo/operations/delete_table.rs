@@ -4,10 +4,10 @@ use kv_core::tables::{Index, TableStatus};
 
 use super::describe_table::Request;
 use super::{Context, read, table_error};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::TABLE_NAME_ONLY;
 use crate::dynamo::{describe, output};
+use kv_api::Database;
 
 pub async fn run<D: Database>(
     context: &Context<'_, D>,

@@ -3,10 +3,10 @@
 use serde::Deserialize;
 
 use super::{Context, counts, read};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{TABLE_NAME_ONLY, Text};
 use crate::dynamo::{describe, output};
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -11,10 +11,10 @@ use serde::de::IgnoredAny;
 use super::arns::{self, Arn};
 use super::create_table::{self, Definition, KeyElement, OnDemand, Throughput};
 use super::{Context, indexes, recovery, table_checks, vectors};
-use crate::database::Database;
 use crate::dynamo::describe::label;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
+use kv_api::Database;
 
 /// The minimum period of an incremental export.
 const EXPORT_SECONDS_MIN: f64 = 900.0;

@@ -12,7 +12,6 @@ use kv_model::value::Item;
 use serde::Deserialize;
 
 use super::{Context, consistency, read_and};
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
@@ -20,6 +19,7 @@ use crate::dynamo::input::{Bool, GET_ITEM, Names, Text};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::{self, Layer};
 use crate::dynamo::{keys, output};
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -8,9 +8,9 @@ use serde::de::IgnoredAny;
 
 use super::Context;
 use super::update_table::Request;
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Text;
+use kv_api::Database;
 
 /// DynamoDB's regions. The first twelve are in the order of its error message, whose recording is
 /// truncated there. The rest are sorted by name.

@@ -7,10 +7,10 @@ use kv_core::tables::{IndexSettings, Insights, Table, TableChange, TableSettings
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, Text, of_generated};
 use crate::dynamo::output::{self, Object};
+use kv_api::Database;
 
 /// The default page size, and the number of tables that are listed at a time.
 const PAGE: usize = 100;

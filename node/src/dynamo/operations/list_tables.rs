@@ -3,10 +3,10 @@
 use serde::Deserialize;
 
 use super::{Context, read};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, LIST_TABLES, Text};
 use crate::dynamo::output;
+use kv_api::Database;
 
 const PAGE: usize = 100;
 

@@ -69,8 +69,8 @@ use super::error::Error;
 use super::input::{self, Structure, account_of_arn, table_name_of};
 use super::memory;
 use super::policy::{self, Part};
-use crate::database::Database;
 use crate::frontend::Reservation;
+use kv_api::Database;
 
 /// Defines [`Operation`] and the conversions between operations and their names.
 macro_rules! operations {

@@ -11,12 +11,12 @@ use kv_model::encoding::key::Range;
 
 use super::Context;
 use super::target::Target;
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Kind, Report};
 use crate::dynamo::error::Error;
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
 use crate::frontend::Reservation;
+use kv_api::Database;
 
 /// The maximum number of bytes that one page scans.
 pub const PAGE_BYTES: u64 = 1024 * 1024;

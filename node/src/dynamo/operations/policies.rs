@@ -7,12 +7,12 @@ use kv_core::tables::{PolicyChange, Stream, Table, TableChange, TableSettingsCha
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
-use crate::database::Database;
 use crate::dynamo::describe::label;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, Text, of_generated};
 use crate::dynamo::output;
 use crate::dynamo::policy::{Document, Kind, Part, canonical, shown};
+use kv_api::Database;
 
 /// The `ExpectedRevisionId` which requires that no policy exists.
 const NO_POLICY: &str = "NO_POLICY";

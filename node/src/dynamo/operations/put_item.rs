@@ -13,13 +13,13 @@ use super::Context;
 use super::write::{
     Collection, Surface, check_returns_old, counts_indexes, returns, send, write_response,
 };
-use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
 use crate::dynamo::input::{Names, PUT_ITEM, Text, Values};
 use crate::dynamo::values;
 use crate::dynamo::{keys, legacy};
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

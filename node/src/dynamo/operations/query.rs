@@ -9,13 +9,13 @@ use serde_json::value::RawValue;
 use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
 use super::target::{Target, start_key_out_of_range};
 use super::{Context, consistency, read};
-use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
 use crate::dynamo::input::{Bool, Int, Names, QUERY, Text, Values};
 use crate::dynamo::legacy;
 use crate::dynamo::values::{self, Layer};
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

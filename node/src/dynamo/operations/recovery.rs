@@ -12,10 +12,10 @@ use serde::de::IgnoredAny;
 use super::arns::Arn;
 use super::describe_table::Request;
 use super::{Context, Operation, read};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, TABLE_NAME_ONLY, Text, table_name_of};
 use crate::dynamo::output;
+use kv_api::Database;
 
 /// `DescribeContinuousBackups`
 pub async fn continuous_backups<D: Database>(

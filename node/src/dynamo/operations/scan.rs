@@ -12,13 +12,13 @@ use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
 use super::query::start_key;
 use super::target::Target;
 use super::{Context, consistency, read};
-use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
 use crate::dynamo::input::{Bool, Int, Names, SCAN, Text, Values};
 use crate::dynamo::legacy;
 use crate::dynamo::values::Layer;
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

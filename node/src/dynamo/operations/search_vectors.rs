@@ -29,7 +29,6 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::{Context, pages};
-use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::Error;
 use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
@@ -38,6 +37,7 @@ use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::values::Layer;
 use crate::dynamo::{output, values};
 use crate::frontend::Reservation;
+use kv_api::Database;
 
 /// The maximum `TopK`.
 const TOP_MAX: i32 = 100;

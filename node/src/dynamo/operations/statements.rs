@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use super::pages::PAGE_BYTES;
 use super::target::Target;
 use super::{Context, delete_item, get_item, put_item, query, read, scan, update_item};
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::{Error, write_message};
 use crate::dynamo::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, Text};
@@ -28,6 +27,7 @@ use crate::dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
 use crate::dynamo::partiql::{self, Path, Select, Statement, Step, limits};
 use crate::dynamo::values::{self, Layer};
 use crate::frontend::Reservation;
+use kv_api::Database;
 
 /// A `SELECT` over a list of partition keys ends its page between two keys once it has this many
 /// items (DynamoDB's reference for PartiQL's `IN`).

@@ -8,10 +8,10 @@ use kv_core::tables::{self, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
 use crate::dynamo::output;
+use kv_api::Database;
 
 /// The maximum number of tags per table.
 const TAGS_MAX: usize = 50;

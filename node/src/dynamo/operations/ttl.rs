@@ -5,10 +5,10 @@ use serde::Deserialize;
 
 use super::describe_table::Request;
 use super::{Context, read, table_error};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, TABLE_NAME_ONLY, Text, UPDATE_TIME_TO_LIVE};
 use crate::dynamo::output;
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::{Context, Operation, arns, export_import, recovery};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{self, Text, of_generated, table_name_of};
 use crate::dynamo::output;
+use kv_api::Database;
 
 /// The members that affect the responses. The rest of the input is validated and then ignored.
 #[derive(Deserialize)]

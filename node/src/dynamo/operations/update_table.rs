@@ -12,11 +12,11 @@ use super::encryption::{self, Encryption};
 use super::{
     Context, global_tables, indexes, read, table_checks, table_error, throughput_history, vectors,
 };
-use crate::database::Database;
 use crate::dynamo::describe::{self, effective_warm};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Bool, Text, UPDATE_TABLE};
 use crate::dynamo::output;
+use kv_api::Database;
 
 /// The messages of `UpdateTable`, from a catalogue of DynamoDB's messages of October 2026.
 const STREAM_ERRORS: StreamErrors = StreamErrors {

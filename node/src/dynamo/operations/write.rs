@@ -9,13 +9,13 @@ use kv_model::value::AttributeValue;
 use serde::Deserialize;
 
 use super::{Context, read_and};
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::Structure;
 use crate::dynamo::output;
 use crate::dynamo::throttle::Throttle;
 use crate::dynamo::values::{Layer, needs_older_layer};
+use kv_api::Database;
 
 /// The origin of a write, which determines its validation and error messages.
 ///

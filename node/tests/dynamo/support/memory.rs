@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use kv_api::Database;
 use kv_core::api::{
     Action, Caller, ChangeLogState, Error, Get, GetResponse, Page, PageResponse, Rows as RawRows,
     RowsResponse, Write, WriteResponse,
@@ -28,7 +29,6 @@ use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
 use kv_model::index::{IndexSchema, Place, first_violation};
 use kv_node::config::default_account;
-use kv_node::database::Database;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Barrier;
@@ -204,6 +204,7 @@ fn read_error(error: read::Error) -> Error {
     }
 }
 
+#[async_trait::async_trait]
 impl Database for Memory {
     async fn table(&self, account: &str, name: &str, _: Instant) -> Result<Arc<Table>, Error> {
         let key = (account.to_owned(), name.to_owned());

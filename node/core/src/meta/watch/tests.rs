@@ -2,8 +2,8 @@ use prost::Message as _;
 
 use super::*;
 use crate::meta::fixtures::{attribute, single_node_cluster};
-use crate::meta::table_settings::{TableSettingsChange, Tag};
 use crate::meta::wire::{Change, CreateTable, MetaRequest, TableName};
+use crate::tables::{TableSettingsChange, Tag};
 use crate::wire::RequestId;
 
 const PAGE: usize = 2_000;

@@ -8,11 +8,11 @@ use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::{Shard, ShardId, find, logs_of, sequence, shards_of};
-use crate::database::Database;
 use crate::dynamo::describe::{label, view};
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{DESCRIBE_STREAM, Int, Text};
 use crate::dynamo::output;
+use kv_api::Database;
 
 const LIMIT: usize = 100;
 

@@ -16,10 +16,10 @@ use super::{
     Found, POSITION_AT, Shard, ShardId, find, has_partition, log_of, number_of, position_of,
     shards_of,
 };
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{GET_SHARD_ITERATOR, Text};
 use crate::dynamo::output;
+use kv_api::Database;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

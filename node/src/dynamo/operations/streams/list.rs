@@ -10,11 +10,11 @@ use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::arn_of;
-use crate::database::Database;
 use crate::dynamo::describe::label;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{Int, LIST_STREAMS, Text, table_name_of};
 use crate::dynamo::output;
+use kv_api::Database;
 
 const LIMIT: usize = 100;
 /// The maximum number of tables that one request examines.

@@ -29,10 +29,10 @@ use tokio::task::JoinSet;
 
 use super::Context;
 use super::counts::CONCURRENCY_MAX;
-use crate::database::Database;
 use crate::dynamo::describe::{arn, label};
 use crate::dynamo::error::Error;
 use crate::dynamo::policy::Part;
+use kv_api::Database;
 
 pub use describe::run as describe;
 pub use iterator::run as iterator;

@@ -11,11 +11,11 @@ use serde::Deserialize;
 use super::super::{Context, read};
 use super::iterator::{self, Iterator};
 use super::{POSITION_AT, find, has_partition, no_stream, record, shards_of};
-use crate::database::Database;
 use crate::dynamo::error::Error;
 use crate::dynamo::input::{GET_RECORDS, Int, Text};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output;
+use kv_api::Database;
 
 /// The limits of one response: the number of records, and the bytes of log that are scanned.
 const LIMIT: u32 = 1000;

@@ -29,13 +29,13 @@ pub use self::statements::execute;
 use super::get_item::size;
 use super::write::{Collection, write_collections};
 use super::{Context, Operation, read};
-use crate::database::Database;
 use crate::dynamo::capacity::{self, Report};
 use crate::dynamo::error::{Error, Reason};
 use crate::dynamo::input::{TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS, Text};
 use crate::dynamo::memory::ItemWriter;
 use crate::dynamo::output::{self, Object};
 use crate::dynamo::throttle::Throttle;
+use kv_api::Database;
 
 /// The maximum total size of a transaction's items and values, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 4 << 20;

@@ -6,7 +6,6 @@ use serde_json::value::RawValue;
 
 use super::items::{ReadItem, WriteItem};
 use super::{get_all, write_all};
-use crate::database::Database;
 use crate::dynamo::capacity::Report;
 use crate::dynamo::error::{Error, Reason};
 use crate::dynamo::input::{EXECUTE_TRANSACTION, Text};
@@ -15,6 +14,7 @@ use crate::dynamo::operations::{Context, read};
 use crate::dynamo::output::Object;
 use crate::dynamo::partiql::plan::{self, RequestOptions};
 use crate::dynamo::partiql::{self, Statement, limits};
+use kv_api::Database;
 
 /// The prefix that separates these request tokens from those of `TransactWriteItems`, which are
 /// always shorter.

@@ -1,0 +1,31 @@
+//! The interface between the API front ends (DynamoDB over HTTP, gRPC) and the cluster. Both sides
+//! depend on this crate and not on each other, so an edit of one does not rebuild the other.
+//!
+//! - [`Database`]: the trait through which a front end uses the cluster.
+//! - `requests`, `transactions`, `error`: its requests, responses and errors, which are exported
+//!   here.
+//! - [`tables`], [`table_settings`]: table descriptions and table changes.
+//! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
+//! - [`counts`]: the item counts of a partition.
+//! - [`ids`], [`time`]: identifiers and timestamps.
+//!
+//! The prost messages of this crate are sent between nodes and stored on disk, so fields may only
+//! be added.
+
+#![forbid(unsafe_code)]
+
+pub mod change_log;
+pub mod counts;
+mod database;
+mod error;
+pub mod ids;
+mod requests;
+pub mod table_settings;
+pub mod tables;
+pub mod time;
+mod transactions;
+
+pub use database::Database;
+pub use error::{Error, ThrottleReason};
+pub use requests::*;
+pub use transactions::{TransactError, TransactResult};
