@@ -103,7 +103,7 @@ impl AccessKey {
 
 /// Returns the 12-digit account of keys that specify none.
 pub fn default_account() -> String {
-    "000000000000".to_owned()
+    kv_dynamo::DEFAULT_ACCOUNT.to_owned()
 }
 
 /// An error from reading or validating the configuration.

@@ -2,8 +2,7 @@
 //! overview.
 //!
 //! Client requests:
-//! - [`dynamo`] and [`grpc`]: the DynamoDB API and the gRPC API.
-//! - [`frontend`]: the connections and memory limits that both APIs share.
+//! - The crates [`kv_dynamo`] and [`kv_grpc`] serve the DynamoDB API and the gRPC API.
 //! - [`router`]: implements [`kv_api::Database`]. It serves local reads and routes other requests.
 //!
 //! Running the core:
@@ -20,10 +19,7 @@
 
 pub mod admin;
 pub mod config;
-pub mod dynamo;
 pub mod exit;
-pub mod frontend;
-pub mod grpc;
 pub mod machine;
 pub mod router;
 pub mod runtime;

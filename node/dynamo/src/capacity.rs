@@ -5,7 +5,7 @@
 //! Sizes are rounded up, and a request that finds or writes nothing still costs the minimum.
 //! Queries and scans add up the item sizes first and round once.
 
-use kv_core::api::IndexCapacity;
+use kv_api::IndexCapacity;
 
 use super::output::Object;
 

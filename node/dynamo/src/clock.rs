@@ -11,8 +11,7 @@ use std::time::UNIX_EPOCH;
 use http::header::HeaderValue;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimePrinter;
-
-use crate::runtime::clock::Clock;
+use rustix::time::{ClockId, clock_gettime};
 
 /// Smaller offsets are ignored. Signature checks tolerate them, and a busy node cannot measure its
 /// peers' clocks more precisely.
@@ -41,7 +40,8 @@ fn local_ms() -> i64 {
 
 /// Returns the milliseconds since boot. Unlike `Instant`, this includes time spent suspended.
 fn uptime_ms() -> i64 {
-    (Clock.now().mono_us / 1000) as i64
+    let uptime = clock_gettime(ClockId::Boottime);
+    uptime.tv_sec * 1000 + uptime.tv_nsec / 1_000_000
 }
 
 impl WallClock {

@@ -1,6 +1,6 @@
 //! Writes table descriptions (`TableDescription`) for responses.
 
-use kv_core::tables::{
+use kv_api::tables::{
     Billing, Index, OnDemandThroughput, StreamView, Table, TableStatus, ThroughputChanges,
     WarmThroughput,
 };

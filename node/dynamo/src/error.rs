@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use kv_core::api;
+use kv_api as api;
 
 use super::output;
 use super::throttle::Throttle;

@@ -12,7 +12,7 @@ use http::HeaderName;
 use http::header::{self, HeaderMap};
 
 use super::error::Error;
-use crate::frontend::Reservation;
+use kv_frontend::Reservation;
 
 /// The number of bytes to decompress before yielding to other tasks. This takes less than 1 ms.
 const STEP_BYTES: usize = 256 << 10;
@@ -170,7 +170,7 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
-    use crate::frontend::{Limits, Sizes};
+    use kv_frontend::{Limits, Sizes};
 
     fn headers(name: HeaderName, value: &'static str) -> HeaderMap {
         [(name, HeaderValue::from_static(value))]

@@ -15,15 +15,14 @@ use http::uri::Authority;
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use kv_core::api::{Caller, RequestClass};
+use kv_api::{Caller, RequestClass};
 
 use super::error::Error;
 use super::operations::{Context, Operation};
 use super::{Metrics, Server, cors, gzip, input, request_id};
-use crate::frontend::Client;
-use crate::frontend::body::{self, Body};
-use crate::telemetry::trace;
-use kv_api::Database;
+use kv_frontend::Client;
+use kv_frontend::body::{self, Body};
+use kv_frontend::trace;
 
 /// The largest body of a request, in bytes.
 const BODY_BYTES_MAX: usize = 16 << 20;
@@ -39,8 +38,8 @@ const SLACK_BYTES_MAX: usize = 16 << 10;
 const UNKNOWN: &str = "<UnknownOperationException/>\n";
 
 /// Handles one request. Every failure is returned as an error response.
-pub async fn handle<D: Database>(
-    server: Arc<Server<D>>,
+pub async fn handle(
+    server: Arc<Server>,
     client: Arc<Client>,
     request: Request<Incoming>,
 ) -> Response<Full<Bytes>> {
@@ -87,8 +86,8 @@ pub async fn handle<D: Database>(
     response
 }
 
-async fn route<D: Database>(
-    server: &Server<D>,
+async fn route(
+    server: &Server,
     client: &Arc<Client>,
     parts: &Parts,
     body: Body,
@@ -120,8 +119,8 @@ fn throttled(metrics: &Metrics) -> Response<Full<Bytes>> {
     response
 }
 
-async fn post<D: Database>(
-    server: &Server<D>,
+async fn post(
+    server: &Server,
     client: &Arc<Client>,
     parts: &Parts,
     body: Body,
@@ -207,8 +206,8 @@ async fn post<D: Database>(
 }
 
 /// Authenticates a request, runs its operation and writes the response to `out`.
-async fn serve<D: Database>(
-    server: &Server<D>,
+async fn serve(
+    server: &Server,
     client: &Client,
     parts: &Parts,
     body: Body,

@@ -1,7 +1,7 @@
 //! Validates item keys against the schema, encodes them as row keys, and decodes them again.
 
 use bytes::Bytes;
-use kv_core::tables::Table;
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::encoding::key::{RowKey, decode_tuple};
 use kv_model::expression::{Action, Path, Update, UpdateOperand, UpdateValue, check_scalar_keys};

@@ -4,7 +4,7 @@
 //! values, the combination of its members, and the operator's arguments.
 
 use bytes::Bytes;
-use kv_core::api::Expression;
+use kv_api::Expression;
 use kv_model::encoding::item;
 use kv_model::expression::legacy::{self, LegacyError, Operator};
 use kv_model::expression::{Condition, Expr, KeyClauses, Source, Update};

@@ -20,7 +20,7 @@
 //! is a catalogue of DynamoDB responses recorded in October 2026 (`docs/api-quirks` in
 //! aws-controllers-k8s/dynamodb-controller).
 //!
-//! [`crate::frontend`] limits the connections and the memory that clients may use.
+//! [`kv_frontend`] limits the connections and the memory that clients may use.
 
 mod auth;
 mod capacity;
@@ -31,15 +31,15 @@ mod error;
 mod expressions;
 mod gzip;
 mod http;
-mod input;
+pub mod input;
 mod keys;
 mod legacy;
 mod memory;
 mod metrics;
 mod operations;
-pub(crate) mod output;
-mod partiql;
-mod policy;
+pub mod output;
+pub mod partiql;
+pub mod policy;
 mod request_id;
 mod throttle;
 mod values;
@@ -49,20 +49,22 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use kv_core::api::Caller;
+use kv_api::Caller;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::frontend::{Limits, Listener, Reservation, Timeouts};
+use kv_frontend::{Limits, Listener, Reservation, Timeouts};
 pub use auth::{AccessKey, Principal, Verifier, account_of};
 pub use clock::WallClock;
-pub(crate) use error::{Error, Reason, shortened};
+pub use error::{Error, Reason, shortened};
 use kv_api::Database;
 pub use metrics::Metrics;
 pub use operations::{Operation, check_update_item};
-pub(crate) use request_id::{Ids, RequestId};
+pub use request_id::{Ids, RequestId};
 
+/// The account ID of requests and access keys that do not specify one.
+pub const DEFAULT_ACCOUNT: &str = "000000000000";
 /// The region in ARNs if a request does not specify one.
 pub const DEFAULT_REGION: &str = "us-east-1";
 
@@ -109,7 +111,7 @@ impl Default for Config {
         Config {
             keys: Vec::new(),
             cors_origins: Vec::new(),
-            default_account: "000000000000".into(),
+            default_account: DEFAULT_ACCOUNT.into(),
             region: DEFAULT_REGION.into(),
             isolate_by_key: false,
             deadline: Duration::from_secs(10),
@@ -131,8 +133,8 @@ impl Default for Config {
 ///
 /// # Errors
 /// The error to return to the client.
-pub(crate) async fn run<D: Database>(
-    database: &Arc<D>,
+pub async fn run(
+    database: &Arc<dyn Database>,
     operation: Operation,
     caller: Caller,
     deadline: Instant,
@@ -158,8 +160,8 @@ pub(crate) async fn run<D: Database>(
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that
 /// HTTP would. It resizes `memory` to what it needs.
-pub async fn run_as_root<D: Database>(
-    database: &Arc<D>,
+pub async fn run_as_root(
+    database: &Arc<dyn Database>,
     operation: Operation,
     caller: Caller,
     deadline: Instant,
@@ -192,9 +194,8 @@ pub async fn run_as_root<D: Database>(
 }
 
 /// The state shared by all connections.
-#[derive(Debug)]
-struct Server<D> {
-    database: Arc<D>,
+struct Server {
+    database: Arc<dyn Database>,
     config: Config,
     authority: Verifier,
     metrics: Arc<Metrics>,
@@ -204,9 +205,9 @@ struct Server<D> {
 
 /// Serves the API on `listener` until `shutdown` is cancelled. Then waits up to
 /// [`Config::drain_timeout`] for in-flight requests.
-pub async fn serve<D: Database>(
+pub async fn serve(
     listener: TcpListener,
-    database: Arc<D>,
+    database: Arc<dyn Database>,
     config: Config,
     metrics: Arc<Metrics>,
     shutdown: CancellationToken,

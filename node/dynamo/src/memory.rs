@@ -11,7 +11,7 @@ use super::error::Error;
 use super::expressions::Selection;
 use super::operations::Operation;
 use super::output;
-use crate::frontend::{Reservation, budget};
+use kv_frontend::{Reservation, budget};
 
 /// The request's future, its headers and a small response, in bytes.
 const REQUEST_BYTES: usize = 24 << 10;

@@ -33,13 +33,13 @@ pub struct Metrics {
     /// Indexed by [`Operation`], which avoids a label lookup per request.
     operations: Vec<(Counter, Histogram)>,
     errors: Family<ErrorLabels, Counter>,
-    pub(crate) connections: Gauge,
+    pub connections: Gauge,
     in_flight: Gauge,
 }
 
 /// Decrements the in-flight gauge when dropped.
 #[derive(Debug)]
-pub(crate) struct Serving<'m>(&'m Gauge);
+pub struct Serving<'m>(&'m Gauge);
 
 impl Drop for Serving<'_> {
     fn drop(&mut self) {
@@ -101,13 +101,13 @@ impl Metrics {
     }
 
     /// Counts a request as in flight until the returned guard is dropped.
-    pub(crate) fn serving(&self) -> Serving<'_> {
+    pub fn serving(&self) -> Serving<'_> {
         self.in_flight.inc();
         Serving(&self.in_flight)
     }
 
     /// Records a completed request and its latency.
-    pub(crate) fn served(&self, operation: Operation, elapsed: Duration) {
+    pub fn served(&self, operation: Operation, elapsed: Duration) {
         if let Some((count, latency)) = self.operations.get(operation as usize) {
             count.inc();
             latency.observe(elapsed.as_secs_f64());
@@ -115,7 +115,7 @@ impl Metrics {
     }
 
     /// Counts an error. `operation` is `None` if the request did not name a known operation.
-    pub(crate) fn failed(&self, operation: Option<Operation>, error: &'static str) {
+    pub fn failed(&self, operation: Option<Operation>, error: &'static str) {
         let operation = operation.map_or("none", Operation::name);
         self.errors
             .get_or_create(&ErrorLabels { operation, error })

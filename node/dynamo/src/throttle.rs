@@ -5,8 +5,8 @@
 //! from DynamoDB responses quoted in its clients' issue trackers. The exception is the message for
 //! on-demand indexes, which is from the API reference (`TransactionCanceledException`).
 
-use kv_core::api::ThrottleReason;
-use kv_core::tables::{Billing, Table};
+use kv_api::ThrottleReason;
+use kv_api::tables::{Billing, Table};
 
 use super::describe::arn;
 use super::output::{self, Object};

@@ -9,26 +9,26 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kv_api::Database;
-use kv_core::api::{
+use kv_api::{
     Action, Caller, ChangeLogState, Error, Get, GetResponse, Page, PageResponse, Rows as RawRows,
     RowsResponse, Write, WriteResponse,
 };
-use kv_core::ids::{GroupId, TableId};
-use kv_core::partition::command::ChangeRecord;
-use kv_core::partition::consumers::key_at;
+use kv_api::ids::{GroupId, TableId};
+use kv_api::change_log::ChangeRecord;
+use kv_api::change_log::key_at;
 use kv_core::partition::evaluate::{Parsed, evaluate};
-use kv_core::reactor::io::{TransactError, TransactResult};
+use kv_api::{TransactError, TransactResult};
 use kv_core::read;
 use kv_core::store::{self, KeyRange, Keyspace, Reader, Visitor};
-use kv_core::tables::{
+use kv_api::tables::{
     Billing, Index, IndexChange, NewIndex, NewTable, PolicyMismatch, Stream, Table, TableChange,
     TableSettings, TableStatus, TtlSettings,
 };
-use kv_core::time::HlcTimestamp;
+use kv_api::time::HlcTimestamp;
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
 use kv_model::index::{IndexSchema, Place, first_violation};
-use kv_node::config::default_account;
+use kv_dynamo::DEFAULT_ACCOUNT;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Barrier;
@@ -154,10 +154,10 @@ impl Memory {
 
     /// Simulates a change by another node that has not reached this node yet.
     pub fn change_elsewhere(&self, name: &str, change: impl FnOnce(&mut Table)) {
-        let key = (default_account(), name.to_owned());
+        let key = (DEFAULT_ACCOUNT.to_owned(), name.to_owned());
         let before = self.tables.lock().get(&key).cloned();
         self.known.lock().insert(key, before.expect("a table"));
-        let changed = self.change(&default_account(), name, |table| {
+        let changed = self.change(&DEFAULT_ACCOUNT.to_owned(), name, |table| {
             change(table);
             Ok(())
         });

@@ -1,4 +1,9 @@
-//! Connections and memory limits, shared by the DynamoDB API and the gRPC API.
+//! Connections, memory limits and traces, shared by the DynamoDB API and the gRPC API.
+//!
+//! - `listener`, `connection`, `client`: accept connections, and track their state and memory.
+//! - [`body`]: reads request bodies.
+//! - `pool`, [`budget`]: the two kinds of memory limits.
+//! - [`trace`]: exports the spans of requests to OpenTelemetry.
 //!
 //! ```text
 //!  listener ─► connection ─► body ─► signature ─► operation ─► response
@@ -10,16 +15,17 @@
 //! ```
 //!
 //! A client decides how long a connection, a partial body or an unread response stays in memory.
-//! That memory comes from a [`pool`], which evicts its oldest holders when it is full, so a slow
+//! That memory comes from a `pool`, which evicts its oldest holders when it is full, so a slow
 //! client cannot starve a fast one. The node decides how long an operation runs. That memory comes
 //! from a [`budget`], which throttles new requests when it is full.
 
-pub(crate) mod body;
-pub(crate) mod budget;
+pub mod body;
+pub mod budget;
 mod client;
 mod connection;
 mod listener;
 mod pool;
+pub mod trace;
 
 use std::sync::Arc;
 
@@ -30,10 +36,10 @@ use prometheus_client::registry::{Registry, Unit};
 
 use budget::Budget;
 pub use budget::{REQUEST_BYTES_MAX, Reservation};
-pub(crate) use client::Client;
-pub(crate) use connection::Timeouts;
-pub(crate) use listener::Listener;
-pub(crate) use pool::Charge;
+pub use client::Client;
+pub use connection::Timeouts;
+pub use listener::Listener;
+pub use pool::{Charge, Full};
 use pool::Pool;
 
 const MIB: usize = 1 << 20;

@@ -6,7 +6,7 @@
 //!  leader's node ─► hop span, a child of the request span ──────────┴─► batches ─► collector
 //! ```
 //!
-//! Every forwarded request carries its request id ([`kv_core::api::Caller::trace`]). Trace and span
+//! Every forwarded request carries its request id (`Caller::trace`). Trace and span
 //! ids are derived from its digest, so the spans of all nodes are linked without another field on
 //! the wire. If the client sent a W3C `traceparent`, it follows the id and takes precedence.
 
@@ -15,9 +15,6 @@ use std::cell::Cell;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
-use kv_core::ids::NodeId;
-use kv_core::wire::{self, Frame, PeerMessage, Target};
 use opentelemetry::trace::{
     Span, SpanBuilder, SpanContext, SpanId, SpanKind, Status, TraceContextExt, TraceFlags, TraceId,
     TraceState, Tracer, TracerProvider,
@@ -83,13 +80,14 @@ pub fn flush_traces() {
     }
 }
 
-pub(crate) fn is_exported() -> bool {
+/// Returns whether traces are exported.
+pub fn is_exported() -> bool {
     EXPORT.get().is_some()
 }
 
-/// Builds [`kv_core::api::Caller::trace`]: the request id, followed by the client's `traceparent`
+/// Builds `Caller::trace`: the request id, followed by the client's `traceparent`
 /// if that is valid.
-pub(crate) fn trace_of(request_id: &str, traceparent: Option<&str>) -> String {
+pub fn trace_of(request_id: &str, traceparent: Option<&str>) -> String {
     match traceparent.filter(|text| parse(text).is_some()) {
         Some(traceparent) => format!("{request_id} {traceparent}"),
         None => request_id.to_owned(),
@@ -97,12 +95,12 @@ pub(crate) fn trace_of(request_id: &str, traceparent: Option<&str>) -> String {
 }
 
 /// Returns the request id from a `Caller::trace` value.
-fn id_of(trace: &str) -> &str {
+pub fn id_of(trace: &str) -> &str {
     trace.split_once(' ').map_or(trace, |(id, _)| id)
 }
 
 /// Records the span of a request that this node has just completed in the time `took`.
-pub(crate) fn request(
+pub fn request(
     trace: &str,
     api: &'static str,
     operation: &'static str,
@@ -137,31 +135,8 @@ pub(crate) fn request(
     span.end_with_timestamp(now);
 }
 
-/// If a peer's frame is a forwarded request, logs it at debug level and records a span.
-pub(crate) fn hop(from: NodeId, frame: &Bytes) {
-    if !is_exported() && !tracing::enabled!(tracing::Level::DEBUG) {
-        return;
-    }
-    // Requests address one group or reactor. Frames for all reactors carry only Raft messages.
-    if matches!(wire::target(frame), Err(_) | Ok(Target::Every)) {
-        return;
-    }
-    let Ok(Frame::Message {
-        kind: PeerMessage::Forward(forward),
-        ..
-    }) = wire::decode(frame, |_| false)
-    else {
-        return;
-    };
-    let Some(caller) = forward.caller else { return };
-    let trace = caller.trace.as_str();
-    tracing::debug!(
-        request = id_of(trace),
-        node = from.0,
-        partition = forward.group,
-        attempt = forward.attempt,
-        "a request was forwarded here"
-    );
+/// Records the span of a request that the node `from` has forwarded to a partition on this node.
+pub fn forwarded(trace: &str, from: u64, partition: u64) {
     let Some(export) = EXPORT.get() else { return };
     let (mut trace_id, span_id) = ids_of(id_of(trace));
     if let Some(client) = trace.split_once(' ').and_then(|(_, text)| parse(text)) {
@@ -172,8 +147,8 @@ pub(crate) fn hop(from: NodeId, frame: &Bytes) {
         .with_kind(SpanKind::Consumer)
         .with_attributes([
             KeyValue::new("ringkv.request_id", id_of(trace).to_owned()),
-            KeyValue::new("ringkv.from_node", from.0.to_string()),
-            KeyValue::new("ringkv.partition", forward.group.to_string()),
+            KeyValue::new("ringkv.from_node", from.to_string()),
+            KeyValue::new("ringkv.partition", partition.to_string()),
         ]);
     let parent = Context::new().with_remote_span_context(parent);
     export.tracer.build_with_context(builder, &parent).end();

@@ -26,7 +26,7 @@ use tonic::Status;
 
 use super::Config;
 use super::status::CallError;
-use crate::dynamo::{AccessKey, Error, Ids, Metrics, WallClock, account_of};
+use kv_dynamo::{AccessKey, Error, Ids, Metrics, WallClock, account_of};
 
 /// The first word of the `authorization` metadata.
 pub const SCHEME: &str = "RINGKV-HMAC-SHA256";

@@ -35,8 +35,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::dynamo::{AccessKey, Metrics, WallClock};
-use crate::frontend::{Limits, Listener, Timeouts};
+use kv_dynamo::{AccessKey, DEFAULT_ACCOUNT, Metrics, WallClock};
+use kv_frontend::{Limits, Listener, Timeouts};
 use auth::Authority;
 pub use auth::{SCHEME, authorization};
 use kv_api::Database;
@@ -79,7 +79,7 @@ impl Default for Config {
     fn default() -> Self {
         Config {
             keys: Vec::new(),
-            default_account: "000000000000".into(),
+            default_account: DEFAULT_ACCOUNT.into(),
             isolated_region: None,
             deadline: Duration::from_secs(10),
             opening_timeout: Duration::from_secs(20),
@@ -105,9 +105,9 @@ pub enum Error {
 ///
 /// # Errors
 /// [`Error::Reflection`] if the descriptors cannot be loaded.
-pub async fn serve<D: Database>(
+pub async fn serve(
     listener: TcpListener,
-    database: Arc<D>,
+    database: Arc<dyn Database>,
     config: Config,
     metrics: Arc<Metrics>,
     shutdown: CancellationToken,
@@ -124,7 +124,7 @@ pub async fn serve<D: Database>(
         open_connections: metrics.connections.clone(),
     };
     let (health, health_service) = tonic_health::server::health_reporter();
-    health.set_serving::<KvServer<service::Service<D>>>().await;
+    health.set_serving::<KvServer<service::Service>>().await;
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(kv_proto::kv::DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)

@@ -11,7 +11,7 @@ use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 
-use crate::dynamo::Error;
+use kv_dynamo::Error;
 
 /// The buffers of tonic's decoder and encoder, in bytes.
 const CALL_BYTES: usize = 24 << 10;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::status::CallError;
 use super::values;
-use crate::dynamo::Error;
+use kv_dynamo::Error;
 
 /// A serialized `Item` message. Each item is serialized as soon as it has been parsed, so that only
 /// one is decoded at a time.

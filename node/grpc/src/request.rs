@@ -14,7 +14,7 @@ use kv_proto::kv::{
 
 use super::status::CallError;
 use super::values::{write_item, write_value};
-use crate::dynamo::output::{self, Object, object};
+use kv_dynamo::output::{self, Object, object};
 
 /// The largest causal context, in bytes.
 const CONTEXT_BYTES_MAX: usize = 4096;

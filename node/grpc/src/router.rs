@@ -22,9 +22,8 @@ use super::auth::{Authority, check_digest};
 use super::service::{OnlyReads, Service};
 use super::status::CallError;
 use super::{MESSAGE_BYTES_MAX, memory};
-use crate::dynamo::Error;
-use crate::frontend::{Charge, Client, Limits, body};
-use kv_api::Database;
+use kv_dynamo::Error;
+use kv_frontend::{Charge, Client, Limits, body};
 
 /// The path of a call of the `Kv` service, without its method.
 const KV_PATH: &str = "/ringkv.kv.v1.Kv/";
@@ -35,8 +34,8 @@ const PUBLIC_CALL_BYTES: usize = 80 << 10;
 /// The most that a client may send in such a call, in bytes. Each frame counts 64 bytes more.
 const PUBLIC_BODY_BYTES_MAX: usize = 32 << 10;
 
-pub(super) struct Router<D> {
-    pub kv: KvServer<Service<D>>,
+pub(super) struct Router {
+    pub kv: KvServer<Service>,
     /// The services that need no authentication.
     pub public: Routes,
     pub authority: Authority,
@@ -44,7 +43,7 @@ pub(super) struct Router<D> {
     pub message_timeout: Duration,
 }
 
-impl<D: Database> Router<D> {
+impl Router {
     pub async fn handle(
         self: Arc<Self>,
         client: Arc<Client>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use kv_core::api::{Caller, RequestClass};
+use kv_api::{Caller, RequestClass};
 use kv_proto::kv::server::kv_server::Kv;
 use kv_proto::kv::server::{BatchResponse, GetResponse, Page, TransactGetResponse, WriteResponse};
 use kv_proto::kv::{
@@ -21,23 +21,21 @@ use tonic::{Request, Response, Status};
 use super::auth::Principal;
 use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
-use crate::dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
-use crate::frontend::{Charge, Client, Reservation};
-use crate::telemetry::trace;
+use kv_dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
+use kv_frontend::{Charge, Client, Reservation};
+use kv_frontend::trace;
 use kv_api::Database;
 
 /// An extension of the response to a call that changes nothing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OnlyReads;
 
-#[derive(Debug)]
-pub(super) struct Service<D> {
-    shared: Arc<Shared<D>>,
+pub(super) struct Service {
+    shared: Arc<Shared>,
 }
 
-#[derive(Debug)]
-struct Shared<D> {
-    database: Arc<D>,
+struct Shared {
+    database: Arc<dyn Database>,
     deadline: Duration,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
@@ -45,8 +43,8 @@ struct Shared<D> {
 }
 
 /// An authenticated call. Its metrics and trace are recorded when it is dropped.
-struct Call<D> {
-    shared: Arc<Shared<D>>,
+struct Call {
+    shared: Arc<Shared>,
     id: RequestId,
     operation: Operation,
     caller: Caller,
@@ -58,8 +56,8 @@ struct Call<D> {
     error_name: OnceLock<&'static str>,
 }
 
-impl<D: Database> Service<D> {
-    pub(super) fn new(database: Arc<D>, config: &Config, metrics: Arc<Metrics>) -> Self {
+impl Service {
+    pub(super) fn new(database: Arc<dyn Database>, config: &Config, metrics: Arc<Metrics>) -> Self {
         Service {
             shared: Arc::new(Shared {
                 database,
@@ -71,7 +69,7 @@ impl<D: Database> Service<D> {
         }
     }
 
-    fn begin<M>(&self, operation: Operation, request: &Request<M>) -> Result<Call<D>, Status> {
+    fn begin<M>(&self, operation: Operation, request: &Request<M>) -> Result<Call, Status> {
         let principal = request.extensions().get::<Principal>().cloned();
         let principal = principal.ok_or_else(|| Status::internal("the call has no principal"))?;
         let memory = request.extensions().get::<Arc<Reservation>>().cloned();
@@ -95,7 +93,7 @@ impl<D: Database> Service<D> {
     }
 }
 
-impl<D> Drop for Call<D> {
+impl Drop for Call {
     fn drop(&mut self) {
         let took = self.started.elapsed();
         self.shared.metrics.served(self.operation, took);
@@ -112,7 +110,7 @@ impl<D> Drop for Call<D> {
     }
 }
 
-impl<D: Database> Call<D> {
+impl Call {
     /// Runs the operation on `body`, subject to the concurrency limit.
     async fn run(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
         let shared = &self.shared;
@@ -175,14 +173,14 @@ impl<D: Database> Call<D> {
 }
 
 /// The state of a streaming scan between pages.
-struct ScanState<D> {
-    call: Call<D>,
+struct ScanState {
+    call: Call,
     request: ScanRequest,
     /// The client decides how long the request is kept, so its memory is evictable.
     _charge: Charge,
 }
 
-impl<D: Database> ScanState<D> {
+impl ScanState {
     /// Streams pages until the end or an error. A page is read only after the previous one has been
     /// taken, so a client that stops reading does not block other calls.
     fn pages(self) -> BoxStream<'static, Result<Page, Status>> {
@@ -220,7 +218,7 @@ impl<D: Database> ScanState<D> {
 }
 
 #[tonic::async_trait]
-impl<D: Database> Kv for Service<D> {
+impl Kv for Service {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         let call = self.begin(Operation::GetItem, &request)?;
         let body = request::get(&request.into_inner());

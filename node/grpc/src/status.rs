@@ -24,7 +24,7 @@ use tonic::{Code, Status};
 use tonic_types::pb;
 
 use super::values;
-use crate::dynamo::{Error, Reason, shortened};
+use kv_dynamo::{Error, Reason, shortened};
 
 const DOMAIN: &str = "ringkv.dev";
 const RETRY_AFTER: Duration = Duration::from_millis(50);

@@ -8,7 +8,7 @@ use kv_proto::kv::value::Kind;
 use kv_proto::kv::{Item, Strings, Value};
 use prost::encoding::{self, WireType};
 
-use crate::dynamo::output::{array, object, string};
+use kv_dynamo::output::{array, object, string};
 
 /// Appends an item's JSON. The protobuf decoder has already limited the nesting depth.
 pub(super) fn write_item(item: &Item, out: &mut Vec<u8>) {

@@ -26,7 +26,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
-use crate::dynamo::WallClock;
+use kv_dynamo::WallClock;
 use crate::runtime::OnFatal;
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;

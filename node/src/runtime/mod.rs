@@ -49,7 +49,7 @@ pub use self::disk_full::OnFull;
 use self::disk_full::SpaceWaiter;
 use self::mailbox::{Event, Mailboxes};
 use crate::machine::Memory;
-use crate::telemetry::{latency_seconds, trace};
+use crate::telemetry::{latency_seconds, trace_forward};
 
 /// The capacity of a reactor's mailbox.
 const MAILBOX_EVENTS: usize = 64 << 10;
@@ -398,7 +398,7 @@ impl Runtime {
 pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
     let reactors = mailboxes.senders.len() as u32;
     if from != mailboxes.node {
-        trace::hop(from, &frame);
+        trace_forward(from, &frame);
     }
     let receivers = match wire::receivers(&frame, reactors) {
         Ok(receivers) => receivers,

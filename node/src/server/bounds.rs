@@ -3,7 +3,7 @@
 //! The node exits if a flush cannot create its file, or if the process exceeds its memory limit.
 //! Clients must not be able to cause either.
 
-use crate::frontend::Sizes;
+use kv_frontend::Sizes;
 use crate::machine::{self, Memory};
 use crate::transport;
 

@@ -36,7 +36,7 @@ pub struct DevConfig {
     /// `None` selects a directory in memory, which is lost when the process exits.
     pub data_dir: Option<PathBuf>,
     pub keys: Vec<AccessKey>,
-    /// See [`crate::dynamo::Config::cors_origins`].
+    /// See [`kv_dynamo::Config::cors_origins`].
     pub cors_origins: Vec<String>,
     pub deadline: Duration,
     /// The interval between scans for expired items. Zero selects the default.

@@ -19,14 +19,13 @@ use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
-use crate::frontend::Limits;
+use kv_frontend::Limits;
 use crate::router::Client;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
 use crate::telemetry::{Metrics, NodeMetrics};
 use crate::transport::{self, Hint, Transport};
-use crate::{dynamo, grpc};
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,9 +38,9 @@ pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> 
     })
 }
 
-pub(super) fn keys_of(keys: &[AccessKey]) -> Vec<dynamo::AccessKey> {
+pub(super) fn keys_of(keys: &[AccessKey]) -> Vec<kv_dynamo::AccessKey> {
     keys.iter()
-        .map(|k| dynamo::AccessKey {
+        .map(|k| kv_dynamo::AccessKey {
             id: k.id.clone(),
             secret: k.secret.clone(),
             account: k.account.clone(),
@@ -65,7 +64,7 @@ pub(super) struct Parts {
     pub(super) memory_dir: Option<MemoryDir>,
     pub(super) drain: Duration,
     pub(super) listeners: Listeners,
-    pub(super) keys: Vec<dynamo::AccessKey>,
+    pub(super) keys: Vec<kv_dynamo::AccessKey>,
     pub(super) cors_origins: Vec<String>,
     /// Whether each access key and region has its own tables.
     pub(super) separate_accounts: bool,
@@ -88,7 +87,7 @@ impl Parts {
             deadline,
         } = self;
         let metrics = Metrics::default();
-        let dynamo_metrics = Arc::new(metrics.register(dynamo::Metrics::new));
+        let dynamo_metrics = Arc::new(metrics.register(kv_dynamo::Metrics::new));
         if let Some((_, transport_metrics)) = &transport {
             metrics.register(|registry| transport_metrics.register(registry));
         }
@@ -110,7 +109,7 @@ impl Parts {
                 log_append,
             )
         });
-        let clock: Arc<dynamo::WallClock> = Arc::default();
+        let clock: Arc<kv_dynamo::WallClock> = Arc::default();
         let client = Arc::new(Client::new(
             runtime.mailboxes.clone(),
             runtime.store.clone(),
@@ -131,16 +130,16 @@ impl Parts {
         bounds.warn_if_low();
         let limits = Arc::new(Limits::new(bounds.clients));
         metrics.register(|registry| limits.register(registry));
-        let kv_config = grpc::Config {
+        let kv_config = kv_grpc::Config {
             keys: keys.clone(),
             deadline,
             limits: limits.clone(),
-            isolated_region: separate_accounts.then(|| dynamo::DEFAULT_REGION.into()),
+            isolated_region: separate_accounts.then(|| kv_dynamo::DEFAULT_REGION.into()),
             clock: clock.clone(),
-            ..grpc::Config::default()
+            ..kv_grpc::Config::default()
         };
         let is_stopping: Arc<AtomicBool> = Arc::default();
-        let config = dynamo::Config {
+        let config = kv_dynamo::Config {
             keys,
             cors_origins,
             deadline,
@@ -148,10 +147,10 @@ impl Parts {
             limits,
             is_stopping: is_stopping.clone(),
             clock: clock.clone(),
-            ..dynamo::Config::default()
+            ..kv_dynamo::Config::default()
         };
         let mut frontend_tasks = Vec::new();
-        let serving = dynamo::serve(
+        let serving = kv_dynamo::serve(
             listeners.dynamo,
             client.clone(),
             config,
@@ -164,8 +163,8 @@ impl Parts {
             .as_ref()
             .and_then(|listener| listener.local_addr().ok());
         if let Some(listener) = listeners.kv {
-            let kv_metrics = Arc::new(metrics.register(dynamo::Metrics::grpc));
-            let serving = grpc::serve(
+            let kv_metrics = Arc::new(metrics.register(kv_dynamo::Metrics::grpc));
+            let serving = kv_grpc::serve(
                 listener,
                 client.clone(),
                 kv_config,
@@ -249,7 +248,7 @@ async fn monitor(
     control: Arc<NodeControl>,
     mailboxes: Arc<Mailboxes>,
     metrics: NodeMetrics,
-    clock: Arc<dynamo::WallClock>,
+    clock: Arc<kv_dynamo::WallClock>,
 ) {
     let mut counts = Vec::new();
     let mut size = VolumeSize::default();

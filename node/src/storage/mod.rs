@@ -10,14 +10,13 @@
 
 pub mod buffers;
 pub mod data_dir;
-pub mod identity;
 pub mod log;
 pub mod memory_dir;
 pub mod rocks;
 pub mod space;
 
 pub use data_dir::{DataDir, OpenError};
-pub use identity::Identity;
+pub use kv_disk::identity::{self, Identity};
 pub use log::{EngineLog, LogConfig};
 pub use memory_dir::MemoryDir;
 pub use rocks::{RocksConfig, RocksStore};

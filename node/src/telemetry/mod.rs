@@ -4,17 +4,18 @@
 //! - `drops`: rate-limited logging of dropped frames.
 //! - `metrics`: the metric registry.
 //! - `node` and `background`: the metrics of the core and of background work.
-//! - `trace`: exports traces to OpenTelemetry.
+//! - `forwards`: traces forwarded requests. [`kv_frontend::trace`] exports the spans.
 
 mod background;
 mod drops;
+mod forwards;
 mod logging;
 mod metrics;
 mod node;
-pub(crate) mod trace;
 
 pub use drops::DropLog;
 pub use logging::{Format, LoggingError, init};
 pub use metrics::{Metrics, latency_seconds};
 pub use node::{NodeMetrics, Report};
-pub use trace::{TraceError, export_traces, flush_traces};
+pub(crate) use forwards::trace_forward;
+pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};

@@ -6,7 +6,7 @@ mod transactions;
 
 use std::time::Duration;
 
-use kv_node::grpc::{MESSAGE_BYTES_MAX, authorization};
+use kv_grpc::{MESSAGE_BYTES_MAX, authorization};
 use kv_proto::kv::*;
 use prost::Message;
 use support::{IntoValue as _, Server, detail, item, key, number, reason, strong, text};

@@ -9,7 +9,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use kv_node::dynamo::check_update_item;
+use kv_dynamo::check_update_item;
 
 use crate::Setup;
 use crate::report::Report;

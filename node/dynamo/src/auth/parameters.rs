@@ -6,7 +6,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 
 use super::canonical::query_pairs;
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// A signature and its unverified parameters.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 use super::parameters::Parameters;
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The maximum clock skew of a client, in seconds.
 const SKEW_MAX: i64 = 15 * 60;

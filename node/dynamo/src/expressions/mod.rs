@@ -9,8 +9,8 @@ mod write;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_core::api;
-use kv_core::tables::Table;
+use kv_api as api;
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{
     Condition, KeyExpression, Kind, Limits, Placeholders, Projection, Update, parse_condition,

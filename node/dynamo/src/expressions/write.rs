@@ -3,17 +3,17 @@
 //! The partition evaluates the expressions; the gateway only validates them. Expressions that are
 //! in the cache are therefore not parsed at all, unless they touch a key attribute.
 
-use kv_core::api::Expression;
-use kv_core::tables::Table;
+use kv_api::Expression;
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Kind, Limits, Path, Update, parse_condition, parse_update};
 
 use super::cache::{CacheEntry, CacheKey, Touched};
 use super::{Expressions, Uses, check_condition_keys};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Names, Values};
-use crate::dynamo::values::Layer;
-use crate::dynamo::{keys, legacy};
+use crate::error::Error;
+use crate::input::{Names, Values};
+use crate::values::Layer;
+use crate::{keys, legacy};
 
 /// The unvalidated expressions and placeholders of a request.
 #[derive(Clone, Debug)]

@@ -14,7 +14,7 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use super::fields::{Text, parse_bool, truncate};
 use super::violations::{Form, Step, StepName, VIOLATIONS_MAX, Violation, explain};
 use super::{Echo, Member, Rule, Shape, Structure, messages};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The nesting depth up to which attribute values are checked: one more than an item may have.
 /// Deeper values are skipped without recursion, because a body can be nested as deeply as it is

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::Shape;
-use crate::dynamo::error::shortened;
+use crate::error::shortened;
 
 /// The message for a value that should be a collection nested in another collection.
 pub const CAST: &str = "class sun.reflect.generics.reflectiveObjects.ParameterizedTypeImpl cannot be cast to class java.lang.Class (sun.reflect.generics.reflectiveObjects.ParameterizedTypeImpl and java.lang.Class are in module java.base of loader 'bootstrap')";

@@ -7,7 +7,7 @@ use std::fmt;
 use super::messages::{self, render, render_json};
 use super::tree::value_at;
 use super::{Rule, Shape, Structure};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The maximum number of violations in one message.
 pub const VIOLATIONS_MAX: usize = 10;

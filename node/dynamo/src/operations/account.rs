@@ -1,10 +1,9 @@
 //! `DescribeLimits` and `DescribeEndpoints`.
 
 use super::{Context, read};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::NOTHING;
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::NOTHING;
+use crate::output;
 
 /// DynamoDB's default capacity quotas per account and per table.
 const ACCOUNT_UNITS: u64 = 80_000;
@@ -24,8 +23,8 @@ pub fn limits(body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 }
 
 /// Returns the endpoint that the client is already using.
-pub fn endpoints<D: Database>(
-    context: &Context<'_, D>,
+pub fn endpoints(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

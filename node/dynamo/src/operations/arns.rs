@@ -3,9 +3,8 @@
 
 use super::Context;
 use super::global_tables::REGIONS;
-use crate::dynamo::auth::digits_of;
-use crate::dynamo::error::Error;
-use kv_api::Database;
+use crate::auth::digits_of;
+use crate::error::Error;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Arn<'a> {
@@ -45,7 +44,7 @@ impl<'a> Arn<'a> {
         region.is_empty() || self.region == region
     }
 
-    fn is_own<D: Database>(&self, context: &Context<'_, D>) -> bool {
+    fn is_own(&self, context: &Context<'_>) -> bool {
         self.account == digits_of(&context.caller.account)
     }
 }
@@ -55,8 +54,8 @@ impl<'a> Arn<'a> {
 ///
 /// # Errors
 /// Fails if the ARN is not a backup's, or if the caller may not access it.
-pub fn check_backup<'t, D: Database>(
-    context: &Context<'_, D>,
+pub fn check_backup<'t>(
+    context: &Context<'_>,
     text: &'t str,
 ) -> Result<Arn<'t>, Error> {
     let Some(arn) = Arn::parse_subresource(text, "backup") else {
@@ -90,7 +89,7 @@ pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
 
 /// Returns the error for an export ARN. DynamoDB repeats the prefix of the message (ack-api-quirks,
 /// DDB-EXPORT-006).
-pub fn export_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
+pub fn export_not_found(context: &Context<'_>, text: &str) -> Error {
     let detail = match Arn::parse_subresource(text, "export") {
         None => return Error::validation("Invalid Export ARN"),
         Some(arn) if !arn.is_own(context) => return denied(),
@@ -104,7 +103,7 @@ pub fn export_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Er
 }
 
 /// Returns the error for an import ARN.
-pub fn import_not_found<D: Database>(context: &Context<'_, D>, text: &str) -> Error {
+pub fn import_not_found(context: &Context<'_>, text: &str) -> Error {
     match Arn::parse_subresource(text, "import") {
         None => Error::validation("Invalid Import ARN"),
         Some(arn) if !arn.is_own(context) => denied(),

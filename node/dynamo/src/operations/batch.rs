@@ -5,11 +5,11 @@ use std::future::Future;
 use std::marker::PhantomData;
 
 use futures::future::join_all;
-use kv_core::api;
+use kv_api as api;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 
-use crate::dynamo::error::Error;
-use crate::dynamo::input::Text;
+use crate::error::Error;
+use crate::input::Text;
 
 /// A JSON object as a list of pairs, in document order.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::api::{self, Consistency, Get, GetResponse};
-use kv_core::tables::Table;
+use kv_api::{self as api, Consistency, Get, GetResponse};
+use kv_api::tables::Table;
 use kv_model::expression::Limits;
 use kv_model::value::Item;
 use serde::Deserialize;
@@ -15,16 +15,15 @@ use tokio::task::JoinSet;
 use super::batch::{Outcome, Pairs, classify_outcomes};
 use super::get_item::{selection, size};
 use super::{Context, consistency, read};
-use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Selection, check_parameters};
-use crate::dynamo::input::{BATCH_GET_ITEM, Bool, Names, Text};
-use crate::dynamo::keys;
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::output::{self, Object};
-use crate::dynamo::values::{self, Layer};
-use crate::frontend::Reservation;
-use kv_api::Database;
+use crate::capacity::{self, Report};
+use crate::error::Error;
+use crate::expressions::{Selection, check_parameters};
+use crate::input::{BATCH_GET_ITEM, Bool, Names, Text};
+use crate::keys;
+use crate::memory::ItemWriter;
+use crate::output::{self, Object};
+use crate::values::{self, Layer};
+use kv_frontend::Reservation;
 
 const KEYS_MAX: usize = 100;
 /// The maximum total size of the returned items. Further keys are left unprocessed.
@@ -73,8 +72,8 @@ struct TableResponse {
     unprocessed: Vec<usize>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

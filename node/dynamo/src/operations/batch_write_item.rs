@@ -4,8 +4,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use kv_core::api::{Action, ReturnValues, Write, WriteResponse};
-use kv_core::tables::Table;
+use kv_api::{Action, ReturnValues, Write, WriteResponse};
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::value::{Item, check_item};
 use serde::Deserialize;
@@ -14,12 +14,11 @@ use serde_json::value::RawValue;
 use super::batch::{Outcome, Pairs, run_all};
 use super::write::{Collection, counts_indexes, write_collections};
 use super::{Context, read};
-use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{BATCH_WRITE_ITEM, Text};
-use crate::dynamo::values::{self, Layer};
-use crate::dynamo::{keys, output};
-use kv_api::Database;
+use crate::capacity::{self, Report};
+use crate::error::Error;
+use crate::input::{BATCH_WRITE_ITEM, Text};
+use crate::values::{self, Layer};
+use crate::{keys, output};
 
 const WRITES_MAX: usize = 25;
 
@@ -70,8 +69,8 @@ struct Part<'r, 'a> {
     changes: Vec<Change>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kv_core::partition::counts::Count;
-use kv_core::tables::{Table, TableStatus};
+use kv_api::counts::Count;
+use kv_api::tables::{Table, TableStatus};
 use kv_model::index::Place;
 use tokio::task::JoinSet;
 
 use super::{Context, streams};
-use kv_api::Database;
 
 /// The maximum number of partitions that are queried concurrently.
 pub(super) const CONCURRENCY_MAX: usize = 32;
@@ -21,8 +20,8 @@ pub(super) const CONCURRENCY_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the table with its current counts.
-pub(super) async fn with_counts<D: Database>(
-    context: &Context<'_, D>,
+pub(super) async fn with_counts(
+    context: &Context<'_>,
     table: &Arc<Table>,
 ) -> Arc<Table> {
     if !matches!(table.status, TableStatus::Active | TableStatus::Updating) {
@@ -54,8 +53,8 @@ pub(super) async fn with_counts<D: Database>(
 }
 
 /// Returns the totals per keyspace and index number.
-async fn sums<D: Database>(
-    context: &Context<'_, D>,
+async fn sums(
+    context: &Context<'_>,
     keyspaces: &[u64],
 ) -> BTreeMap<(u64, u32), Count> {
     let deadline = context.deadline.min(Instant::now() + TIMEOUT);

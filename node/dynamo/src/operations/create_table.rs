@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{
+use kv_api::tables::{
     self as tables, Billing, ClassChange, NewTable, PolicyChange, StreamView, Table,
     TableSettingsChange, TableStatus,
 };
@@ -12,11 +12,10 @@ use serde::de::IgnoredAny;
 
 use super::encryption::{self, Encryption};
 use super::{Context, indexes, read, table_checks, tags, vectors};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Bool, CREATE_TABLE, Int, Text, table_name_of};
-use crate::dynamo::policy::{Document, Kind, canonical};
-use crate::dynamo::{describe, output};
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{Bool, CREATE_TABLE, Int, Text, table_name_of};
+use crate::policy::{Document, Kind, canonical};
+use crate::{describe, output};
 
 /// DynamoDB's maximum provisioned throughput, in units per second.
 const UNITS_MAX: i64 = 1_000_000_000_000;
@@ -123,8 +122,8 @@ pub(super) struct Stream<'a> {
     pub stream_view_type: Option<Text<'a>>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

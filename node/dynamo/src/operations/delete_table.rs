@@ -1,16 +1,15 @@
 //! `DeleteTable`.
 
-use kv_core::tables::{Index, TableStatus};
+use kv_api::tables::{Index, TableStatus};
 
 use super::describe_table::Request;
 use super::{Context, read, table_error};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::TABLE_NAME_ONLY;
-use crate::dynamo::{describe, output};
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::TABLE_NAME_ONLY;
+use crate::{describe, output};
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -3,10 +3,9 @@
 use serde::Deserialize;
 
 use super::{Context, counts, read};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{TABLE_NAME_ONLY, Text};
-use crate::dynamo::{describe, output};
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{TABLE_NAME_ONLY, Text};
+use crate::{describe, output};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -15,8 +14,8 @@ pub(super) struct Request<'a> {
     pub table_name: Text<'a>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -3,14 +3,14 @@
 //! The setting is only stored and reported. Data at rest is protected solely by the encryption of
 //! its volume. The error messages are from a catalogue of DynamoDB's messages of October 2026.
 
-use kv_core::tables::{EncryptionChange, Table};
+use kv_api::tables::{EncryptionChange, Table};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
 use super::Context;
-use crate::dynamo::auth::digits_of;
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Bool, Text};
+use crate::auth::digits_of;
+use crate::error::Error;
+use crate::input::{Bool, Text};
 
 /// The alias of the AWS managed key.
 const MANAGED: &str = "alias/aws/dynamodb";
@@ -88,9 +88,9 @@ fn managed_id(region: &str, account: &str) -> uuid::Uuid {
 ///
 /// # Errors
 /// [`Error::Validation`].
-pub fn for_new_table<D>(
+pub fn for_new_table(
     requested: Option<&Encryption<'_>>,
-    context: &Context<'_, D>,
+    context: &Context<'_>,
     table: &str,
 ) -> Result<Option<EncryptionChange>, Error> {
     let Some(requested) = requested else {
@@ -105,9 +105,9 @@ pub fn for_new_table<D>(
 ///
 /// # Errors
 /// [`Error::Validation`], also if the setting would not change.
-pub fn for_existing_table<D>(
+pub fn for_existing_table(
     requested: Option<&Encryption<'_>>,
-    context: &Context<'_, D>,
+    context: &Context<'_>,
     table: &Table,
 ) -> Result<Option<EncryptionChange>, Error> {
     let Some(requested) = requested else {

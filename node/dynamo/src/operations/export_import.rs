@@ -4,17 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use kv_core::tables::Billing;
+use kv_api::tables::Billing;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::arns::{self, Arn};
 use super::create_table::{self, Definition, KeyElement, OnDemand, Throughput};
 use super::{Context, indexes, recovery, table_checks, vectors};
-use crate::dynamo::describe::label;
-use crate::dynamo::error::Error;
-use crate::dynamo::input::Text;
-use kv_api::Database;
+use crate::describe::label;
+use crate::error::Error;
+use crate::input::Text;
 
 /// The minimum period of an incremental export.
 const EXPORT_SECONDS_MIN: f64 = 900.0;
@@ -144,7 +143,7 @@ fn date(seconds: f64) -> String {
 ///
 /// # Errors
 /// Fails if the request is invalid.
-pub async fn export<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<Error, Error> {
+pub async fn export(context: &Context<'_>, body: &[u8]) -> Result<Error, Error> {
     let request: Export<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     let arn = request.arn()?;
@@ -232,7 +231,7 @@ impl Parameters<'_> {
 ///
 /// # Errors
 /// Fails if the request is invalid or the table already exists.
-pub async fn import<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(), Error> {
+pub async fn import(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     let request: Import<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     let has_csv = request

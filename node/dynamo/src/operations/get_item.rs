@@ -4,7 +4,7 @@
 
 use std::mem;
 
-use kv_core::api::{Consistency, Get};
+use kv_api::{Consistency, Get};
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
 use kv_model::json::Checked;
@@ -12,14 +12,13 @@ use kv_model::value::Item;
 use serde::Deserialize;
 
 use super::{Context, consistency, read_and};
-use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
-use crate::dynamo::input::{Bool, GET_ITEM, Names, Text};
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::values::{self, Layer};
-use crate::dynamo::{keys, output};
-use kv_api::Database;
+use crate::capacity::{self, Report};
+use crate::error::Error;
+use crate::expressions::{Expressions, Selection, check_parameters};
+use crate::input::{Bool, GET_ITEM, Names, Text};
+use crate::memory::ItemWriter;
+use crate::values::{self, Layer};
+use crate::{keys, output};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -58,8 +57,8 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Sele
     Ok((key, selection))
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

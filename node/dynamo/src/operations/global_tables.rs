@@ -2,15 +2,14 @@
 //! regions. The checks and messages were recorded from DynamoDB in October 2026 (ack-api-quirks,
 //! DDB-TABLE-223, -224, -257, -258, -265, -307, -457).
 
-use kv_core::tables::Billing;
+use kv_api::tables::Billing;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::Context;
 use super::update_table::Request;
-use crate::dynamo::error::Error;
-use crate::dynamo::input::Text;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::Text;
 
 /// DynamoDB's regions. The first twelve are in the order of its error message, whose recording is
 /// truncated there. The rest are sorted by name.
@@ -137,8 +136,8 @@ enum Action {
 ///
 /// # Errors
 /// Fails if the request is invalid or the table does not exist.
-pub async fn check<D: Database>(
-    context: &Context<'_, D>,
+pub async fn check(
+    context: &Context<'_>,
     request: &Request<'_>,
     others: bool,
 ) -> Result<(), Error> {

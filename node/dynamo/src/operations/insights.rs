@@ -2,15 +2,14 @@
 //!
 //! The hottest keys are always tracked (`kv-operator local top keys`), but not sent to CloudWatch.
 
-use kv_core::api;
-use kv_core::tables::{IndexSettings, Insights, Table, TableChange, TableSettingsChange};
+use kv_api as api;
+use kv_api::tables::{IndexSettings, Insights, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Int, Text, of_generated};
-use crate::dynamo::output::{self, Object};
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{Int, Text, of_generated};
+use crate::output::{self, Object};
 
 /// The default page size, and the number of tables that are listed at a time.
 const PAGE: usize = 100;
@@ -39,8 +38,8 @@ struct ListRequest<'a> {
 }
 
 /// `DescribeContributorInsights`
-pub async fn describe<D: Database>(
-    context: &Context<'_, D>,
+pub async fn describe(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -59,8 +58,8 @@ pub async fn describe<D: Database>(
 }
 
 /// `UpdateContributorInsights`
-pub async fn update<D: Database>(
-    context: &Context<'_, D>,
+pub async fn update(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -116,8 +115,8 @@ pub async fn update<D: Database>(
 }
 
 /// `ListContributorInsights`: lists the tables and indexes with insights enabled, by name.
-pub async fn list<D: Database>(
-    context: &Context<'_, D>,
+pub async fn list(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -183,8 +182,8 @@ pub async fn list<D: Database>(
 type Found = (String, String, Insights);
 
 /// Collects the entries of a table. Skips a table that was deleted after it was listed.
-async fn collect_named<D: Database>(
-    context: &Context<'_, D>,
+async fn collect_named(
+    context: &Context<'_>,
     name: &str,
     after: Option<(&str, &str)>,
     found: &mut Vec<Found>,
@@ -217,8 +216,8 @@ fn insights_of(table: &Table, index: &str) -> Option<Insights> {
 }
 
 /// Returns the requested table, and checks that it has the requested global index.
-async fn table_of<D: Database>(
-    context: &Context<'_, D>,
+async fn table_of(
+    context: &Context<'_>,
     request: &Request<'_>,
 ) -> Result<std::sync::Arc<Table>, Error> {
     let table = context.table(&request.table_name).await?;

@@ -3,10 +3,9 @@
 use serde::Deserialize;
 
 use super::{Context, read};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Int, LIST_TABLES, Text};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{Int, LIST_TABLES, Text};
+use crate::output;
 
 const PAGE: usize = 100;
 
@@ -18,8 +17,8 @@ struct Request<'a> {
     limit: Option<Int>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -55,8 +55,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use kv_core::api::{self, Caller};
-use kv_core::tables::{Table, TableStatus};
+use kv_api::{self as api, Caller};
+use kv_api::tables::{Table, TableStatus};
 use kv_model::expression::Limits;
 use serde::Deserialize;
 
@@ -69,7 +69,7 @@ use super::error::Error;
 use super::input::{self, Structure, account_of_arn, table_name_of};
 use super::memory;
 use super::policy::{self, Part};
-use crate::frontend::Reservation;
+use kv_frontend::Reservation;
 use kv_api::Database;
 
 /// Defines [`Operation`] and the conversions between operations and their names.
@@ -206,7 +206,7 @@ impl Operation {
     }
 
     /// Returns whether the operation reads items and changes nothing.
-    pub(crate) fn only_reads_items(self) -> bool {
+    pub fn only_reads_items(self) -> bool {
         matches!(
             self,
             Operation::GetItem
@@ -257,9 +257,9 @@ impl Operation {
     ///
     /// # Errors
     /// The error to return to the client.
-    pub(super) fn run<'a, D: Database>(
+    pub(super) fn run<'a>(
         self,
-        context: &'a Context<'_, D>,
+        context: &'a Context<'_>,
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -272,9 +272,9 @@ impl Operation {
         })
     }
 
-    fn dispatch<'a, D: Database>(
+    fn dispatch<'a>(
         self,
-        context: &'a Context<'_, D>,
+        context: &'a Context<'_>,
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -328,9 +328,8 @@ impl Operation {
 }
 
 /// The state of the request that an operation serves.
-#[derive(Debug)]
-pub struct Context<'c, D> {
-    pub database: &'c Arc<D>,
+pub struct Context<'c> {
+    pub database: &'c Arc<dyn Database>,
     /// The operation that the client requested, even while other operations execute it.
     pub operation: Operation,
     pub caller: Caller,
@@ -344,7 +343,7 @@ pub struct Context<'c, D> {
     pub memory: &'c Arc<Reservation>,
 }
 
-impl<D: Database> Context<'_, D> {
+impl Context<'_> {
     /// Sets the reservation to the memory that `body` needs, itself and decoded.
     ///
     /// # Errors

@@ -6,17 +6,16 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use kv_core::api::{Consistency, Expression, Page, PageResponse};
+use kv_api::{Consistency, Expression, Page, PageResponse};
 use kv_model::encoding::key::Range;
 
 use super::Context;
 use super::target::Target;
-use crate::dynamo::capacity::{self, Kind, Report};
-use crate::dynamo::error::Error;
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::output;
-use crate::frontend::Reservation;
-use kv_api::Database;
+use crate::capacity::{self, Kind, Report};
+use crate::error::Error;
+use crate::memory::ItemWriter;
+use crate::output;
+use kv_frontend::Reservation;
 
 /// The maximum number of bytes that one page scans.
 pub const PAGE_BYTES: u64 = 1024 * 1024;
@@ -99,8 +98,8 @@ impl PageRequest {
 ///
 /// # Errors
 /// Errors from the database, or a throttling error if memory is exhausted.
-pub async fn read_page<D: Database>(
-    context: &Context<'_, D>,
+pub async fn read_page(
+    context: &Context<'_>,
     target: Target<'_>,
     page_request: PageRequest,
 ) -> Result<PageResponse, Error> {

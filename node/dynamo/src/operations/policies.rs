@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use kv_core::api;
-use kv_core::tables::{PolicyChange, Stream, Table, TableChange, TableSettingsChange};
+use kv_api as api;
+use kv_api::tables::{PolicyChange, Stream, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
-use crate::dynamo::describe::label;
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Bool, Text, of_generated};
-use crate::dynamo::output;
-use crate::dynamo::policy::{Document, Kind, Part, canonical, shown};
-use kv_api::Database;
+use crate::describe::label;
+use crate::error::Error;
+use crate::input::{Bool, Text, of_generated};
+use crate::output;
+use crate::policy::{Document, Kind, Part, canonical, shown};
 
 /// The `ExpectedRevisionId` which requires that no policy exists.
 const NO_POLICY: &str = "NO_POLICY";
@@ -91,7 +90,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    async fn find<D: Database>(&self, context: &Context<'_, D>, arn: &str) -> Result<Found, Error> {
+    async fn find(&self, context: &Context<'_>, arn: &str) -> Result<Found, Error> {
         let action = context.operation.name();
         // Remove the stream suffix to get the table's ARN.
         let of_table = arn.split("/stream/").next().unwrap_or(arn);
@@ -117,8 +116,8 @@ impl<'a> Resource<'a> {
     }
 }
 
-pub async fn put<D: Database>(
-    context: &Context<'_, D>,
+pub async fn put(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -167,8 +166,8 @@ pub async fn put<D: Database>(
     Ok(())
 }
 
-pub async fn get<D: Database>(
-    context: &Context<'_, D>,
+pub async fn get(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -184,8 +183,8 @@ pub async fn get<D: Database>(
     Ok(())
 }
 
-pub async fn delete<D: Database>(
-    context: &Context<'_, D>,
+pub async fn delete(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -210,8 +209,8 @@ pub async fn delete<D: Database>(
     Ok(())
 }
 
-async fn apply<D: Database>(
-    context: &Context<'_, D>,
+async fn apply(
+    context: &Context<'_>,
     found: &Found,
     policy: PolicyChange,
     expected: Option<&str>,

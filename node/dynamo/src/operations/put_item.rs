@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use kv_core::api::{Action, Write};
+use kv_api::{Action, Write};
 use kv_model::encoding::item;
 use kv_model::json::Checked;
 use kv_model::value::{Item, check_item};
@@ -13,13 +13,12 @@ use super::Context;
 use super::write::{
     Collection, Surface, check_returns_old, counts_indexes, returns, send, write_response,
 };
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
-use crate::dynamo::input::{Names, PUT_ITEM, Text, Values};
-use crate::dynamo::values;
-use crate::dynamo::{keys, legacy};
-use kv_api::Database;
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
+use crate::input::{Names, PUT_ITEM, Text, Values};
+use crate::values;
+use crate::{keys, legacy};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -90,8 +89,8 @@ impl Parsed {
     }
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -99,16 +98,16 @@ pub async fn run<D: Database>(
 }
 
 /// Like [`run`], for a PartiQL statement.
-pub(super) async fn run_for_statement<D: Database>(
-    context: &Context<'_, D>,
+pub(super) async fn run_for_statement(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     execute(context, body, Surface::Statement, out).await
 }
 
-async fn execute<D: Database>(
-    context: &Context<'_, D>,
+async fn execute(
+    context: &Context<'_>,
     body: &[u8],
     surface: Surface,
     out: &mut Vec<u8>,

@@ -1,6 +1,6 @@
 //! `Query`: reads the items of one partition key in sort key order.
 
-use kv_core::api::Expression;
+use kv_api::Expression;
 use kv_model::expression::{Condition, KeyClauses, Limits};
 use kv_model::value::Item;
 use serde::Deserialize;
@@ -9,13 +9,12 @@ use serde_json::value::RawValue;
 use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
 use super::target::{Target, start_key_out_of_range};
 use super::{Context, consistency, read};
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
-use crate::dynamo::input::{Bool, Int, Names, QUERY, Text, Values};
-use crate::dynamo::legacy;
-use crate::dynamo::values::{self, Layer};
-use kv_api::Database;
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
+use crate::input::{Bool, Int, Names, QUERY, Text, Values};
+use crate::legacy;
+use crate::values::{self, Layer};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -60,8 +59,8 @@ struct Parsed {
     start_key: Option<Item>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -77,8 +76,8 @@ pub(super) struct Scanned {
 
 /// Like [`run`], for PartiQL. The filter may use key attributes, and its conditions on the sort key
 /// narrow the scanned range. Scans at most `max_bytes`.
-pub(super) async fn run_filtering_keys<D: Database>(
-    context: &Context<'_, D>,
+pub(super) async fn run_filtering_keys(
+    context: &Context<'_>,
     body: &[u8],
     max_bytes: u64,
     out: &mut Vec<u8>,
@@ -86,8 +85,8 @@ pub(super) async fn run_filtering_keys<D: Database>(
     execute(context, body, true, max_bytes, out).await
 }
 
-async fn execute<D: Database>(
-    context: &Context<'_, D>,
+async fn execute(
+    context: &Context<'_>,
     body: &[u8],
     filters_keys: bool,
     max_bytes: u64,

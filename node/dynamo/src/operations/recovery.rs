@@ -5,21 +5,20 @@
 
 use std::sync::Arc;
 
-use kv_core::tables::Table;
+use kv_api::tables::Table;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::arns::Arn;
 use super::describe_table::Request;
 use super::{Context, Operation, read};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Bool, TABLE_NAME_ONLY, Text, table_name_of};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{Bool, TABLE_NAME_ONLY, Text, table_name_of};
+use crate::output;
 
 /// `DescribeContinuousBackups`
-pub async fn continuous_backups<D: Database>(
-    context: &Context<'_, D>,
+pub async fn continuous_backups(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -45,8 +44,8 @@ struct Recovery {
 }
 
 /// `UpdateContinuousBackups`, with a body that has been validated. Only disabling succeeds.
-pub async fn update<D: Database>(
-    context: &Context<'_, D>,
+pub async fn update(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -118,7 +117,7 @@ impl Restore<'_> {
     }
 
     /// Looks up the table to restore (ack-api-quirks, DDB-TABLE-272, -442).
-    async fn source<D: Database>(&self, context: &Context<'_, D>) -> Result<Arc<Table>, Error> {
+    async fn source(&self, context: &Context<'_>) -> Result<Arc<Table>, Error> {
         let name = self.source_table_name.as_deref();
         match (self.source_table_arn.as_deref(), name) {
             (Some(_), Some(_)) => Err(Error::validation(
@@ -132,9 +131,9 @@ impl Restore<'_> {
         }
     }
 
-    async fn source_of_arn<D: Database>(
+    async fn source_of_arn(
         &self,
-        context: &Context<'_, D>,
+        context: &Context<'_>,
         text: &str,
     ) -> Result<Arc<Table>, Error> {
         if !text.starts_with("arn:") {
@@ -165,7 +164,7 @@ impl Restore<'_> {
 ///
 /// # Errors
 /// Fails if the request is invalid.
-pub async fn restore<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<Error, Error> {
+pub async fn restore(context: &Context<'_>, body: &[u8]) -> Result<Error, Error> {
     let request: Restore<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     request.check_time()?;
@@ -174,8 +173,8 @@ pub async fn restore<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Resu
 }
 
 /// Looks up a table. A missing table is a `TableNotFoundException`, as in the newer operations.
-pub async fn find_table<D: Database>(
-    context: &Context<'_, D>,
+pub async fn find_table(
+    context: &Context<'_>,
     name: &str,
 ) -> Result<Arc<Table>, Error> {
     context.table(name).await.map_err(|error| match error {

@@ -12,13 +12,12 @@ use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
 use super::query::start_key;
 use super::target::Target;
 use super::{Context, consistency, read};
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
-use crate::dynamo::input::{Bool, Int, Names, SCAN, Text, Values};
-use crate::dynamo::legacy;
-use crate::dynamo::values::Layer;
-use kv_api::Database;
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
+use crate::input::{Bool, Int, Names, SCAN, Text, Values};
+use crate::legacy;
+use crate::values::Layer;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -59,8 +58,8 @@ struct Segment {
     total: u32,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

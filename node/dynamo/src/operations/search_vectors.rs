@@ -15,8 +15,8 @@ use std::collections::BinaryHeap;
 use std::fmt;
 
 use bytes::Bytes;
-use kv_core::api::{Consistency, Expression, Page};
-use kv_core::tables::{Index, Table, TableStatus};
+use kv_api::{Consistency, Expression, Page};
+use kv_api::tables::{Index, Table, TableStatus};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{Part, Range, partition_key, partition_rows, token, token_rows};
 use kv_model::expression::{Comparator, Condition, Expr, Limits, Operand};
@@ -29,15 +29,14 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::{Context, pages};
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Selection, check_parameters};
-use crate::dynamo::input::{self, Names, Structure, Text, Values, of_generated};
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::values::Layer;
-use crate::dynamo::{output, values};
-use crate::frontend::Reservation;
-use kv_api::Database;
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{Expressions, Selection, check_parameters};
+use crate::input::{self, Names, Structure, Text, Values, of_generated};
+use crate::memory::ItemWriter;
+use crate::values::Layer;
+use crate::{output, values};
+use kv_frontend::Reservation;
 
 /// The maximum `TopK`.
 const TOP_MAX: i32 = 100;
@@ -107,8 +106,8 @@ struct Search {
     selection: Option<Selection>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -430,8 +429,8 @@ impl Best {
 }
 
 /// Returns the nearest entries in a range, nearest first, and the number of bytes scanned.
-async fn nearest<D: Database>(
-    context: &Context<'_, D>,
+async fn nearest(
+    context: &Context<'_>,
     index: &Index,
     schema: &VectorSchema,
     range: Range,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kv_core::api::Consistency;
+use kv_api::Consistency;
 use kv_model::json::write_value;
 use kv_model::value::{AttributeValue, ITEM_SIZE_MAX, Item};
 use serde::{Deserialize, Serialize};
@@ -17,17 +17,16 @@ use tokio::task::JoinSet;
 use super::pages::PAGE_BYTES;
 use super::target::Target;
 use super::{Context, delete_item, get_item, put_item, query, read, scan, update_item};
-use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::{Error, write_message};
-use crate::dynamo::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, Text};
-use crate::dynamo::keys::encode_key;
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::output;
-use crate::dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
-use crate::dynamo::partiql::{self, Path, Select, Statement, Step, limits};
-use crate::dynamo::values::{self, Layer};
-use crate::frontend::Reservation;
-use kv_api::Database;
+use crate::capacity::{self, Report};
+use crate::error::{Error, write_message};
+use crate::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, Text};
+use crate::keys::encode_key;
+use crate::memory::ItemWriter;
+use crate::output;
+use crate::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
+use crate::partiql::{self, Path, Select, Statement, Step, limits};
+use crate::values::{self, Layer};
+use kv_frontend::Reservation;
 
 /// A `SELECT` over a list of partition keys ends its page between two keys once it has this many
 /// items (DynamoDB's reference for PartiQL's `IN`).
@@ -138,8 +137,8 @@ impl Request<'_> {
     }
 }
 
-pub async fn execute<D: Database>(
-    context: &Context<'_, D>,
+pub async fn execute(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -164,8 +163,8 @@ pub async fn execute<D: Database>(
     Ok(())
 }
 
-pub(super) async fn keys<D: Database>(
-    context: &Context<'_, D>,
+pub(super) async fn keys(
+    context: &Context<'_>,
     table: &str,
     index: Option<&str>,
     action: &'static str,
@@ -178,8 +177,8 @@ pub(super) async fn keys<D: Database>(
 }
 
 /// Returns the key attributes of the table or index that a `SELECT` reads.
-async fn keys_of<D: Database>(
-    context: &Context<'_, D>,
+async fn keys_of(
+    context: &Context<'_>,
     select: &Select,
     consistent: bool,
 ) -> Result<Keys, Error> {
@@ -225,8 +224,8 @@ pub(super) fn strip_expression_names(error: Error) -> Error {
     Error::Validation(message_text.map(str::to_owned).unwrap_or(message))
 }
 
-async fn execute_select<D: Database>(
-    context: &Context<'_, D>,
+async fn execute_select(
+    context: &Context<'_>,
     request: &Request<'_>,
     select: &Select,
     out: &mut Vec<u8>,
@@ -346,8 +345,8 @@ fn add_numbers(sum: &mut serde_json::Value, more: &serde_json::Value) {
 }
 
 /// Plans a write statement and returns the body of the equivalent request.
-async fn planned_write<D: Database>(
-    context: &Context<'_, D>,
+async fn planned_write(
+    context: &Context<'_>,
     statement: &Statement,
     options: &RequestOptions<'_>,
 ) -> Result<String, Error> {
@@ -389,8 +388,8 @@ async fn planned_write<D: Database>(
 
 /// Runs the planned body of a write statement. If its condition fails, the consumed capacity is
 /// still written to `out`.
-async fn write<D: Database>(
-    context: &Context<'_, D>,
+async fn write(
+    context: &Context<'_>,
     statement: &Statement,
     body: &str,
     options: &RequestOptions<'_>,
@@ -482,8 +481,8 @@ fn pick<'i>(item: &'i Item, path: &Path) -> Option<(String, &'i AttributeValue)>
     Some((path.shown(), value))
 }
 
-pub async fn batch<D: Database>(
-    context: &Context<'_, D>,
+pub async fn batch(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -585,8 +584,8 @@ pub async fn batch<D: Database>(
 
 /// Rejects a batch that contains an item twice, as DynamoDB Local 2.6 does. Invalid statements are
 /// skipped here, because each gets its own error in the response.
-async fn check_distinct<D: Database>(
-    context: &Context<'_, D>,
+async fn check_distinct(
+    context: &Context<'_>,
     statements: &[Result<Statement, Error>],
 ) -> Result<(), Error> {
     let mut rows = BTreeSet::new();
@@ -648,8 +647,8 @@ impl From<Error> for Failure {
     }
 }
 
-async fn batch_one<D: Database>(
-    context: &Context<'_, D>,
+async fn batch_one(
+    context: &Context<'_>,
     statement: Statement,
     options: &RequestOptions<'_>,
 ) -> Result<Success, Failure> {
@@ -720,8 +719,8 @@ fn write_response(table: &str, outcome: &Result<Success, Failure>, out: &mut Vec
 }
 
 /// Plans a `SELECT` in a batch and returns the body of the equivalent `GetItem`.
-async fn planned_get<D: Database>(
-    context: &Context<'_, D>,
+async fn planned_get(
+    context: &Context<'_>,
     select: &Select,
     options: &RequestOptions<'_>,
 ) -> Result<String, Error> {

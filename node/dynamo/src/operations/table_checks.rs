@@ -2,12 +2,12 @@
 //! `UpdateTable`. The error messages were recorded from DynamoDB by Alternator's tests and in a
 //! catalogue of its messages of October 2026.
 
-use kv_core::tables::{self, Billing, IndexSettings, Table, TableSettingsChange};
+use kv_api::tables::{self, Billing, IndexSettings, Table, TableSettingsChange};
 
 use super::create_table::{OnDemand, Warm};
-use crate::dynamo::describe::effective_warm;
-use crate::dynamo::error::Error;
-use crate::dynamo::input::Int;
+use crate::describe::effective_warm;
+use crate::error::Error;
+use crate::input::Int;
 
 /// Validates `TableClass`.
 ///

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use kv_core::tables::{self, Table, TableChange, TableSettingsChange};
+use kv_api::tables::{self, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
 use super::{Context, read, table_error};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
+use crate::output;
 
 /// The maximum number of tags per table.
 const TAGS_MAX: usize = 50;
@@ -110,7 +109,7 @@ pub(super) fn validate(sent: &[Tag<'_>]) -> Result<Vec<tables::Tag>, Error> {
     Ok(tags)
 }
 
-pub async fn tag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(), Error> {
+pub async fn tag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("TagResource")?, body)?;
     check_arn(&request.resource_arn, context.region)?;
     if request.tags.is_empty() {
@@ -133,7 +132,7 @@ pub async fn tag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(
     apply(context, &table, change).await
 }
 
-pub async fn untag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result<(), Error> {
+pub async fn untag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("UntagResource")?, body)?;
     check_arn(&request.resource_arn, context.region)?;
     if request.tag_keys.is_empty() {
@@ -155,8 +154,8 @@ pub async fn untag<D: Database>(context: &Context<'_, D>, body: &[u8]) -> Result
     apply(context, &table, change).await
 }
 
-pub async fn list<D: Database>(
-    context: &Context<'_, D>,
+pub async fn list(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -200,7 +199,7 @@ fn check_arn(arn: &str, region: &str) -> Result<(), Error> {
     }
 }
 
-async fn table<D: Database>(context: &Context<'_, D>, arn: &str) -> Result<Arc<Table>, Error> {
+async fn table(context: &Context<'_>, arn: &str) -> Result<Arc<Table>, Error> {
     context
         .active_table(arn, context.operation.name())
         .await
@@ -212,8 +211,8 @@ async fn table<D: Database>(context: &Context<'_, D>, arn: &str) -> Result<Arc<T
         })
 }
 
-async fn apply<D: Database>(
-    context: &Context<'_, D>,
+async fn apply(
+    context: &Context<'_>,
     table: &Table,
     extras: TableSettingsChange,
 ) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! The table or index that a `Query` or `Scan` reads, and the row ranges of its key conditions.
 
-use kv_core::api::Consistency;
-use kv_core::tables::{Index, Table, TableStatus};
+use kv_api::Consistency;
+use kv_api::tables::{Index, Table, TableStatus};
 use kv_model::encoding::key::{
     ITEM_INDEX, Part, Range, SortCondition, partition_key, partition_rows, sort_rows, token,
     token_rows,
@@ -12,9 +12,9 @@ use kv_model::json::write_value;
 use kv_model::schema::{self, HASH_KEY_LEN_MAX, KeyAttribute, RANGE_KEY_LEN_MAX};
 use kv_model::value::{AttributeValue, Item};
 
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::Selection;
-use crate::dynamo::{keys, output};
+use crate::error::Error;
+use crate::expressions::Selection;
+use crate::{keys, output};
 
 /// A table, or one of its indexes.
 #[derive(Clone, Copy, Debug)]

@@ -1,11 +1,11 @@
 //! Tracks the history of provisioned throughput: when it changed, and its peak, which remains as
 //! warm throughput.
 
-use kv_core::tables::{
+use kv_api::tables::{
     Billing, IndexSettings, Table, TableSettingsChange, ThroughputChanges, WarmThroughput,
 };
 
-use crate::dynamo::describe::{effective_warm, index_billing, provisioned_units};
+use crate::describe::{effective_warm, index_billing, provisioned_units};
 
 /// Records in `extras` the effects of new billing for a table and for its indexes (by name).
 pub fn record_changes(

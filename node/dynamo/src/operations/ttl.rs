@@ -1,14 +1,13 @@
 //! `UpdateTimeToLive` and `DescribeTimeToLive`.
 
-use kv_core::tables::{TableChange, TableStatus};
+use kv_api::tables::{TableChange, TableStatus};
 use serde::Deserialize;
 
 use super::describe_table::Request;
 use super::{Context, read, table_error};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Bool, TABLE_NAME_ONLY, Text, UPDATE_TIME_TO_LIVE};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{Bool, TABLE_NAME_ONLY, Text, UPDATE_TIME_TO_LIVE};
+use crate::output;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -27,8 +26,8 @@ struct Specification<'a> {
     attribute_name: Text<'a>,
 }
 
-pub async fn update<D: Database>(
-    context: &Context<'_, D>,
+pub async fn update(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -83,8 +82,8 @@ pub async fn update<D: Database>(
     Ok(())
 }
 
-pub async fn describe<D: Database>(
-    context: &Context<'_, D>,
+pub async fn describe(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -9,10 +9,9 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::{Context, Operation, arns, export_import, recovery};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{self, Text, of_generated, table_name_of};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{self, Text, of_generated, table_name_of};
+use crate::output;
 
 /// The members that affect the responses. The rest of the input is validated and then ignored.
 #[derive(Deserialize)]
@@ -63,9 +62,9 @@ struct Streaming {
     precision: Option<IgnoredAny>,
 }
 
-pub async fn run<D: Database>(
+pub async fn run(
     operation: Operation,
-    context: &Context<'_, D>,
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -146,9 +145,9 @@ fn list_backups(region: &str, request: &Request<'_>, out: &mut Vec<u8>) -> Resul
 
 /// Returns the error for disabling or updating a Kinesis destination: either the request is
 /// invalid, or the table has no destination (ack-api-quirks, DDB-TABLE-300, -301, -302).
-async fn kinesis_destination_error<D: Database>(
+async fn kinesis_destination_error(
     operation: Operation,
-    context: &Context<'_, D>,
+    context: &Context<'_>,
     request: &Request<'_>,
 ) -> Result<Error, Error> {
     let disables = operation == Operation::DisableKinesisStreamingDestination;
@@ -181,9 +180,9 @@ async fn kinesis_destination_error<D: Database>(
 }
 
 /// Returns the error for a resource of a kind that cannot exist in ringkv.
-fn resource_not_found<D: Database>(
+fn resource_not_found(
     operation: Operation,
-    context: &Context<'_, D>,
+    context: &Context<'_>,
     request: &Request<'_>,
 ) -> Error {
     match operation {
@@ -211,9 +210,9 @@ fn resource_not_found<D: Database>(
 
 /// Returns the error for describing, deleting or restoring a backup (ack-api-quirks,
 /// DDB-BACKUP-005, DDB-TABLE-273, -274).
-fn backup_not_found<D: Database>(
+fn backup_not_found(
     operation: Operation,
-    context: &Context<'_, D>,
+    context: &Context<'_>,
     request: &Request<'_>,
 ) -> Error {
     let backup = text(&request.backup_arn);

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use kv_core::api::{Action, Write};
+use kv_api::{Action, Write};
 use kv_model::json::Checked;
 use kv_model::value::Item;
 use serde::Deserialize;
@@ -10,13 +10,12 @@ use serde_json::value::RawValue;
 
 use super::Context;
 use super::write::{Collection, Surface, counts_indexes, returns, send, write_response};
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
-use crate::dynamo::input::{Names, Text, UPDATE_ITEM, Values};
-use crate::dynamo::values;
-use crate::dynamo::{keys, legacy};
-use kv_api::Database;
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
+use crate::input::{Names, Text, UPDATE_ITEM, Values};
+use crate::values;
+use crate::{keys, legacy};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -92,8 +91,8 @@ impl Parsed {
     }
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -103,8 +102,8 @@ pub async fn run<D: Database>(
 /// Like [`run`], for PartiQL's `UPDATE`. Only the item's size is limited, not that of the
 /// expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`, October
 /// 2026).
-pub(super) async fn run_for_statement<D: Database>(
-    context: &Context<'_, D>,
+pub(super) async fn run_for_statement(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -123,8 +122,8 @@ fn parse(body: &[u8], surface: Surface) -> Result<(Request<'_>, Parsed), Error> 
     surface.read(&UPDATE_ITEM, body, Parsed::of)
 }
 
-async fn execute<D: Database>(
-    context: &Context<'_, D>,
+async fn execute(
+    context: &Context<'_>,
     body: &[u8],
     surface: Surface,
     out: &mut Vec<u8>,

@@ -1,6 +1,6 @@
 //! `UpdateTable`.
 
-use kv_core::tables::{
+use kv_api::tables::{
     Billing, Index, IndexChange, OnDemandThroughput as OnDemandUnits, StreamView, Table,
     TableChange, TableSettingsChange, TableStatus,
 };
@@ -12,11 +12,10 @@ use super::encryption::{self, Encryption};
 use super::{
     Context, global_tables, indexes, read, table_checks, table_error, throughput_history, vectors,
 };
-use crate::dynamo::describe::{self, effective_warm};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Bool, Text, UPDATE_TABLE};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::describe::{self, effective_warm};
+use crate::error::Error;
+use crate::input::{Bool, Text, UPDATE_TABLE};
+use crate::output;
 
 /// The messages of `UpdateTable`, from a catalogue of DynamoDB's messages of October 2026.
 const STREAM_ERRORS: StreamErrors = StreamErrors {
@@ -58,8 +57,8 @@ pub struct Request<'a> {
     vector_index_updates: Option<Vec<vectors::Update<'a>>>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{Billing, IndexChange, NewIndex, Table};
+use kv_api::tables::{Billing, IndexChange, NewIndex, Table};
 use kv_model::schema::KeyAttribute;
 use kv_model::vector::{DIMENSIONS_MAX, Distance, SearchElement, VECTORS_MAX, VectorSchema};
 use serde::Deserialize;
 
 use super::indexes::{self, Definitions, Keys, Named, ONE_AT_A_TIME, ProjectionInput};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Int, Text};
+use crate::error::Error;
+use crate::input::{Int, Text};
 
 /// The maximum number of elements in a search schema.
 const SEARCH_MAX: usize = 20;

@@ -1,7 +1,7 @@
 //! Shared code of `PutItem`, `UpdateItem` and `DeleteItem`.
 
-use kv_core::api::{self, ReturnValues, Write, WriteResponse};
-use kv_core::tables::Table;
+use kv_api::{self as api, ReturnValues, Write, WriteResponse};
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
 use kv_model::json::write_value;
@@ -9,13 +9,12 @@ use kv_model::value::AttributeValue;
 use serde::Deserialize;
 
 use super::{Context, read_and};
-use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::Structure;
-use crate::dynamo::output;
-use crate::dynamo::throttle::Throttle;
-use crate::dynamo::values::{Layer, needs_older_layer};
-use kv_api::Database;
+use crate::capacity::{self, Report};
+use crate::error::Error;
+use crate::input::Structure;
+use crate::output;
+use crate::throttle::Throttle;
+use crate::values::{Layer, needs_older_layer};
 
 /// The origin of a write, which determines its validation and error messages.
 ///
@@ -150,8 +149,8 @@ pub(super) fn write_collections<'c>(
 ///
 /// # Errors
 /// Errors from the database. A throttling error names the affected table or index.
-pub(super) async fn send<D: Database>(
-    context: &Context<'_, D>,
+pub(super) async fn send(
+    context: &Context<'_>,
     table: &Table,
     write: Write,
 ) -> Result<WriteResponse, Error> {

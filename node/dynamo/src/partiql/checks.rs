@@ -6,7 +6,7 @@ use kv_model::expression::{self, Kind, Reason, parse_condition, parse_projection
 
 use super::writer::ExpressionWriter;
 use super::{Condition, Path, Statement};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Validates the condition and then the changes, as the expressions that they are translated to.
 /// DynamoDB Local 2.6 does this before it looks up the table.

@@ -3,7 +3,7 @@
 use kv_model::AttributeValue;
 use kv_model::json::{self, Checked};
 
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 pub fn json_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::malformed;
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Token {

@@ -5,7 +5,7 @@
 use kv_model::expression::{MAX_OPERATORS, Reason};
 
 use super::{Change, Condition, Operand, Source, Statement};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Checks the number of operators in a statement.
 ///

@@ -7,7 +7,7 @@ use kv_model::AttributeValue;
 use super::json::{self, json_object, json_string};
 use super::writer::ExpressionWriter;
 use super::{Change, Condition, Operand, Path, Select, Statement};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The maximum number of partition keys in one `IN` (Developer Guide, "PartiQL operators").
 const PARTITIONS_MAX: usize = 50;

@@ -7,7 +7,7 @@ use kv_model::expression::Placeholders;
 
 use super::json::{self, json_object, json_string};
 use super::{Change, Condition, Operand, Path, Source, Step};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Writes the expressions of one request, and collects the names and values of their placeholders.
 #[derive(Debug, Default)]

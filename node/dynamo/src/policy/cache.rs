@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_core::tables::Policy;
+use kv_api::tables::Policy;
 use parking_lot::RwLock;
 
 use super::document::{Document, Kind};

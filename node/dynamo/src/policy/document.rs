@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::POLICY_BYTES_MAX;
+use kv_api::tables::POLICY_BYTES_MAX;
 use serde_json::Value;
 
 use super::pattern::{has_wildcard, parts};

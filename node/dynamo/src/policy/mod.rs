@@ -25,14 +25,15 @@ mod evaluate;
 mod pattern;
 mod syntax;
 
-use kv_core::api::Caller;
-use kv_core::tables::{Stream, Table};
+use kv_api::Caller;
+use kv_api::tables::{Stream, Table};
 
 use super::auth::digits_of;
 use super::describe::label;
 use super::error::Error;
 pub use canonical::{canonical, shown};
 pub use document::{Document, Kind};
+pub use evaluate::RequestContext;
 use evaluate::{Decision, RequestContext, user_arn};
 
 /// The actions that manage policies.

@@ -1,6 +1,6 @@
 //! Helpers that take a policy's JSON apart member by member, and the errors for invalid policies.
 
-use kv_core::tables::POLICY_BYTES_MAX;
+use kv_api::tables::POLICY_BYTES_MAX;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};

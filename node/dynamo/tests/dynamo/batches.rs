@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kv_core::api::Error;
+use kv_api::Error;
 use serde_json::{Value, json};
 
 use crate::support::Server;

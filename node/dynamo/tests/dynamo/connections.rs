@@ -15,9 +15,9 @@ use hyper::client::conn::http2;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kv_node::dynamo::{Config, Metrics, serve};
-use kv_node::frontend::{Limits, Sizes};
-use kv_node::grpc;
+use kv_dynamo::{Config, Metrics, serve};
+use kv_frontend::{Limits, Sizes};
+use kv_grpc as grpc;
 use kv_proto::kv::kv_client::KvClient;
 use kv_proto::kv::{GetRequest, Item, PutRequest, ScanRequest, Value, value};
 use prometheus_client::registry::Registry;
@@ -30,7 +30,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::memory::Memory;
+use kv_fake::Memory;
 use crate::support::{ANY_SIGNATURE, Server, target};
 
 /// A timeout that is far longer than any of these tests takes.
@@ -650,7 +650,7 @@ pub async fn start_grpc(server: &Server, config: grpc::Config) -> (String, DropG
     let address = listener.local_addr().expect("bound").to_string();
     let metrics = Arc::new(Metrics::new(&mut Registry::default()));
     let stop = CancellationToken::new();
-    let database = Arc::clone(&server.database);
+    let database = server.database.clone();
     tokio::spawn(grpc::serve(
         listener,
         database,

@@ -3,7 +3,7 @@
 //! dynalite's tests recorded the messages from DynamoDB. Those of its newer validation layer were
 //! recorded by paritysuite/dynamodb-conformance in October 2026.
 
-use kv_core::api::{Error, ThrottleReason};
+use kv_api::{Error, ThrottleReason};
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};

@@ -8,7 +8,6 @@ mod errors;
 mod global_tables;
 mod indexes;
 mod items;
-mod memory;
 mod pages;
 mod policies;
 mod statements;

@@ -1,6 +1,6 @@
 //! Resource-based policies: their revisions, and their evaluation before each operation.
 
-use kv_node::dynamo::{AccessKey, Config};
+use kv_dynamo::{AccessKey, Config};
 use serde_json::{Value, json};
 
 use crate::auth::{GOOD, Signing};

@@ -7,17 +7,17 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_core::api::ChangeLogState;
-use kv_core::partition::consumers::{
+use kv_api::ChangeLogState;
+use kv_api::change_log::{
     ClosedVersion, Consumer, ConsumerKind, STREAM_VISIBLE_MS, log_position,
 };
-use kv_core::time::HlcTimestamp;
+use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::value::AttributeValue;
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
 
-use crate::support::memory::{CREATED_MS, Logged};
+use kv_fake::{CREATED_MS, Logged};
 use crate::support::{Server, create};
 
 /// Creates a table with a stream and returns the stream's ARN.

@@ -1,9 +1,9 @@
 //! Operations on tables.
 
-use kv_core::tables::{Table, TableStatus, Tag, TtlSettings};
+use kv_api::tables::{Table, TableStatus, Tag, TtlSettings};
 use serde_json::{Value, json};
 
-use crate::support::memory::CREATED_MS;
+use kv_fake::CREATED_MS;
 use crate::support::{Server, create};
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`.
 
-use kv_core::api::{Error, ThrottleReason};
-use kv_core::reactor::io::TransactError;
+use kv_api::{Error, ThrottleReason};
+use kv_api::TransactError;
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};

@@ -11,8 +11,8 @@ use kv_core::api::{Caller, RequestClass};
 use kv_proto::admin::{ControlTableRequest, ControlTableResponse};
 
 use crate::admin::ControlError;
-use crate::dynamo::{self, Ids, Operation};
-use crate::frontend::Limits;
+use kv_dynamo::{Ids, Operation};
+use kv_frontend::Limits;
 use kv_api::Database;
 
 /// Shorter than the operator's timeout, so that the operator receives the error.
@@ -38,8 +38,8 @@ const ALLOWED_OPERATIONS: &[Operation] = &[
 ///
 /// # Errors
 /// Fails if the operation is not allowed, or if the account or body is empty or too long.
-pub async fn run<D: Database>(
-    database: &Arc<D>,
+pub async fn run(
+    database: Arc<dyn Database>,
     request: ControlTableRequest,
 ) -> Result<ControlTableResponse, ControlError> {
     let operation = validate(&request)?;
@@ -58,7 +58,7 @@ pub async fn run<D: Database>(
     // The operator's requests are small, and must not be throttled because of clients.
     let memory = Limits::default().reserve();
     let (status, body) =
-        dynamo::run_as_root(database, operation, caller, deadline, &memory, &body).await;
+        kv_dynamo::run_as_root(&database, operation, caller, deadline, &memory, &body).await;
     Ok(ControlTableResponse {
         status: status.into(),
         body: body.into(),

@@ -25,11 +25,8 @@
 //! later ones, and a log without entries gets an empty entry at its base.
 
 mod files;
-mod record;
 mod recycle;
 mod scan;
-mod synced;
-mod verify;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,6 +34,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use kv_disk::log::{record, synced, verify};
 use kv_core::ids::ReplicaId;
 use kv_core::store::span::{Span, Spans};
 use kv_core::store::{Error, LogStore, LogWrite, RecoveredLog, Result};

@@ -27,7 +27,6 @@
 //! therefore use no files, and large installs flush their range deletes before ingesting.
 
 mod headroom;
-mod job;
 mod options;
 mod pace;
 mod read;
@@ -39,6 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_disk::job::Job;
 use kv_core::store::{
     Batch, Error, KeyRange, Keyspace, Op, Reader, Result, Snapshot, Space, Store, Visitor,
 };
@@ -50,7 +50,6 @@ use rocksdb::{
 };
 
 use self::headroom::Headroom;
-use self::job::Job;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
 use self::read::{LiveReader, OwnedSnapshot};

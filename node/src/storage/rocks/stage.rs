@@ -4,7 +4,7 @@
 //! the caller also serves requests.
 //!
 //! Invariant: staged data is invisible and does not survive a restart, unless a
-//! [`Job`](super::job::Job) refers to it.
+//! [`Job`](kv_disk::job::Job) refers to it.
 
 use std::collections::BTreeMap;
 use std::fs;

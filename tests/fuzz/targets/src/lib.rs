@@ -1,44 +1,25 @@
 //! Fuzz target bodies for every parser of untrusted input. Each target is a function that accepts
-//! arbitrary bytes. The fuzzers in `tests/fuzz` and the corpus replay in `tests/corpora.rs` call
-//! them.
+//! arbitrary bytes. The fuzzers in `../fuzz_targets` and the corpus replay in `tests/corpora.rs`
+//! call them.
 //!
 //! - `expressions`, `statements`, `policies`: expressions, PartiQL and resource-based policies.
 //! - `requests`, `json`: HTTP request bodies, signatures and DynamoDB JSON.
 //! - `messages`: protobuf messages from peers, Raft logs and gRPC clients.
 //! - `encodings`, `logs`: items, keys, records and files on disk.
-//! - `dynamo`, `kv`, `storage`: parsers included from the kv-node sources.
+//! - [`operations`]: whole DynamoDB operations, checked against their memory reservations.
 //!
 //! A target panics if its parser panics or violates an invariant, such as a round trip. It also
 //! panics if it allocates more than a constant plus a multiple of the input size.
-//!
-//! The kv-node parsers are included as source files because that crate links RocksDB, which the
-//! fuzzers should not have to build. As a side effect, this crate stops compiling if those parsers
-//! start to depend on the node's network or file code.
 
-#[allow(
-    dead_code,
-    unused_imports,
-    reason = "whole kv-node files are included, but the targets call only their parsers"
-)]
-mod dynamo;
 mod encodings;
 mod expressions;
 mod json;
-#[allow(
-    dead_code,
-    reason = "whole kv-node files are included, but the targets call only their parsers"
-)]
-mod kv;
 mod logs;
 mod messages;
+pub mod operations;
 mod policies;
 mod requests;
 mod statements;
-#[allow(
-    dead_code,
-    reason = "whole kv-node files are included, but the targets call only their parsers"
-)]
-mod storage;
 
 /// A parser and the checks of its invariants.
 #[derive(Clone, Copy, Debug)]

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arbitrary::{Result, Unstructured};
-use kv_core::api::Caller;
-use kv_node::config::default_account;
-use kv_node::dynamo::{Operation, run_as_root};
-use kv_node::frontend::{Limits, Sizes};
+use kv_api::{Caller, Database};
+use kv_dynamo::DEFAULT_ACCOUNT;
+use kv_dynamo::{Operation, run_as_root};
+use kv_frontend::{Limits, Sizes};
 use tokio::runtime::{Builder, Runtime};
 
-use super::memory::Memory;
+use kv_fake::Memory;
 
 /// The documented memory limit per request.
 const REQUEST_BYTES_MAX: usize = 256 << 20;
@@ -29,7 +29,7 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 /// A node with the table `hash`, whose key is the string `a`.
 pub struct Node {
     runtime: Runtime,
-    database: Arc<Memory>,
+    database: Arc<dyn Database>,
     limits: Limits,
     /// The JSON of the largest stored item, in bytes.
     largest_item: usize,
@@ -46,7 +46,7 @@ impl Node {
                 .enable_time()
                 .build()
                 .expect("a runtime"),
-            database: Arc::default(),
+            database: Arc::new(Memory::default()),
             limits: Limits::new(Sizes::new(bytes, 1)),
             largest_item: 0,
         };
@@ -75,7 +75,7 @@ impl Node {
     /// The request took more memory than it had reserved, or its error message is too long.
     pub fn call(&self, operation: Operation, body: &str) -> (u16, String) {
         let caller = Caller {
-            account: default_account(),
+            account: DEFAULT_ACCOUNT.to_owned(),
             ..Caller::default()
         };
         let deadline = Instant::now() + Duration::from_secs(60);

@@ -3,8 +3,8 @@
 
 use serde_json::Value;
 
-use crate::dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
-use crate::dynamo::partiql::{Statement, parse};
+use kv_dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
+use kv_dynamo::partiql::{Statement, parse};
 
 /// The maximum statement length that request validation accepts, in characters.
 const STATEMENT_LEN_MAX: usize = 8192;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kv_parsers::{TARGETS, Target};
+use kv_fuzz_targets::{TARGETS, Target};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -25,7 +25,7 @@ const CORPORA_MAX: u64 = 300 * 1024;
 /// Returns the corpus directory. It is resolved at run time, because checkouts can share binaries.
 fn corpora() -> PathBuf {
     let manifest = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets CARGO_MANIFEST_DIR");
-    PathBuf::from(manifest).join("../fuzz/corpus")
+    PathBuf::from(manifest).join("../corpus")
 }
 
 /// Returns a target's corpus sorted by file name, so that every run generates the same inputs.

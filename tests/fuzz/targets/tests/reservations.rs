@@ -1,11 +1,11 @@
 //! Requests that expand to much more memory or CPU time than their size. Each call is checked
 //! against its reservation.
 
-use kv_node::dynamo::Operation;
+use kv_dynamo::Operation;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::support::hostile::{self, Node, joined};
+use kv_fuzz_targets::operations::{self, Node, joined};
 
 const KEY: &str = r#""TableName":"hash","Key":{"a":{"S":"0"}}"#;
 
@@ -19,7 +19,7 @@ fn generated_requests_stay_within_their_reservations() {
     let fails = |seed: &u64| {
         let mut bytes = [0; 64];
         ChaCha8Rng::seed_from_u64(*seed).fill(&mut bytes);
-        std::panic::catch_unwind(|| hostile::run(&bytes, 128 << 10)).is_err()
+        std::panic::catch_unwind(|| operations::run(&bytes, 128 << 10)).is_err()
     };
     let failed: Vec<u64> = (0..cases).filter(fails).collect();
     assert!(failed.is_empty(), "failed seeds: {failed:?}");

@@ -16,7 +16,7 @@ use kv_model::schema::KeyKind;
 use serde::Deserialize;
 
 use super::create_table::{Definition, KeyElement, OnDemand, Throughput, Warm};
-use crate::dynamo::input::Text;
+use crate::input::Text;
 
 pub use new_index::{check_kind, check_name, check_projected, projection};
 pub use new_table::validate_for_new_table;

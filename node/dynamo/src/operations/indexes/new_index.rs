@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{Billing, NewIndex, Table};
+use kv_api::tables::{Billing, NewIndex, Table};
 use kv_model::index::{PROJECTED_MAX, Projection};
 use kv_model::schema::KeyAttribute;
 
 use super::super::create_table::{self, KeyElement};
 use super::super::vectors;
 use super::{Definitions, Description, Keys, ProjectionInput};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The maximum number of attributes in the hash key or the range key of a global index.
 const PARTS_MAX: usize = 4;

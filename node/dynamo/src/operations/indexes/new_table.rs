@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{Billing, NewIndex};
+use kv_api::tables::{Billing, NewIndex};
 use kv_model::index::{GLOBAL_MAX, LOCAL_MAX};
 
 use super::super::{table_checks, vectors};
 use super::new_index::{check_keys, check_projected, local_index, validate_global_index};
 use super::{Definitions, Description, Keys};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Checks the indexes of a new table.
 ///

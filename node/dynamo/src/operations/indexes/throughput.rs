@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{Billing, Index, IndexSettings, NewIndex, Table};
+use kv_api::tables::{Billing, Index, IndexSettings, NewIndex, Table};
 
 use super::super::create_table::Throughput;
 use super::super::table_checks;
 use super::{Description, Update};
-use crate::dynamo::describe::{effective_warm, index_billing};
-use crate::dynamo::error::Error;
+use crate::describe::{effective_warm, index_billing};
+use crate::error::Error;
 
 /// Returns the warm throughput and the on-demand limits to store for new indexes.
 ///

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kv_core::tables::{Billing, Index, IndexChange, Table, TableStatus};
+use kv_api::tables::{Billing, Index, IndexChange, Table, TableStatus};
 use kv_model::index::GLOBAL_MAX;
 
 use super::super::create_table::Warm;
@@ -10,8 +10,8 @@ use super::super::vectors;
 use super::new_index::{check_kinds, check_projected, global_index};
 use super::throughput::{new_units, on_demand_update_error};
 use super::{Definitions, Update};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::Text;
+use crate::error::Error;
+use crate::input::Text;
 
 /// The error message for creating or deleting more than one index at a time.
 pub const ONE_AT_A_TIME: &str = "Subscriber limit exceeded: Only 1 online index can be created or deleted simultaneously per table";

@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use kv_core::api::ChangeLogState;
-use kv_core::tables::{Stream, Table, TableStatus};
+use kv_api::ChangeLogState;
+use kv_api::tables::{Stream, Table, TableStatus};
 use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::{Shard, ShardId, find, logs_of, sequence, shards_of};
-use crate::dynamo::describe::{label, view};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{DESCRIBE_STREAM, Int, Text};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::describe::{label, view};
+use crate::error::Error;
+use crate::input::{DESCRIBE_STREAM, Int, Text};
+use crate::output;
 
 const LIMIT: usize = 100;
 
@@ -58,8 +57,8 @@ fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, ChangeLogState>) 
     }
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_core::api::{ChangeLogState, Consistency, RowSource, Rows};
-use kv_core::ids::GroupId;
-use kv_core::partition::command::ChangeRecord;
-use kv_core::partition::consumers::{ITERATOR_MS, STREAM_VISIBLE_MS, key_at};
-use kv_core::time::HlcTimestamp;
+use kv_api::{ChangeLogState, Consistency, RowSource, Rows};
+use kv_api::ids::GroupId;
+use kv_api::change_log::ChangeRecord;
+use kv_api::change_log::{ITERATOR_MS, STREAM_VISIBLE_MS, key_at};
+use kv_api::time::HlcTimestamp;
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -16,10 +16,9 @@ use super::{
     Found, POSITION_AT, Shard, ShardId, find, has_partition, log_of, number_of, position_of,
     shards_of,
 };
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{GET_SHARD_ITERATOR, Text};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{GET_SHARD_ITERATOR, Text};
+use crate::output;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -95,8 +94,8 @@ impl Iterator {
     }
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -130,8 +129,8 @@ fn no_shard() -> Error {
 }
 
 /// Returns the position after which the requested iterator starts.
-async fn start<D: Database>(
-    context: &Context<'_, D>,
+async fn start(
+    context: &Context<'_>,
     request: &Request<'_>,
     found: &Found,
 ) -> Result<Bytes, Error> {
@@ -192,8 +191,8 @@ async fn start<D: Database>(
 }
 
 /// Returns the position before the shard's first visible record that is not older than `from_ms`.
-async fn at_time<D: Database>(
-    context: &Context<'_, D>,
+async fn at_time(
+    context: &Context<'_>,
     found: &Found,
     shard: Shard,
     log: &ChangeLogState,
@@ -229,8 +228,8 @@ fn timestamp_ms(request: &Request<'_>, now_ms: u64) -> Result<u64, Error> {
 /// Returns the position before the first change that is not older than `from_ms`, between two
 /// positions of one shard. Changes are ordered by time, so this is a binary search, which takes
 /// about 40 single-row reads.
-async fn seek<D: Database>(
-    context: &Context<'_, D>,
+async fn seek(
+    context: &Context<'_>,
     group: u64,
     (began, ended): (Bytes, Bytes),
     from_ms: u64,

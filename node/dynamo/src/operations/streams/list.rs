@@ -4,17 +4,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_core::api;
-use kv_core::tables::{Stream, Table};
+use kv_api as api;
+use kv_api::tables::{Stream, Table};
 use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::arn_of;
-use crate::dynamo::describe::label;
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{Int, LIST_STREAMS, Text, table_name_of};
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::describe::label;
+use crate::error::Error;
+use crate::input::{Int, LIST_STREAMS, Text, table_name_of};
+use crate::output;
 
 const LIMIT: usize = 100;
 /// The maximum number of tables that one request examines.
@@ -30,8 +29,8 @@ struct Request<'a> {
     exclusive_start_stream_arn: Option<Text<'a>>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -81,8 +80,8 @@ fn sort_key(arn: &str) -> (Reverse<&str>, &str) {
 }
 
 /// Returns the caller's tables by ID, including deleted ones, optionally filtered by name.
-async fn tables<D: Database>(
-    context: &Context<'_, D>,
+async fn tables(
+    context: &Context<'_>,
     name: Option<&str>,
 ) -> Result<BTreeMap<u64, Arc<Table>>, Error> {
     let (database, account) = (context.database, &context.caller.account);

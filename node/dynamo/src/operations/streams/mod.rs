@@ -21,18 +21,18 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_core::api::{Caller, ChangeLogState, Consistency, RowSource, Rows};
-use kv_core::partition::consumers::{Consumer, log_position};
-use kv_core::tables::{Stream, Table};
-use kv_core::time::HlcTimestamp;
+use kv_api::{Caller, ChangeLogState, Consistency, RowSource, Rows};
+use kv_api::change_log::{Consumer, log_position};
+use kv_api::Database;
+use kv_api::tables::{Stream, Table};
+use kv_api::time::HlcTimestamp;
 use tokio::task::JoinSet;
 
 use super::Context;
 use super::counts::CONCURRENCY_MAX;
-use crate::dynamo::describe::{arn, label};
-use crate::dynamo::error::Error;
-use crate::dynamo::policy::Part;
-use kv_api::Database;
+use crate::describe::{arn, label};
+use crate::error::Error;
+use crate::policy::Part;
 
 pub use describe::run as describe;
 pub use iterator::run as iterator;
@@ -133,7 +133,7 @@ fn no_stream(arn: &str) -> Error {
 }
 
 /// Looks up and authorizes a stream by its ARN.
-async fn find<D: Database>(context: &Context<'_, D>, stream_arn: &str) -> Result<Found, Error> {
+async fn find(context: &Context<'_>, stream_arn: &str) -> Result<Found, Error> {
     match find_known(context, stream_arn).await {
         // The client may have learned of a new stream from a node with newer metadata.
         Err(Error::ResourceNotFound(_)) => {
@@ -144,8 +144,8 @@ async fn find<D: Database>(context: &Context<'_, D>, stream_arn: &str) -> Result
     }
 }
 
-async fn find_known<D: Database>(
-    context: &Context<'_, D>,
+async fn find_known(
+    context: &Context<'_>,
     stream_arn: &str,
 ) -> Result<Found, Error> {
     let parts = stream_arn
@@ -196,8 +196,8 @@ fn arn_of(table: &Table, stream: &Stream, region: &str) -> String {
 }
 
 /// Returns whether the Raft group `group` is a partition of the table.
-async fn has_partition<D: Database>(
-    context: &Context<'_, D>,
+async fn has_partition(
+    context: &Context<'_>,
     table: &Table,
     group: u64,
 ) -> Result<bool, Error> {
@@ -214,8 +214,8 @@ async fn has_partition<D: Database>(
 }
 
 /// Returns the state of a partition's change log.
-pub(super) async fn log_of<D: Database>(
-    database: &D,
+pub(super) async fn log_of(
+    database: &dyn Database,
     caller: &Caller,
     group: u64,
     deadline: Instant,
@@ -240,8 +240,8 @@ pub(super) async fn log_of<D: Database>(
 /// function waits for the metadata, because a consumer that saw only one child would miss the
 /// other. It also waits for unresponsive partitions, because consumers discard the checkpoints of
 /// shards that are not listed.
-async fn logs_of<D: Database>(
-    context: &Context<'_, D>,
+async fn logs_of(
+    context: &Context<'_>,
     table: u64,
 ) -> Result<BTreeMap<u64, ChangeLogState>, Error> {
     let mut logs: BTreeMap<u64, ChangeLogState> = BTreeMap::new();
@@ -336,7 +336,7 @@ fn begin_of(feed: &Consumer) -> Bytes {
 
 #[cfg(test)]
 mod tests {
-    use kv_core::partition::consumers::ClosedVersion;
+    use kv_api::change_log::ClosedVersion;
 
     use super::*;
 
@@ -384,7 +384,7 @@ mod tests {
     fn a_split_closes_a_shard_and_opens_its_children() {
         let stream = Stream {
             id: 5,
-            view: kv_core::tables::StreamView::KeysOnly,
+            view: kv_api::tables::StreamView::KeysOnly,
             created_ms: 1,
             ended_ms: None,
         };
@@ -439,7 +439,7 @@ mod tests {
     fn stream() -> Stream {
         Stream {
             id: 5,
-            view: kv_core::tables::StreamView::KeysOnly,
+            view: kv_api::tables::StreamView::KeysOnly,
             created_ms: 1,
             ended_ms: None,
         }

@@ -1,17 +1,17 @@
 //! Formats a change log entry as a stream record.
 
 use bytes::Bytes;
-use kv_core::ids::GroupId;
-use kv_core::partition::command::ChangeRecord;
-use kv_core::tables::StreamView;
-use kv_core::time::HlcTimestamp;
+use kv_api::ids::GroupId;
+use kv_api::change_log::ChangeRecord;
+use kv_api::tables::StreamView;
+use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
 use sha2::{Digest, Sha256};
 
 use super::{Found, sequence};
-use crate::dynamo::describe::view;
-use crate::dynamo::{keys, output};
+use crate::describe::view;
+use crate::{keys, output};
 
 /// The `cause` of a deletion by TTL.
 const EXPIRED: u32 = 1;

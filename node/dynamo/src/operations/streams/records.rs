@@ -1,21 +1,20 @@
 //! `GetRecords`.
 
 use bytes::Bytes;
-use kv_core::api::{Consistency, Row, RowSource, Rows};
-use kv_core::ids::GroupId;
-use kv_core::partition::command::ChangeRecord;
-use kv_core::partition::consumers::{key_after, key_at, log_end, log_position};
+use kv_api::{Consistency, Row, RowSource, Rows};
+use kv_api::ids::GroupId;
+use kv_api::change_log::ChangeRecord;
+use kv_api::change_log::{key_after, key_at, log_end, log_position};
 use prost::Message as _;
 use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::iterator::{self, Iterator};
 use super::{POSITION_AT, find, has_partition, no_stream, record, shards_of};
-use crate::dynamo::error::Error;
-use crate::dynamo::input::{GET_RECORDS, Int, Text};
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::output;
-use kv_api::Database;
+use crate::error::Error;
+use crate::input::{GET_RECORDS, Int, Text};
+use crate::memory::ItemWriter;
+use crate::output;
 
 /// The limits of one response: the number of records, and the bytes of log that are scanned.
 const LIMIT: u32 = 1000;
@@ -29,8 +28,8 @@ struct Request<'a> {
     limit: Option<Int>,
 }
 
-pub async fn run<D: Database>(
-    context: &Context<'_, D>,
+pub async fn run(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {

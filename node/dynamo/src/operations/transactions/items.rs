@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv_core::api::{Action, Consistency, Expression, Get, Write};
-use kv_core::tables::Table;
+use kv_api::{Action, Consistency, Expression, Get, Write};
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Limits, Update};
 use kv_model::json::{self, Checked};
@@ -15,12 +15,12 @@ use serde_json::value::RawValue;
 
 use super::super::get_item::selection;
 use super::super::write::{Collection, counts_indexes};
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::Error;
-use crate::dynamo::expressions::{Expressions, Selection, check_condition_keys};
-use crate::dynamo::input::{Names, Text, Values};
-use crate::dynamo::keys;
-use crate::dynamo::values::{self, Layer};
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{Expressions, Selection, check_condition_keys};
+use crate::input::{Names, Text, Values};
+use crate::keys;
+use crate::values::{self, Layer};
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -15,9 +15,9 @@ mod statements;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_core::api::{self, GetResponse};
-use kv_core::reactor::io::{TransactError, TransactResult};
-use kv_core::tables::Table;
+use kv_api::{self as api, GetResponse};
+use kv_api::{TransactError, TransactResult};
+use kv_api::tables::Table;
 use kv_model::encoding::item;
 use kv_model::value::{ITEM_SIZE_MAX, item_size};
 use serde::Deserialize;
@@ -29,13 +29,12 @@ pub use self::statements::execute;
 use super::get_item::size;
 use super::write::{Collection, write_collections};
 use super::{Context, Operation, read};
-use crate::dynamo::capacity::{self, Report};
-use crate::dynamo::error::{Error, Reason};
-use crate::dynamo::input::{TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS, Text};
-use crate::dynamo::memory::ItemWriter;
-use crate::dynamo::output::{self, Object};
-use crate::dynamo::throttle::Throttle;
-use kv_api::Database;
+use crate::capacity::{self, Report};
+use crate::error::{Error, Reason};
+use crate::input::{TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS, Text};
+use crate::memory::ItemWriter;
+use crate::output::{self, Object};
+use crate::throttle::Throttle;
 
 /// The maximum total size of a transaction's items and values, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 4 << 20;
@@ -64,8 +63,8 @@ struct ReadRequest<'a> {
     return_consumed_capacity: Option<Text<'a>>,
 }
 
-pub async fn write<D: Database>(
-    context: &Context<'_, D>,
+pub async fn write(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -86,8 +85,8 @@ pub async fn write<D: Database>(
 }
 
 /// Runs a write transaction. The response has the members that `lead` writes, then the capacity.
-async fn write_all<D: Database>(
-    context: &Context<'_, D>,
+async fn write_all(
+    context: &Context<'_>,
     items: Vec<WriteItem<'_>>,
     token: Option<String>,
     report: Report,
@@ -177,8 +176,8 @@ async fn write_all<D: Database>(
 ///
 /// The coordinator continues when the client leaves, so a task keeps the memory reserved until the
 /// transaction has ended.
-async fn coordinate<D: Database>(
-    context: &Context<'_, D>,
+async fn coordinate(
+    context: &Context<'_>,
     items: usize,
     transaction: impl Future<Output = Result<TransactResult, TransactError>> + Send + 'static,
 ) -> Result<TransactResult, TransactError> {
@@ -277,8 +276,8 @@ fn collect_valid<T>(
     }
 }
 
-pub async fn get<D: Database>(
-    context: &Context<'_, D>,
+pub async fn get(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -290,8 +289,8 @@ pub async fn get<D: Database>(
 }
 
 /// Runs a read transaction. Only PartiQL returns an item whose projection is empty.
-async fn get_all<D: Database>(
-    context: &Context<'_, D>,
+async fn get_all(
+    context: &Context<'_>,
     items: Vec<ReadItem<'_>>,
     report: Report,
     out: &mut Vec<u8>,

@@ -1,20 +1,19 @@
 //! `ExecuteTransaction`: plans PartiQL statements into the items of a transaction.
 
-use kv_core::api::Consistency;
+use kv_api::Consistency;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::items::{ReadItem, WriteItem};
 use super::{get_all, write_all};
-use crate::dynamo::capacity::Report;
-use crate::dynamo::error::{Error, Reason};
-use crate::dynamo::input::{EXECUTE_TRANSACTION, Text};
-use crate::dynamo::operations::statements::{keys, strip_expression_names};
-use crate::dynamo::operations::{Context, read};
-use crate::dynamo::output::Object;
-use crate::dynamo::partiql::plan::{self, RequestOptions};
-use crate::dynamo::partiql::{self, Statement, limits};
-use kv_api::Database;
+use crate::capacity::Report;
+use crate::error::{Error, Reason};
+use crate::input::{EXECUTE_TRANSACTION, Text};
+use crate::operations::statements::{keys, strip_expression_names};
+use crate::operations::{Context, read};
+use crate::output::Object;
+use crate::partiql::plan::{self, RequestOptions};
+use crate::partiql::{self, Statement, limits};
 
 /// The prefix that separates these request tokens from those of `TransactWriteItems`, which are
 /// always shorter.
@@ -95,8 +94,8 @@ fn failed(index: usize, message: &str) -> Error {
     ))
 }
 
-pub async fn execute<D: Database>(
-    context: &Context<'_, D>,
+pub async fn execute(
+    context: &Context<'_>,
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
@@ -160,8 +159,8 @@ fn translate_error(error: Error, parsed: &[Parsed]) -> Error {
 }
 
 /// Plans a statement and returns the JSON of the equivalent transaction item.
-async fn item_of<D: Database>(
-    context: &Context<'_, D>,
+async fn item_of(
+    context: &Context<'_>,
     index: usize,
     parsed: &Parsed,
     options: &RequestOptions<'_>,

@@ -4,7 +4,7 @@ use super::super::lexer::Location;
 use super::super::parser::tree::{Kind, Node};
 use super::super::{Condition, IN_MAX, Operand, Path, too_many_operands, unrecognized};
 use super::{Analyzer, path};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Boolean functions that take a path and a value.
 const BINARY_PREDICATES: [&str; 3] = ["begins_with", "contains", "attribute_type"];

@@ -9,7 +9,7 @@ use super::super::json::{json_object, json_string};
 use super::super::malformed;
 use super::super::parser::tree::{Kind, Node};
 use super::{Analyzer, parameter_count_error};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 fn mixed_bag_error() -> Error {
     Error::validation(

@@ -15,7 +15,7 @@ mod write;
 use super::lexer::Location;
 use super::parser::tree::{self, Kind, Node};
 use super::{Path, Select, Statement, Step};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Analyzes a statement. `parameters` are in DynamoDB JSON.
 ///

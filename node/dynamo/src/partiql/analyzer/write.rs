@@ -9,7 +9,7 @@ use super::super::parser::tree::{self, Kind, Node};
 use super::super::plan::key_missing;
 use super::super::{Change, Operand, Path, Source, Statement};
 use super::{Analyzer, names, path, source};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 type MakeChange = fn(Path, String) -> Change;
 

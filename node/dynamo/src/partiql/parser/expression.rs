@@ -5,7 +5,7 @@ use super::super::reserved::{as_type, has_own_syntax, is_function, is_reserved};
 use super::super::{DEPTH_MAX, malformed, unrecognized};
 use super::tree::{Kind, Node, Step};
 use super::{Parser, too_deep, unexpected_term};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The binary operators and their precedence. A higher number binds more tightly, and operators of
 /// equal precedence associate to the left.

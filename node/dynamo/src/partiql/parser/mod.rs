@@ -18,7 +18,7 @@ use tree::Node;
 use super::lexer::{LocatedToken, Location, Token};
 use super::reserved::is_reserved;
 use super::{DEPTH_MAX, malformed};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// Returns the syntax tree and its number of parameters.
 ///

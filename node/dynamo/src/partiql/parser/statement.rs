@@ -4,7 +4,7 @@ use super::super::malformed;
 use super::Parser;
 use super::expression::CLAUSE;
 use super::tree::{Change, Insert, Kind, Node, Select, SelectItem, Step, Target, Write};
-use crate::dynamo::error::Error;
+use crate::error::Error;
 
 /// The keywords that may precede `JOIN`.
 const JOINS: &[&str] = &["INNER", "LEFT", "RIGHT", "FULL", "OUTER", "CROSS"];

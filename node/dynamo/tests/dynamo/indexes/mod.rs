@@ -7,8 +7,8 @@ mod writes;
 
 use std::sync::atomic::Ordering;
 
-use kv_core::api::Error;
-use kv_core::tables::TableStatus;
+use kv_api::Error;
+use kv_api::tables::TableStatus;
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};

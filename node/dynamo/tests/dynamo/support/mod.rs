@@ -1,10 +1,4 @@
 //! A test server on a free port, with a client and helpers that create tables.
-//!
-//! - `memory`: the in-memory database.
-//! - `hostile`: a generator of requests that expand in memory.
-
-pub mod hostile;
-pub mod memory;
 
 use std::sync::Arc;
 
@@ -14,13 +8,13 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
-use kv_node::dynamo::{Config, Metrics, serve};
+use kv_dynamo::{Config, Metrics, serve};
+use kv_fake::Memory;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use memory::Memory;
 
 /// A signature that is accepted when no keys are configured.
 pub const ANY_SIGNATURE: &str = "AWS4-HMAC-SHA256 Credential=any/20300101/eu-test-1/dynamodb/aws4_request, SignedHeaders=host, Signature=00";
@@ -67,7 +61,7 @@ impl Server {
         let stop = CancellationToken::new();
         tokio::spawn(serve(
             listener,
-            Arc::clone(&database),
+            database.clone(),
             config,
             metrics,
             stop.clone(),
