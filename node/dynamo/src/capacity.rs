@@ -5,9 +5,9 @@
 //! Sizes are rounded up, and a request that finds or writes nothing still costs the minimum.
 //! Queries and scans add up the item sizes first and round once.
 
-use kv_api::IndexCapacity;
+use kv_api::{IndexCapacity, WriteResponse};
 
-use super::output::Object;
+use super::output::{self, Object};
 
 const WRITE_UNIT_BYTES: u64 = 1024;
 const READ_UNIT_BYTES: u64 = 4096;
@@ -65,120 +65,124 @@ fn units(size: u64, unit: u64) -> f64 {
     size.div_ceil(unit).max(1) as f64
 }
 
-/// Writes the `ConsumedCapacity` of one table, if it was requested.
-pub fn report(o: &mut Object<'_>, report: Report, table: &str, units: f64) {
-    if report != Report::None {
-        o.object("ConsumedCapacity", |o| describe(o, report, table, units));
-    }
-}
-
-/// Writes the members of a `ConsumedCapacity`.
-pub fn describe(o: &mut Object<'_>, report: Report, table: &str, units: f64) {
-    o.float("CapacityUnits", units);
-    o.string("TableName", table);
-    if report == Report::Indexes {
-        o.object("Table", |o| o.float("CapacityUnits", units));
-    }
-}
-
-/// Writes the `ConsumedCapacity` of a write, including the indexes that it changed.
-pub fn report_with_indexes(
-    o: &mut Object<'_>,
+/// The capacity that a request consumed in one table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Consumed {
+    /// The table name or ARN as it was sent.
+    pub table: String,
+    /// The capacity units of the table without its indexes.
+    pub(crate) units: f64,
+    /// The name, the kind, and the units or bytes of each index.
+    indexes: Vec<(String, Kind, f64)>,
     report: Report,
-    table: &str,
-    units: f64,
-    indexes: &[IndexCapacity],
-) {
-    let used = indexes.iter().map(|one| {
-        let (kind, cost) = cost(one);
-        (&*one.index, kind, cost)
-    });
-    let used: Vec<(&str, Kind, f64)> = used.collect();
-    if report != Report::None {
-        o.object("ConsumedCapacity", |o| {
-            describe_with_indexes(o, report, table, units, &used);
-        });
+    /// The member under which a transaction repeats the units: `ReadCapacityUnits` or
+    /// `WriteCapacityUnits`.
+    pub(crate) direction: Option<&'static str>,
+}
+
+impl Consumed {
+    /// Returns the capacity of a request that used `units` of `table`, if it is to be reported.
+    pub(crate) fn new(report: Report, table: &str, units: f64) -> Option<Self> {
+        (report != Report::None).then(|| Consumed {
+            table: table.to_owned(),
+            units,
+            indexes: Vec::new(),
+            report,
+            direction: None,
+        })
     }
-}
 
-/// Adds up the cost of several writes per index.
-pub fn sum_index_usage<'u>(
-    all: impl Iterator<Item = &'u [IndexCapacity]>,
-) -> Vec<(&'u str, Kind, f64)> {
-    let mut sums: std::collections::BTreeMap<&str, (Kind, f64)> = Default::default();
-    for one in all.flatten() {
-        let (kind, cost) = cost(one);
-        let sum = sums.entry(&one.index).or_insert((kind, 0.0));
-        sum.1 += cost;
+    /// Returns the capacity units of the table and its indexes.
+    pub fn total(&self) -> f64 {
+        let counted = self
+            .indexes
+            .iter()
+            .filter(|(_, kind, _)| *kind != Kind::Vector);
+        self.units + counted.map(|(_, _, units)| units).sum::<f64>()
     }
-    let sums = sums.into_iter();
-    sums.map(|(name, (kind, cost))| (name, kind, cost))
-        .collect()
-}
 
-/// Writes the members of a `ConsumedCapacity`. Each index is given as (name, kind, units or bytes).
-pub fn describe_with_indexes(
-    o: &mut Object<'_>,
-    report: Report,
-    table: &str,
-    units: f64,
-    indexes: &[(&str, Kind, f64)],
-) {
-    describe_all(o, report, None, table, units, indexes);
-}
-
-/// Like [`describe_with_indexes`], but for a transaction, which repeats the units under the name in
-/// `direction`: `ReadCapacityUnits` or `WriteCapacityUnits`.
-pub fn describe_transaction(
-    o: &mut Object<'_>,
-    report: Report,
-    direction: &'static str,
-    table: &str,
-    units: f64,
-    indexes: &[(&str, Kind, f64)],
-) {
-    describe_all(o, report, Some(direction), table, units, indexes);
-}
-
-fn describe_all(
-    o: &mut Object<'_>,
-    report: Report,
-    direction: Option<&'static str>,
-    table: &str,
-    units: f64,
-    indexes: &[(&str, Kind, f64)],
-) {
-    let write_capacity = |o: &mut Object<'_>, units: f64| {
-        o.float("CapacityUnits", units);
-        if let Some(direction) = direction {
-            o.float(direction, units);
+    pub(crate) fn add_index(&mut self, name: &str, kind: Kind, cost: f64) {
+        match self.indexes.iter_mut().find(|(known, ..)| known == name) {
+            Some((_, _, sum)) => *sum += cost,
+            None => self.indexes.push((name.to_owned(), kind, cost)),
         }
-    };
-    let counted = indexes.iter().filter(|(_, kind, _)| *kind != Kind::Vector);
-    write_capacity(o, units + counted.map(|(_, _, units)| units).sum::<f64>());
-    o.string("TableName", table);
-    if report != Report::Indexes {
-        return;
     }
-    o.object("Table", |o| write_capacity(o, units));
-    for (member, kind) in [
-        ("LocalSecondaryIndexes", Kind::Local),
-        ("GlobalSecondaryIndexes", Kind::Global),
-        ("VectorIndexes", Kind::Vector),
-    ] {
-        let used: Vec<_> = indexes.iter().filter(|(_, of, _)| *of == kind).collect();
-        if !used.is_empty() {
+
+    /// Adds a write. `factor` applies only to the table. Index writes are not charged double in a
+    /// transaction (measured on DynamoDB in nubo-db/dynoxide pull request 188).
+    pub(crate) fn add_write(&mut self, written: &WriteResponse, factor: f64) {
+        self.units += write_units(written.old_size, written.new_size) * factor;
+        for index in &written.indexes {
+            let (kind, cost) = cost(index);
+            self.add_index(&index.index, kind, cost);
+        }
+    }
+
+    /// Adds this capacity to the entry of its table in `all`.
+    pub(crate) fn add_to(self, all: &mut Vec<Consumed>) {
+        let Some(sum) = all.iter_mut().find(|sum| sum.table == self.table) else {
+            return all.push(self);
+        };
+        sum.units += self.units;
+        for (name, kind, cost) in &self.indexes {
+            sum.add_index(name, *kind, *cost);
+        }
+    }
+
+    fn write(&self, o: &mut Object<'_>) {
+        let write_units = |o: &mut Object<'_>, units: f64| {
+            o.float("CapacityUnits", units);
+            if let Some(direction) = self.direction {
+                o.float(direction, units);
+            }
+        };
+        write_units(o, self.total());
+        o.string("TableName", &self.table);
+        if self.report != Report::Indexes {
+            return;
+        }
+        o.object("Table", |o| write_units(o, self.units));
+        for (member, kind) in [
+            ("LocalSecondaryIndexes", Kind::Local),
+            ("GlobalSecondaryIndexes", Kind::Global),
+            ("VectorIndexes", Kind::Vector),
+        ] {
+            let used: Vec<_> = self
+                .indexes
+                .iter()
+                .filter(|(_, of, _)| *of == kind)
+                .collect();
+            if used.is_empty() {
+                continue;
+            }
             o.object(member, |o| {
                 for (name, _, cost) in used {
                     o.value_escaped(name, |out| {
-                        super::output::object(out, |o| match kind {
+                        output::object(out, |o| match kind {
                             Kind::Vector => o.float("VectorWriteRequestBytes", *cost),
-                            Kind::Local | Kind::Global => write_capacity(o, *cost),
+                            Kind::Local | Kind::Global => write_units(o, *cost),
                         });
                     });
                 }
             });
         }
+    }
+}
+
+/// Writes the `ConsumedCapacity` of one table, if it was requested.
+pub fn write(o: &mut Object<'_>, consumed: Option<&Consumed>) {
+    if let Some(consumed) = consumed {
+        o.object("ConsumedCapacity", |o| consumed.write(o));
+    }
+}
+
+/// Writes the `ConsumedCapacity` of several tables, unless there is none.
+pub fn write_all<'c>(o: &mut Object<'_>, all: impl IntoIterator<Item = &'c Consumed>) {
+    let mut all = all.into_iter().peekable();
+    if all.peek().is_some() {
+        o.array("ConsumedCapacity", all, |consumed, out| {
+            output::object(out, |o| consumed.write(o));
+        });
     }
 }
 

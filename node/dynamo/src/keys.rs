@@ -6,12 +6,10 @@ use kv_model::encoding::item;
 use kv_model::encoding::key::{RowKey, decode_tuple};
 use kv_model::expression::{Action, Path, Update, UpdateOperand, UpdateValue, check_scalar_keys};
 use kv_model::index::{self, IndexSchema};
-use kv_model::json::write_value;
 use kv_model::schema::{self, KeyAttribute, TableSchema};
 use kv_model::value::Item;
 
 use super::error::Error;
-use super::output;
 
 /// The primary key of an item, in both of its encodings.
 #[derive(Clone, Debug)]
@@ -183,19 +181,14 @@ fn result_type(action: &Action) -> Option<&'static str> {
     }
 }
 
-/// Returns the primary key of a row as JSON, or `None` if the row key is not an item's.
-pub fn write_key(schema: &TableSchema, row: &[u8]) -> Option<Vec<u8>> {
+/// Returns the primary key of a row, or `None` if the row key is not an item's.
+pub fn key_of_row(schema: &TableSchema, row: &[u8]) -> Option<Item> {
     let row = RowKey::parse(row).ok()?;
     let hash = decode_tuple(row.partition_key).ok()?;
     let range = decode_tuple(row.sort_key).ok()?;
     let attributes = std::iter::once(&schema.hash).chain(&schema.range);
-    let mut out = Vec::with_capacity(64);
-    output::object(&mut out, |o| {
-        for (attribute, value) in attributes.zip(hash.iter().chain(&range)) {
-            o.value_escaped(&attribute.name, |out| write_value(value, out));
-        }
-    });
-    Some(out)
+    let names = attributes.map(|attribute| attribute.name.clone());
+    Some(names.zip(hash.into_iter().chain(range)).collect())
 }
 
 impl From<schema::Error> for Error {

@@ -13,8 +13,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::error::Error;
+use super::input::Pairs;
 use super::input::{Bool, Text};
-use super::operations::Pairs;
 use super::values::{self, Layer};
 
 /// DynamoDB's legacy equivalent of the expression error for an incorrect operand type.

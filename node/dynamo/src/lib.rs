@@ -8,6 +8,7 @@
 //!
 //! - `http`, `cors`, `gzip`, `request_id`: HTTP framing, headers and compression.
 //! - `auth`, `clock`, `policy`: SigV4 signatures, their clock, and resource-based policies.
+//! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See [`Context::call`].
 //! - `input`, `values`, `keys`: decoding and validation of request bodies.
 //! - `expressions`, `legacy`, `partiql`: expressions, the legacy parameters, and PartiQL.
 //! - `operations`: the implementation of each operation.
@@ -37,10 +38,11 @@ mod legacy;
 mod memory;
 mod metrics;
 mod operations;
-pub mod output;
+mod output;
 pub mod partiql;
 pub mod policy;
 mod request_id;
+pub mod requests;
 mod throttle;
 mod values;
 
@@ -54,13 +56,18 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use kv_frontend::{Limits, Listener, Reservation, Timeouts};
 pub use auth::{AccessKey, Principal, Verifier, account_of};
+pub use capacity::Consumed;
 pub use clock::WallClock;
 pub use error::{Error, Reason, shortened};
 use kv_api::Database;
+use kv_frontend::{Limits, Listener, Reservation, Timeouts};
+pub use memory::ItemWriter;
 pub use metrics::Metrics;
-pub use operations::{Operation, check_update_item};
+pub use operations::{
+    BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
+    TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
+};
 pub use request_id::{Ids, RequestId};
 
 /// The account ID of requests and access keys that do not specify one.
@@ -126,36 +133,6 @@ impl Default for Config {
             clock: Arc::default(),
         }
     }
-}
-
-/// Runs an operation for another front end: the same checks on the same body, without HTTP. It
-/// resizes `memory` to what it needs.
-///
-/// # Errors
-/// The error to return to the client.
-pub async fn run(
-    database: &Arc<dyn Database>,
-    operation: Operation,
-    caller: Caller,
-    deadline: Instant,
-    memory: &Arc<Reservation>,
-    body: &[u8],
-) -> Result<Vec<u8>, Error> {
-    let context = operations::Context {
-        database,
-        operation,
-        caller,
-        is_root: false,
-        // Only table descriptions use the region.
-        region: "",
-        endpoint: None,
-        deadline,
-        memory,
-    };
-    let mut out = Vec::with_capacity(512);
-    context.admit(body).await?;
-    operation.run(&context, body, &mut out).await?;
-    Ok(out)
 }
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that

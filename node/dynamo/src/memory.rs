@@ -1,27 +1,28 @@
 //! The memory that a request needs: an estimate for its decoded body, and charges for its response.
 //!
 //! The estimate is made from the JSON text before anything is decoded. The `operation` fuzz target
-//! checks it against the allocator.
+//! checks it against the allocator. A typed request is estimated as its JSON would be.
 
-use kv_model::encoding::item;
-use kv_model::json::write_item;
+use bytes::Bytes;
+use kv_frontend::{Reservation, budget};
+use kv_model::json::Checked;
+use kv_model::value::{AttributeValue, Item};
 use memchr::memchr2;
 
 use super::error::Error;
-use super::expressions::Selection;
+use super::input::Values;
 use super::operations::Operation;
 use super::output;
-use kv_frontend::{Reservation, budget};
 
 /// The request's future, its headers and a small response, in bytes.
-const REQUEST_BYTES: usize = 24 << 10;
+pub const REQUEST_BYTES: usize = 24 << 10;
 /// The part of a response that [`REQUEST_BYTES`] covers.
 const RESPONSE_BYTES_FREE: usize = 8 << 10;
 /// The largest response, in bytes. JSON can be 60 times as large as the items that it shows.
 const RESPONSE_BYTES_MAX: usize = 40 << 20;
 /// A byte exists in the body, decoded, encoded, and in the message to the leader.
 const COPIES: usize = 5;
-/// A statement's parameters are also copied into the body of the operation that executes it.
+/// A statement's parameters are also copied into the request of the operation that executes it.
 const STATEMENT_COPIES: usize = 10;
 /// An object becomes an `AttributeValue`, or a map with room for four members.
 const OBJECT_BYTES: usize = 64;
@@ -30,9 +31,13 @@ const ARRAY_BYTES: usize = 192;
 /// A further element or member, in a vector that is half empty or in a B-tree.
 const ELEMENT_BYTES: usize = 160;
 /// A placeholder or a legacy condition. It is parsed, printed as an expression and parsed again.
-const ENTRY_BYTES: usize = 1024;
+pub const ENTRY_BYTES: usize = 1024;
 /// A token of an expression or a statement, in each of its trees.
 const TOKEN_BYTES: usize = 512;
+/// The quotes and the separator around a string in JSON.
+const PUNCTUATION_BYTES: usize = 4;
+/// The copies of an encoded number, boolean or null.
+const SCALAR_BYTES: usize = COPIES * 24;
 /// Values that are nested more deeply are skipped without being decoded.
 const DEPTH_MAX: u32 = 128;
 /// Longer expressions and statements are rejected before they are parsed.
@@ -95,9 +100,7 @@ pub fn estimate(operation: Operation, body: &[u8]) -> usize {
                 rest = rest.get(text.len() + 1..).unwrap_or_default();
                 string = (text, is_escaped);
                 if matches!(member, Member::Expression | Member::Unknown) {
-                    let text = text.iter().take(EXPRESSION_BYTES_MAX);
-                    let tokens = 1 + text.filter(|byte| !byte.is_ascii_alphanumeric()).count();
-                    bytes += tokens * TOKEN_BYTES;
+                    bytes += of_tokens(text);
                 }
                 member = Member::Plain;
             }
@@ -128,6 +131,74 @@ pub fn estimate(operation: Operation, body: &[u8]) -> usize {
         }
     }
     bytes
+}
+
+/// Returns the memory of an expression's trees, in bytes.
+fn of_tokens(text: &[u8]) -> usize {
+    let text = text.iter().take(EXPRESSION_BYTES_MAX);
+    TOKEN_BYTES * (1 + text.filter(|byte| !byte.is_ascii_alphanumeric()).count())
+}
+
+/// Returns the memory of a string member of a typed request, in bytes.
+pub fn of_member(name: &str, text: &str) -> usize {
+    match Member::of(name.as_bytes(), false) {
+        Member::Expression => of_text(text) + of_tokens(text.as_bytes()),
+        _ => of_text(text),
+    }
+}
+
+/// Returns the memory of an item or a key in a typed request, in bytes.
+pub fn of_item(item: &Checked<Item>) -> usize {
+    of_checked(item, |item| of_members(item.iter()))
+}
+
+/// Returns the memory of the `ExpressionAttributeValues` of a typed request, in bytes.
+pub fn of_values(values: &Values<'_>) -> usize {
+    let all = values.0.iter();
+    all.map(|(name, value)| ENTRY_BYTES + of_text(name) + of_checked(value, of_value))
+        .sum()
+}
+
+fn of_checked<T>(checked: &Checked<T>, of_valid: impl Fn(&T) -> usize) -> usize {
+    match &checked.0 {
+        Ok(valid) => of_valid(valid),
+        // An error may quote the value.
+        Err(error) => of_text(&error.to_string()),
+    }
+}
+
+fn of_members<'m>(members: impl Iterator<Item = (&'m String, &'m AttributeValue)>) -> usize {
+    let members = members.map(|(name, value)| of_text(name) + of_value(value));
+    OBJECT_BYTES + of_elements(members)
+}
+
+/// Adds up the memory of a container's elements. The container has room for the first one.
+fn of_elements(elements: impl Iterator<Item = usize>) -> usize {
+    let bytes: usize = elements.map(|bytes| ELEMENT_BYTES + bytes).sum();
+    bytes.saturating_sub(ELEMENT_BYTES)
+}
+
+fn of_value(value: &AttributeValue) -> usize {
+    let of_binary = |binary: &[u8]| COPIES * (PUNCTUATION_BYTES + binary.len().div_ceil(3) * 4);
+    let content = match value {
+        AttributeValue::S(text) => of_text(text),
+        AttributeValue::B(binary) => of_binary(binary),
+        AttributeValue::N(_) | AttributeValue::Bool(_) | AttributeValue::Null => SCALAR_BYTES,
+        AttributeValue::M(members) => of_members(members.iter()),
+        AttributeValue::L(all) => ARRAY_BYTES + of_elements(all.iter().map(of_value)),
+        AttributeValue::Ss(all) => ARRAY_BYTES + of_elements(all.iter().map(|one| of_text(one))),
+        AttributeValue::Ns(all) => ARRAY_BYTES + of_elements(all.iter().map(|_| SCALAR_BYTES)),
+        AttributeValue::Bs(all) => ARRAY_BYTES + of_elements(all.iter().map(|one| of_binary(one))),
+    };
+    OBJECT_BYTES + COPIES * 2 * PUNCTUATION_BYTES + content
+}
+
+/// Counts escape sequences too, because the JSON of an invalid request is built for its error.
+fn of_text(text: &str) -> usize {
+    let escaped = text
+        .bytes()
+        .filter(|byte| matches!(byte, ..0x20 | b'"' | b'\\'));
+    COPIES * (PUNCTUATION_BYTES + text.len() + 5 * escaped.count())
 }
 
 /// Returns the text up to the closing quote of a string, and whether it has an escape sequence.
@@ -166,20 +237,20 @@ impl<'r> ItemWriter<'r> {
         }
     }
 
-    /// Appends the JSON of an encoded item, or of the part that is wanted.
-    pub fn item(&mut self, encoded: &[u8], selection: Option<&Selection>, out: &mut Vec<u8>) {
+    /// Grows `out` once for all of these encoded items.
+    pub fn reserve<'i>(&mut self, items: impl IntoIterator<Item = &'i Bytes>, out: &mut Vec<u8>) {
+        self.write(items.into_iter().map(Bytes::len).sum(), out, |_| Ok(()));
+    }
+
+    /// Appends the JSON of an encoded item.
+    pub fn item(&mut self, encoded: &[u8], out: &mut Vec<u8>) {
         self.write(encoded.len(), out, |out| {
-            let Some(selection) = selection else {
-                output::item(encoded, out);
-                return Ok(());
-            };
-            let whole = item::decode(encoded).map_err(|e| Error::Internal(e.to_string()))?;
-            write_item(&selection.projection.apply(&whole), out);
+            output::item(encoded, out);
             Ok(())
         });
     }
 
-    /// Calls `write`, which appends JSON for about `bytes` of stored data.
+    /// Calls `write`, which appends the response for about `bytes` of stored data.
     ///
     /// The usual growth is reserved beforehand. An item whose JSON is much larger is charged right
     /// afterwards, so each thread exceeds the budget by at most one item.

@@ -18,12 +18,6 @@ pub struct Ids {
 #[derive(Clone, Copy, Debug)]
 pub struct RequestId([u8; LENGTH]);
 
-impl Default for Ids {
-    fn default() -> Self {
-        Ids::new()
-    }
-}
-
 impl Ids {
     pub fn new() -> Self {
         let (high, low) = uuid::Uuid::new_v4().as_u64_pair();

@@ -6,6 +6,7 @@ use kv_model::value::{self, AttributeValue, Item};
 use serde_json::value::RawValue;
 
 use super::error::Error;
+use super::input::Attributes;
 
 /// DynamoDB validates values in one of two layers, depending on the operation, and their messages
 /// differ. Recorded by paritysuite/dynamodb-conformance (`error-messages/valueLayers`) in September
@@ -29,12 +30,16 @@ impl Layer {
     }
 }
 
-/// Parses an item or a key.
+/// Returns an item or a key of a request. One that is already parsed is moved out of it.
 ///
 /// # Errors
-/// DynamoDB's error for the first invalid value.
-pub fn parse_item(text: &RawValue, layer: Layer) -> Result<Item, Error> {
-    parse::<Item>(text, layer)
+/// DynamoDB's error for the first invalid value. Input validation has rejected a missing item.
+pub fn take_item(sent: Option<&mut Attributes<'_>>, layer: Layer) -> Result<Item, Error> {
+    match sent {
+        Some(Attributes::Json(text)) => parse::<Item>(text, layer),
+        Some(Attributes::Parsed(item)) => take(std::mem::take(item), layer),
+        None => Err(Error::Serialization(None)),
+    }
 }
 
 /// Parses one attribute value.

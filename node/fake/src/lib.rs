@@ -9,26 +9,26 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kv_api::Database;
-use kv_api::{
-    Action, Caller, ChangeLogState, Error, Get, GetResponse, Page, PageResponse, Rows as RawRows,
-    RowsResponse, Write, WriteResponse,
-};
-use kv_api::ids::{GroupId, TableId};
 use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::key_at;
-use kv_core::partition::evaluate::{Parsed, evaluate};
-use kv_api::{TransactError, TransactResult};
-use kv_core::read;
-use kv_core::store::{self, KeyRange, Keyspace, Reader, Visitor};
+use kv_api::ids::{GroupId, TableId};
 use kv_api::tables::{
     Billing, Index, IndexChange, NewIndex, NewTable, PolicyMismatch, Stream, Table, TableChange,
     TableSettings, TableStatus, TtlSettings,
 };
 use kv_api::time::HlcTimestamp;
+use kv_api::{
+    Action, Caller, ChangeLogState, Error, Get, GetResponse, Page, PageResponse, Rows as RawRows,
+    RowsResponse, Write, WriteResponse,
+};
+use kv_api::{TransactError, TransactResult};
+use kv_core::partition::evaluate::{Parsed, evaluate};
+use kv_core::read;
+use kv_core::store::{self, KeyRange, Keyspace, Reader, Visitor};
+use kv_dynamo::DEFAULT_ACCOUNT;
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
 use kv_model::index::{IndexSchema, Place, first_violation};
-use kv_dynamo::DEFAULT_ACCOUNT;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Barrier;

@@ -39,8 +39,8 @@ pub use budget::{REQUEST_BYTES_MAX, Reservation};
 pub use client::Client;
 pub use connection::Timeouts;
 pub use listener::Listener;
-pub use pool::{Charge, Full};
 use pool::Pool;
+pub use pool::{Charge, Full};
 
 const MIB: usize = 1 << 20;
 

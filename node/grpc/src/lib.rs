@@ -1,18 +1,18 @@
 //! The native client API: `ringkv.kv.v1` over gRPC.
 //!
 //! ```text
-//!  connection ─► router ─► tonic ─► service ─► request ─► dynamo::operations ─► Database
+//!  connection ─► router ─► tonic ─► service ─► request ─► Context::call ─► Database
 //!                                                                  │
 //!           message or status ◄─────── reply, status ◄─────────────┘
 //! ```
 //!
 //! - `router`, `auth`, `memory`: authenticate a call and reserve its memory before it is decoded.
 //! - `service`: the gRPC methods, with their concurrency limit and deadlines.
-//! - `request`, `reply`, `values`: convert between protobuf messages and DynamoDB's JSON.
+//! - `request`, `reply`, `values`: convert between protobuf messages and typed operations.
 //! - `status`: converts errors to gRPC statuses.
 //!
-//! Each message is converted to the JSON body of a DynamoDB operation, so both APIs share all
-//! validation and cannot diverge. The conversion costs a few microseconds per kilobyte.
+//! Each message is converted to the [typed request](kv_dynamo::requests) of a DynamoDB operation,
+//! so both APIs share all validation and cannot diverge.
 //!
 //! The messages already have fields for consistency levels and causal contexts. Features that need
 //! leaderless tables return `UNIMPLEMENTED` until such tables exist.
@@ -35,12 +35,13 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use kv_dynamo::{AccessKey, DEFAULT_ACCOUNT, Metrics, WallClock};
-use kv_frontend::{Limits, Listener, Timeouts};
 use auth::Authority;
 pub use auth::{SCHEME, authorization};
 use kv_api::Database;
+use kv_dynamo::{AccessKey, DEFAULT_ACCOUNT, Metrics, WallClock};
+use kv_frontend::{Limits, Listener, Timeouts};
 use router::Router;
+pub use values::{parse_item, serialize as serialize_item};
 
 /// The largest request message, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;

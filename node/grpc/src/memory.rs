@@ -1,7 +1,8 @@
 //! Estimates the memory of a request message before it is decoded.
 //!
 //! Two bytes of protobuf can become hundreds of bytes, so the estimate walks the message with the
-//! descriptors of `kv.proto`. It covers the decoded message and the JSON body that is made from it.
+//! descriptors of `kv.proto`. It covers the decoded message and the typed request that is made
+//! from it. The operation then makes its own estimate.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -15,9 +16,9 @@ use kv_dynamo::Error;
 
 /// The buffers of tonic's decoder and encoder, in bytes.
 const CALL_BYTES: usize = 24 << 10;
-/// An attribute value or a container of values, with its JSON.
+/// An attribute value or a container of values, with its typed form.
 const VALUE_BYTES: usize = 160;
-/// Any other message, in a vector that is half empty, with its JSON.
+/// Any other message, in a vector that is half empty, with its typed form.
 const MESSAGE_BYTES: usize = 640;
 /// The root of a B-tree, which the first entry of a map allocates.
 const MAP_BYTES: usize = 1024;
@@ -38,7 +39,6 @@ struct Shape {
 enum Field {
     /// An index into [`Schema::shapes`].
     Message(usize),
-    String,
     Other,
 }
 
@@ -70,7 +70,6 @@ static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
         let fields = message.field.iter().map(|field| {
             let kind = match field.r#type() {
                 Type::Message => Field::Message(index_of(field.type_name())),
-                Type::String => Field::String,
                 _ => Field::Other,
             };
             (field.number().cast_unsigned(), kind)
@@ -137,13 +136,9 @@ fn fields_bytes(shape: &Shape, mut message: &[u8], depth_left: usize) -> Option<
                 let fields = fields_bytes(inner, content, depth_left.checked_sub(1)?)?;
                 inner.bytes + usize::from(starts_map) * MAP_BYTES + fields
             }
-            // The string itself, and its JSON in a buffer that is half empty.
-            Some(Field::String) => {
-                let is_escaped = |byte: &&u8| matches!(byte, ..0x20 | b'"' | b'\\');
-                STRING_BYTES + 3 * length + 10 * content.iter().filter(is_escaped).count()
-            }
+            // A string or a binary, and its copies in the typed request or in an error message.
             Some(Field::Other) if wire_type == WireType::LengthDelimited => {
-                STRING_BYTES + 4 * length
+                STRING_BYTES + 3 * length
             }
             Some(Field::Other) | None => 0,
         };

@@ -1,9 +1,15 @@
-//! Converts the JSON responses of DynamoDB operations to protobuf messages.
+//! Converts the results of DynamoDB operations to protobuf messages.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
-use kv_model::json::Checked;
+use kv_dynamo::{
+    BatchGetOutput, BatchWriteOutput, Change, Error, GetOutput, ItemWriter, PageOutput,
+    TransactGetOutput, TransactWriteOutput, WriteOutput,
+};
+use kv_frontend::Reservation;
+use kv_model::encoding::item;
 use kv_model::value;
 use kv_proto::kv::batch_write::Write;
 use kv_proto::kv::server::{
@@ -11,215 +17,159 @@ use kv_proto::kv::server::{
 };
 use kv_proto::kv::{BatchWrite, Consumed, Item, Reads, TransactWriteResponse, Writes};
 use prost::Message as _;
-use serde::de::Error as _;
-use serde::{Deserialize, Deserializer};
 
-use super::status::CallError;
 use super::values;
-use kv_dynamo::Error;
 
-/// A serialized `Item` message. Each item is serialized as soon as it has been parsed, so that only
-/// one is decoded at a time.
-struct Serialized(Bytes);
-
-impl<'de> Deserialize<'de> for Serialized {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let item = Checked::<value::Item>::deserialize(deserializer)?.into_result();
-        Ok(Serialized(values::serialize(
-            &item.map_err(D::Error::custom)?,
-        )))
-    }
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct JsonResponse {
-    item: Option<Serialized>,
-    attributes: Option<Serialized>,
-    items: Vec<Serialized>,
-    count: u64,
-    scanned_count: u64,
-    last_evaluated_key: Option<Serialized>,
-    consumed_capacity: Option<Capacity>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Capacity {
-    table_name: String,
-    capacity_units: f64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct JsonBatchResponse {
-    responses: BTreeMap<String, Vec<Serialized>>,
-    unprocessed_keys: BTreeMap<String, UnprocessedKeys>,
-    unprocessed_items: BTreeMap<String, Vec<UnprocessedWrite>>,
-    consumed_capacity: Vec<Capacity>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-struct JsonTransactResponse {
-    responses: Vec<Found>,
-    consumed_capacity: Vec<Capacity>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Found {
-    item: Option<Serialized>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnprocessedKeys {
-    keys: Vec<Serialized>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct UnprocessedWrite {
-    put_request: Option<PutRequest>,
-    delete_request: Option<DeleteRequest>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct PutRequest {
-    item: Serialized,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeleteRequest {
-    key: Serialized,
-}
-
-pub(super) fn get(text: &[u8]) -> Result<GetResponse, CallError> {
-    let response: JsonResponse = parse(text)?;
+pub(super) fn get(output: GetOutput, memory: &Reservation) -> Result<GetResponse, Error> {
     Ok(GetResponse {
-        item: response.item.map(|item| item.0),
+        item: serialize_all(output.item.iter(), memory)?.pop(),
         context: Default::default(),
-        consumed: response.consumed_capacity.map(consumed),
+        consumed: output.consumed.map(consumed),
     })
 }
 
-pub(super) fn write(text: &[u8]) -> Result<WriteResponse, CallError> {
-    let response: JsonResponse = parse(text)?;
+/// The write has happened, so its response cannot be throttled and reserves no memory.
+pub(super) fn write(output: WriteOutput, _: &Reservation) -> Result<WriteResponse, Error> {
+    let attributes = output.attributes.as_deref().map(decode).transpose()?;
     Ok(WriteResponse {
-        attributes: response.attributes.map(|item| item.0),
+        attributes: attributes.as_ref().map(values::serialize),
         context: Default::default(),
-        consumed: response.consumed_capacity.map(consumed),
+        consumed: output.consumed.map(consumed),
     })
 }
 
-pub(super) fn page(text: &[u8]) -> Result<Page, CallError> {
-    let response: JsonResponse = parse(text)?;
+pub(super) fn page(output: PageOutput, memory: &Reservation) -> Result<Page, Error> {
     Ok(Page {
-        items: items(response.items),
-        count: response.count,
-        scanned: response.scanned_count,
-        last_key: response.last_evaluated_key.map(|item| item.0),
+        items: serialize_all(output.items.iter().flatten(), memory)?,
+        count: output.count,
+        scanned: output.scanned,
+        last_key: output.last_key.as_ref().map(values::serialize),
         context: Default::default(),
-        consumed: response.consumed_capacity.map(consumed),
+        consumed: output.consumed.map(consumed),
     })
 }
 
-/// Converts a batch response. Unprocessed keys are returned with their parameters from `reads`.
-pub(super) fn batch(
-    text: &[u8],
-    reads: &BTreeMap<String, Reads>,
-) -> Result<BatchResponse, CallError> {
-    let response: JsonBatchResponse = parse(text)?;
-    let mut reply = BatchResponse {
-        consumed: response
-            .consumed_capacity
-            .into_iter()
-            .map(consumed)
-            .collect(),
-        ..Default::default()
-    };
-    for (table, found) in response.responses {
-        let items = items(found);
-        reply.items.insert(table, Items { items });
+/// Unprocessed keys are returned with the parameters of their table in `sent`.
+pub(super) fn batch_reads(
+    mut tables: Vec<BatchGetOutput>,
+    mut sent: BTreeMap<String, Reads>,
+    memory: &Reservation,
+) -> Result<BatchResponse, Error> {
+    let (mut writer, mut out) = (ItemWriter::new(memory), Vec::new());
+    let mut ranges = vec![Vec::new(); tables.len()];
+    for (table, ranges) in tables.iter_mut().zip(&mut ranges) {
+        table.write_items(&mut out, |item, out| {
+            ranges.push(append(&mut writer, item, out))
+        });
     }
-    for (table, left) in response.unprocessed_keys {
-        let sent = reads.get(&table);
-        let reads = Reads {
-            keys: left.keys.into_iter().map(item).collect::<Result<_, _>>()?,
-            consistency: sent.and_then(|sent| sent.consistency),
-            projection: sent.map(|sent| sent.projection.clone()).unwrap_or_default(),
-            names: sent.map(|sent| sent.names.clone()).unwrap_or_default(),
-        };
-        reply.unprocessed_reads.insert(table, reads);
-    }
-    for (table, left) in response.unprocessed_items {
-        let writes = left.into_iter().map(unprocessed);
-        let writes = writes.collect::<Result<_, _>>()?;
-        reply.unprocessed_writes.insert(table, Writes { writes });
+    writer.finish()?;
+    let out = Bytes::from(out);
+    let mut reply = BatchResponse::default();
+    for (table, ranges) in tables.into_iter().zip(ranges) {
+        if !table.unprocessed.is_empty() {
+            let keys = table
+                .unprocessed
+                .iter()
+                .map(|index| message(&table.keys[*index]));
+            let reads = Reads {
+                keys: keys.collect::<Result<_, _>>()?,
+                ..sent.remove(&table.table).unwrap_or_default()
+            };
+            reply.unprocessed_reads.insert(table.table.clone(), reads);
+        }
+        let items = ranges.into_iter().map(|range| out.slice(range)).collect();
+        reply.items.insert(table.table, Items { items });
+        reply.consumed.extend(table.consumed.map(consumed));
     }
     Ok(reply)
 }
 
-fn unprocessed(left: UnprocessedWrite) -> Result<BatchWrite, CallError> {
-    let put = left.put_request.map(|put| item(put.item).map(Write::Put));
-    let delete = left
-        .delete_request
-        .map(|delete| item(delete.key).map(Write::Delete));
-    Ok(BatchWrite {
-        write: put.or(delete).transpose()?,
-        context: Default::default(),
-    })
+pub(super) fn batch_writes(
+    tables: Vec<BatchWriteOutput>,
+    _: &Reservation,
+) -> Result<BatchResponse, Error> {
+    let mut reply = BatchResponse::default();
+    for table in tables {
+        let mut writes = Vec::new();
+        for (_, change) in table.unprocessed {
+            let write = match change {
+                Change::Put(new) => Write::Put(message(&new)?),
+                Change::Delete(key) => Write::Delete(message(&key)?),
+            };
+            writes.push(BatchWrite {
+                write: Some(write),
+                context: Default::default(),
+            });
+        }
+        if !writes.is_empty() {
+            reply
+                .unprocessed_writes
+                .insert(table.table, Writes { writes });
+        }
+        reply.consumed.extend(table.consumed.map(consumed));
+    }
+    Ok(reply)
 }
 
-pub(super) fn transact_write(text: &[u8]) -> Result<TransactWriteResponse, CallError> {
-    let response: JsonTransactResponse = parse(text)?;
+pub(super) fn transact_write(
+    output: TransactWriteOutput,
+    _: &Reservation,
+) -> Result<TransactWriteResponse, Error> {
     Ok(TransactWriteResponse {
-        consumed: response
-            .consumed_capacity
-            .into_iter()
-            .map(consumed)
-            .collect(),
+        consumed: output.consumed.into_iter().map(consumed).collect(),
     })
 }
 
-pub(super) fn transact_get(text: &[u8]) -> Result<TransactGetResponse, CallError> {
-    let response: JsonTransactResponse = parse(text)?;
-    let got = |found: Found| TransactGetResult {
-        item: found.item.map(|item| item.0),
+pub(super) fn transact_get(
+    output: TransactGetOutput,
+    memory: &Reservation,
+) -> Result<TransactGetResponse, Error> {
+    let mut found = serialize_all(output.items.iter().flatten(), memory)?.into_iter();
+    let result = |item: &Option<Bytes>| TransactGetResult {
+        item: item.as_ref().and_then(|_| found.next()),
     };
     Ok(TransactGetResponse {
-        items: response.responses.into_iter().map(got).collect(),
-        consumed: response
-            .consumed_capacity
-            .into_iter()
-            .map(consumed)
-            .collect(),
+        items: output.items.iter().map(result).collect(),
+        consumed: output.consumed.into_iter().map(consumed).collect(),
     })
 }
 
-fn items(all: Vec<Serialized>) -> Vec<Bytes> {
-    all.into_iter().map(|item| item.0).collect()
+/// Serializes encoded items as `Item` messages, and reserves their memory.
+fn serialize_all<'i>(
+    items: impl Iterator<Item = &'i Bytes>,
+    memory: &Reservation,
+) -> Result<Vec<Bytes>, Error> {
+    let (mut writer, mut out) = (ItemWriter::new(memory), Vec::new());
+    let ranges: Vec<_> = items
+        .map(|item| append(&mut writer, item, &mut out))
+        .collect();
+    writer.finish()?;
+    let out = Bytes::from(out);
+    Ok(ranges.into_iter().map(|range| out.slice(range)).collect())
 }
 
-fn item(serialized: Serialized) -> Result<Item, CallError> {
-    Item::decode(serialized.0).map_err(|error| internal_error(&error))
+/// Appends an encoded item as an `Item` message, and returns its position in `out`. Only one item
+/// is decoded at a time.
+fn append(writer: &mut ItemWriter<'_>, encoded: &[u8], out: &mut Vec<u8>) -> Range<usize> {
+    let start = out.len();
+    writer.write(encoded.len(), out, |out| {
+        values::put_members(decode(encoded)?.iter(), out);
+        Ok(())
+    });
+    start..out.len()
 }
 
-fn consumed(capacity: Capacity) -> Consumed {
+fn decode(encoded: &[u8]) -> Result<value::Item, Error> {
+    item::decode(encoded).map_err(|error| Error::Internal(error.to_string()))
+}
+
+fn message(item: &value::Item) -> Result<Item, Error> {
+    Item::decode(values::serialize(item)).map_err(|error| Error::Internal(error.to_string()))
+}
+
+fn consumed(capacity: kv_dynamo::Consumed) -> Consumed {
     Consumed {
-        table: capacity.table_name,
-        units: capacity.capacity_units,
+        units: capacity.total(),
+        table: capacity.table,
     }
-}
-
-fn parse<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Result<T, CallError> {
-    serde_json::from_slice(text).map_err(|error| internal_error(&error))
-}
-
-/// Returns the error for a response that this node generated but cannot parse.
-fn internal_error(error: &dyn std::error::Error) -> CallError {
-    CallError::Api(Error::Internal(error.to_string()))
 }

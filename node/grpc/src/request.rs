@@ -1,232 +1,231 @@
-//! Converts protobuf requests to the JSON bodies of the equivalent DynamoDB operations.
+//! Converts protobuf requests to the typed requests of the equivalent DynamoDB operations. An empty
+//! string, an empty map and 0 become absent members.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kv_dynamo::requests::{
+    self as typed, Attributes, BatchGetItem, BatchWriteItem, Bool, DeleteItem, GetItem, Int,
+    KeysAndAttributes, Names, Pairs, PutItem, Query, ReadAction, ReadItem, Scan, Text,
+    TransactGetItems, TransactWriteItems, UpdateItem, Values, WriteAction, WriteItem,
+};
 use kv_proto::kv::batch_write::Write;
 use kv_proto::kv::consistency::Level;
 use kv_proto::kv::transact_write::Action;
 use kv_proto::kv::{
-    BatchRequest, Consistency, DeleteRequest, GetRequest, Item, Placeholders, PutRequest,
-    QueryRequest, Reads, ReturnValues, ScanRequest, TransactGet, TransactGetRequest,
-    TransactUpdate, TransactWrite, TransactWriteRequest, UpdateRequest, Writes,
+    BatchRequest, BatchWrite, Consistency, DeleteRequest, GetRequest, Item, PutRequest,
+    QueryRequest, ReturnValues, ScanRequest, TransactGet, TransactGetRequest, TransactWrite,
+    TransactWriteRequest, UpdateRequest, Value,
 };
 
 use super::status::CallError;
-use super::values::{write_item, write_value};
-use kv_dynamo::output::{self, Object, object};
+use super::values::{parse_item, parse_value};
 
 /// The largest causal context, in bytes.
 const CONTEXT_BYTES_MAX: usize = 4096;
 
-type Body = Result<Vec<u8>, CallError>;
-
-pub(super) fn get(request: &GetRequest) -> Body {
-    let consistent = is_strong(request.consistency.as_ref())?;
-    Ok(body(|o| {
-        o.string("TableName", &request.table);
-        item(o, "Key", request.key.as_ref());
-        o.bool("ConsistentRead", consistent);
-        text(o, "ProjectionExpression", &request.projection);
-        placeholders(o, request.placeholders.as_ref());
-        consumed(o, request.return_consumed);
-    }))
+pub(super) fn get(request: GetRequest) -> Result<GetItem<'static>, CallError> {
+    let placeholders = request.placeholders.unwrap_or_default();
+    Ok(GetItem {
+        consistent_read: Some(Bool(is_strong(request.consistency.as_ref())?)),
+        table_name: request.table.into(),
+        key: request.key.map(item),
+        expression_attribute_names: names(placeholders.names),
+        projection_expression: text(request.projection),
+        return_consumed_capacity: consumed(request.return_consumed),
+        ..GetItem::default()
+    })
 }
 
-pub(super) fn put(request: &PutRequest) -> Body {
+pub(super) fn put(request: PutRequest) -> Result<PutItem<'static>, CallError> {
     check_write(request.consistency.as_ref(), &request.context)?;
-    let returns = returns(request.return_values)?;
-    Ok(body(|o| {
-        o.string("TableName", &request.table);
-        item(o, "Item", request.item.as_ref());
-        text(o, "ConditionExpression", &request.condition);
-        placeholders(o, request.placeholders.as_ref());
-        o.string("ReturnValues", returns);
-        on_failure(o, request.return_on_failure);
-        consumed(o, request.return_consumed);
-    }))
+    let placeholders = request.placeholders.unwrap_or_default();
+    Ok(PutItem {
+        return_values: Some(returns(request.return_values)?.into()),
+        table_name: request.table.into(),
+        item: request.item.map(item),
+        condition_expression: text(request.condition),
+        expression_attribute_names: names(placeholders.names),
+        expression_attribute_values: values(placeholders.values),
+        return_values_on_condition_check_failure: on_failure(request.return_on_failure),
+        return_consumed_capacity: consumed(request.return_consumed),
+        ..PutItem::default()
+    })
 }
 
-pub(super) fn update(request: &UpdateRequest) -> Body {
+pub(super) fn update(request: UpdateRequest) -> Result<UpdateItem<'static>, CallError> {
     check_write(request.consistency.as_ref(), &request.context)?;
-    let returns = returns(request.return_values)?;
-    Ok(body(|o| {
-        o.string("TableName", &request.table);
-        item(o, "Key", request.key.as_ref());
-        text(o, "UpdateExpression", &request.update);
-        text(o, "ConditionExpression", &request.condition);
-        placeholders(o, request.placeholders.as_ref());
-        o.string("ReturnValues", returns);
-        on_failure(o, request.return_on_failure);
-        consumed(o, request.return_consumed);
-    }))
+    let placeholders = request.placeholders.unwrap_or_default();
+    Ok(UpdateItem {
+        return_values: Some(returns(request.return_values)?.into()),
+        table_name: request.table.into(),
+        key: request.key.map(item),
+        update_expression: text(request.update),
+        condition_expression: text(request.condition),
+        expression_attribute_names: names(placeholders.names),
+        expression_attribute_values: values(placeholders.values),
+        return_values_on_condition_check_failure: on_failure(request.return_on_failure),
+        return_consumed_capacity: consumed(request.return_consumed),
+        ..UpdateItem::default()
+    })
 }
 
-pub(super) fn delete(request: &DeleteRequest) -> Body {
+pub(super) fn delete(request: DeleteRequest) -> Result<DeleteItem<'static>, CallError> {
     check_write(request.consistency.as_ref(), &request.context)?;
-    let returns = returns(request.return_values)?;
-    Ok(body(|o| {
-        o.string("TableName", &request.table);
-        item(o, "Key", request.key.as_ref());
-        text(o, "ConditionExpression", &request.condition);
-        placeholders(o, request.placeholders.as_ref());
-        o.string("ReturnValues", returns);
-        on_failure(o, request.return_on_failure);
-        consumed(o, request.return_consumed);
-    }))
+    let placeholders = request.placeholders.unwrap_or_default();
+    Ok(DeleteItem {
+        return_values: Some(returns(request.return_values)?.into()),
+        table_name: request.table.into(),
+        key: request.key.map(item),
+        condition_expression: text(request.condition),
+        expression_attribute_names: names(placeholders.names),
+        expression_attribute_values: values(placeholders.values),
+        return_values_on_condition_check_failure: on_failure(request.return_on_failure),
+        return_consumed_capacity: consumed(request.return_consumed),
+        ..DeleteItem::default()
+    })
 }
 
-pub(super) fn query(request: &QueryRequest) -> Body {
-    let consistent = is_strong(request.consistency.as_ref())?;
-    Ok(body(|o| {
-        o.string("TableName", &request.table);
-        text(o, "KeyConditionExpression", &request.key_condition);
-        text(o, "FilterExpression", &request.filter);
-        text(o, "ProjectionExpression", &request.projection);
-        placeholders(o, request.placeholders.as_ref());
-        number(o, "Limit", request.limit);
-        o.bool("ScanIndexForward", !request.backwards);
-        item(o, "ExclusiveStartKey", request.start_key.as_ref());
-        count_only(o, request.count_only);
-        o.bool("ConsistentRead", consistent);
-        consumed(o, request.return_consumed);
-    }))
+pub(super) fn query(request: QueryRequest) -> Result<Query<'static>, CallError> {
+    let placeholders = request.placeholders.unwrap_or_default();
+    Ok(Query {
+        consistent_read: Some(Bool(is_strong(request.consistency.as_ref())?)),
+        table_name: request.table.into(),
+        key_condition_expression: text(request.key_condition),
+        scan_index_forward: Some(Bool(!request.backwards)),
+        filter_expression: text(request.filter),
+        expression_attribute_names: names(placeholders.names),
+        expression_attribute_values: values(placeholders.values),
+        limit: number(request.limit),
+        exclusive_start_key: request.start_key.map(item),
+        select: request.count_only.then(|| "COUNT".into()),
+        projection_expression: text(request.projection),
+        return_consumed_capacity: consumed(request.return_consumed),
+        ..Query::default()
+    })
 }
 
-/// Returns the body that reads the next page of a scan.
-pub(super) fn scan(request: &ScanRequest) -> Body {
-    let consistent = is_strong(request.consistency.as_ref())?;
-    Ok(body(|o| {
-        o.string("TableName", &request.table);
-        text(o, "FilterExpression", &request.filter);
-        text(o, "ProjectionExpression", &request.projection);
-        placeholders(o, request.placeholders.as_ref());
-        number(o, "Limit", request.limit);
-        item(o, "ExclusiveStartKey", request.start_key.as_ref());
-        count_only(o, request.count_only);
-        if request.total_segments > 0 || request.segment > 0 {
-            o.number("Segment", request.segment.into());
-            number(o, "TotalSegments", request.total_segments);
-        }
-        o.bool("ConsistentRead", consistent);
-        consumed(o, request.return_consumed);
-    }))
+/// Returns the request that reads the next page of a scan.
+pub(super) fn scan(request: ScanRequest) -> Result<Scan<'static>, CallError> {
+    let placeholders = request.placeholders.unwrap_or_default();
+    let is_parallel = request.total_segments > 0 || request.segment > 0;
+    Ok(Scan {
+        consistent_read: Some(Bool(is_strong(request.consistency.as_ref())?)),
+        table_name: request.table.into(),
+        segment: is_parallel.then_some(Int(request.segment.into())),
+        total_segments: number(request.total_segments),
+        filter_expression: text(request.filter),
+        expression_attribute_names: names(placeholders.names),
+        expression_attribute_values: values(placeholders.values),
+        limit: number(request.limit),
+        exclusive_start_key: request.start_key.map(item),
+        select: request.count_only.then(|| "COUNT".into()),
+        projection_expression: text(request.projection),
+        return_consumed_capacity: consumed(request.return_consumed),
+        ..Scan::default()
+    })
 }
 
-pub(super) fn batch_reads(request: &BatchRequest) -> Body {
-    let mut consistent = Vec::with_capacity(request.reads.len());
-    for reads in request.reads.values() {
-        consistent.push(is_strong(reads.consistency.as_ref())?);
+pub(super) fn batch_reads(request: BatchRequest) -> Result<BatchGetItem<'static>, CallError> {
+    let mut tables = Vec::with_capacity(request.reads.len());
+    for (table, reads) in request.reads {
+        let reads = KeysAndAttributes {
+            consistent_read: Some(Bool(is_strong(reads.consistency.as_ref())?)),
+            keys: reads.keys.into_iter().map(item).collect(),
+            projection_expression: text(reads.projection),
+            expression_attribute_names: names(reads.names),
+            attributes_to_get: None,
+        };
+        tables.push((table.into(), reads));
     }
-    Ok(body(|o| {
-        o.object("RequestItems", |o| {
-            for ((table, reads), consistent) in request.reads.iter().zip(consistent) {
-                o.value_escaped(table, |out| {
-                    object(out, |o| write_reads(o, reads, consistent));
-                });
-            }
-        });
-        consumed(o, request.return_consumed);
-    }))
+    Ok(BatchGetItem {
+        request_items: Pairs(tables),
+        return_consumed_capacity: consumed(request.return_consumed),
+    })
 }
 
-fn write_reads(o: &mut Object<'_>, reads: &Reads, consistent: bool) {
-    o.array("Keys", &reads.keys, write_item);
-    o.bool("ConsistentRead", consistent);
-    text(o, "ProjectionExpression", &reads.projection);
-    names(o, &reads.names);
-}
-
-pub(super) fn batch_writes(request: &BatchRequest) -> Body {
+pub(super) fn batch_writes(request: BatchRequest) -> Result<BatchWriteItem<'static>, CallError> {
+    if !request.reads.is_empty() {
+        return Err(CallError::invalid(
+            "A batch cannot contain both reads and writes",
+        ));
+    }
     check_write(request.consistency.as_ref(), &Bytes::new())?;
-    for write in request.writes.values().flat_map(|writes| &writes.writes) {
-        check_context(&write.context)?;
-        if write.write.is_none() {
+    let mut tables = Vec::with_capacity(request.writes.len());
+    for (table, writes) in request.writes {
+        let writes = writes.writes.into_iter().map(batch_write);
+        tables.push((table.into(), writes.collect::<Result<_, _>>()?));
+    }
+    Ok(BatchWriteItem {
+        request_items: Pairs(tables),
+        return_consumed_capacity: consumed(request.return_consumed),
+        return_item_collection_metrics: None,
+    })
+}
+
+fn batch_write(sent: BatchWrite) -> Result<typed::BatchWrite<'static>, CallError> {
+    check_context(&sent.context)?;
+    let mut write = typed::WriteRequest::default();
+    match sent.write {
+        Some(Write::Put(new)) => write.put_request = Some(typed::PutRequest { item: item(new) }),
+        Some(Write::Delete(key)) => {
+            write.delete_request = Some(typed::DeleteRequest { key: item(key) })
+        }
+        None => {
             return Err(CallError::invalid(
                 "Each write in a batch must be a put or a delete",
             ));
         }
     }
-    Ok(body(|o| {
-        o.object("RequestItems", |o| {
-            for (table, writes) in &request.writes {
-                o.value_escaped(table, |out| write_writes(writes, out));
-            }
-        });
-        consumed(o, request.return_consumed);
-    }))
+    Ok(typed::BatchWrite::Parsed(write))
 }
 
-fn write_writes(writes: &Writes, out: &mut Vec<u8>) {
-    let writes = writes.writes.iter().filter_map(|w| w.write.as_ref());
-    output::array(out, writes, |write, out| {
-        let (kind, member, sent) = match write {
-            Write::Put(sent) => ("PutRequest", "Item", sent),
-            Write::Delete(sent) => ("DeleteRequest", "Key", sent),
-        };
-        object(out, |o| {
-            o.object(kind, |o| o.value(member, |out| write_item(sent, out)));
-        });
-    });
+pub(super) fn transact_write(request: TransactWriteRequest) -> TransactWriteItems<'static> {
+    TransactWriteItems {
+        transact_items: request.writes.into_iter().map(write_item).collect(),
+        client_request_token: text(request.token),
+        return_consumed_capacity: consumed(request.return_consumed),
+        return_item_collection_metrics: None,
+    }
 }
 
-pub(super) fn transact_write(request: &TransactWriteRequest) -> Vec<u8> {
-    body(|o| {
-        o.array("TransactItems", &request.writes, write_action);
-        text(o, "ClientRequestToken", &request.token);
-        consumed(o, request.return_consumed);
-    })
+/// A write without an action becomes an empty item, which the operation rejects.
+fn write_item(sent: TransactWrite) -> WriteItem<'static> {
+    let mut write = WriteItem::default();
+    let (slot, new, key, update) = match sent.action {
+        None => return write,
+        Some(Action::Put(new)) => (&mut write.put, Some(new), None, None),
+        Some(Action::Update(update)) => (&mut write.update, None, update.key, text(update.update)),
+        Some(Action::Delete(key)) => (&mut write.delete, None, Some(key), None),
+        Some(Action::Check(key)) => (&mut write.condition_check, None, Some(key), None),
+    };
+    let placeholders = sent.placeholders.unwrap_or_default();
+    *slot = Some(Box::new(WriteAction {
+        table_name: sent.table.into(),
+        item: new.map(item),
+        key: key.map(item),
+        update_expression: update,
+        condition_expression: text(sent.condition),
+        expression_attribute_names: names(placeholders.names),
+        expression_attribute_values: values(placeholders.values),
+        return_values_on_condition_check_failure: on_failure(sent.return_on_failure),
+    }));
+    write
 }
 
-/// A write without an action becomes an empty object, which the operation rejects.
-fn write_action(write: &TransactWrite, out: &mut Vec<u8>) {
-    object(out, |o| {
-        let Some(action) = &write.action else { return };
-        let kind = match action {
-            Action::Put(_) => "Put",
-            Action::Update(_) => "Update",
-            Action::Delete(_) => "Delete",
-            Action::Check(_) => "ConditionCheck",
-        };
-        o.object(kind, |o| {
-            o.string("TableName", &write.table);
-            match action {
-                Action::Put(sent) => item(o, "Item", Some(sent)),
-                Action::Delete(key) | Action::Check(key) => item(o, "Key", Some(key)),
-                Action::Update(TransactUpdate { key, update }) => {
-                    item(o, "Key", key.as_ref());
-                    text(o, "UpdateExpression", update);
-                }
-            }
-            text(o, "ConditionExpression", &write.condition);
-            placeholders(o, write.placeholders.as_ref());
-            on_failure(o, write.return_on_failure);
-        });
-    });
-}
-
-pub(super) fn transact_get(request: &TransactGetRequest) -> Vec<u8> {
-    body(|o| {
-        o.array("TransactItems", &request.gets, write_get);
-        consumed(o, request.return_consumed);
-    })
-}
-
-fn write_get(get: &TransactGet, out: &mut Vec<u8>) {
-    object(out, |o| {
-        o.object("Get", |o| {
-            o.string("TableName", &get.table);
-            item(o, "Key", get.key.as_ref());
-            text(o, "ProjectionExpression", &get.projection);
-            names(o, &get.names);
-        });
-    });
-}
-
-fn body(fill: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
-    let mut out = Vec::with_capacity(512);
-    object(&mut out, fill);
-    out
+pub(super) fn transact_get(request: TransactGetRequest) -> TransactGetItems<'static> {
+    let read = |get: TransactGet| ReadItem {
+        get: ReadAction {
+            table_name: get.table.into(),
+            key: get.key.map(item),
+            projection_expression: text(get.projection),
+            expression_attribute_names: names(get.names),
+        },
+    };
+    TransactGetItems {
+        transact_items: request.gets.into_iter().map(read).collect(),
+        return_consumed_capacity: consumed(request.return_consumed),
+    }
 }
 
 /// Returns whether a read must be linearizable.
@@ -270,63 +269,33 @@ fn returns(value: i32) -> Result<&'static str, CallError> {
     }
 }
 
-fn item(o: &mut Object<'_>, name: &str, item: Option<&Item>) {
-    if let Some(item) = item {
-        o.value(name, |out| write_item(item, out));
-    }
+fn item(item: Item) -> Attributes<'static> {
+    Attributes::Parsed(parse_item(item))
 }
 
-fn text(o: &mut Object<'_>, name: &str, text: &str) {
-    if !text.is_empty() {
-        o.string(name, text);
-    }
+fn text(text: String) -> Option<Text<'static>> {
+    (!text.is_empty()).then(|| text.into())
 }
 
-/// Writes a number, unless it is 0, which means unset.
-fn number(o: &mut Object<'_>, name: &str, number: u32) {
-    if number > 0 {
-        o.number(name, number.into());
-    }
+fn number(number: u32) -> Option<Int> {
+    (number > 0).then_some(Int(number.into()))
 }
 
-fn placeholders(o: &mut Object<'_>, placeholders: Option<&Placeholders>) {
-    let Some(placeholders) = placeholders else {
-        return;
-    };
-    names(o, &placeholders.names);
-    if !placeholders.values.is_empty() {
-        o.object("ExpressionAttributeValues", |o| {
-            for (key, value) in &placeholders.values {
-                o.value_escaped(key, |out| write_value(value, out));
-            }
-        });
-    }
+fn names(names: BTreeMap<String, String>) -> Option<Names> {
+    (!names.is_empty()).then_some(Names(names))
 }
 
-fn names(o: &mut Object<'_>, names: &BTreeMap<String, String>) {
-    if !names.is_empty() {
-        o.object("ExpressionAttributeNames", |o| {
-            for (key, name) in names {
-                o.value_escaped(key, |out| output::string(name, out));
-            }
-        });
-    }
+fn values(values: BTreeMap<String, Value>) -> Option<Values<'static>> {
+    let all = values
+        .into_iter()
+        .map(|(name, value)| (name, parse_value(value)));
+    (all.len() > 0).then(|| all.collect())
 }
 
-fn on_failure(o: &mut Object<'_>, wanted: bool) {
-    if wanted {
-        o.string("ReturnValuesOnConditionCheckFailure", "ALL_OLD");
-    }
+fn on_failure(is_wanted: bool) -> Option<Text<'static>> {
+    is_wanted.then(|| "ALL_OLD".into())
 }
 
-fn count_only(o: &mut Object<'_>, wanted: bool) {
-    if wanted {
-        o.string("Select", "COUNT");
-    }
-}
-
-fn consumed(o: &mut Object<'_>, wanted: bool) {
-    if wanted {
-        o.string("ReturnConsumedCapacity", "TOTAL");
-    }
+fn consumed(is_wanted: bool) -> Option<Text<'static>> {
+    is_wanted.then(|| "TOTAL".into())
 }

@@ -10,7 +10,7 @@ use kv_api::{Caller, RequestClass};
 use kv_proto::kv::server::kv_server::Kv;
 use kv_proto::kv::server::{BatchResponse, GetResponse, Page, TransactGetResponse, WriteResponse};
 use kv_proto::kv::{
-    BatchRequest, DeleteRequest, GetRequest, Item, PutRequest, QueryRequest, ScanRequest,
+    BatchRequest, DeleteRequest, GetRequest, Item, PutRequest, QueryRequest, Reads, ScanRequest,
     TransactGetRequest, TransactWriteRequest, TransactWriteResponse, UpdateRequest,
 };
 use prost::Message as _;
@@ -21,10 +21,10 @@ use tonic::{Request, Response, Status};
 use super::auth::Principal;
 use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
-use kv_dynamo::{Error, Ids, Metrics, Operation, RequestId, run};
-use kv_frontend::{Charge, Client, Reservation};
-use kv_frontend::trace;
 use kv_api::Database;
+use kv_dynamo::{Context, Error, Execute, Ids, Metrics, Operation, RequestId};
+use kv_frontend::trace;
+use kv_frontend::{Charge, Client, Reservation};
 
 /// An extension of the response to a call that changes nothing.
 #[derive(Clone, Copy, Debug)]
@@ -111,8 +111,13 @@ impl Drop for Call {
 }
 
 impl Call {
-    /// Runs the operation on `body`, subject to the concurrency limit.
-    async fn run(&self, body: &[u8]) -> Result<Vec<u8>, CallError> {
+    /// Runs a request, subject to the concurrency limit, and converts its result with `reply`.
+    async fn run<R: Execute, A>(
+        &self,
+        request: Result<R, CallError>,
+        reply: impl FnOnce(R::Output, &Reservation) -> Result<A, Error>,
+    ) -> Result<A, CallError> {
+        let request = request?;
         let shared = &self.shared;
         let Ok(_permit) = shared.in_flight.try_acquire() else {
             return Err(Error::throttled().into());
@@ -122,16 +127,18 @@ impl Call {
             Some(timeout) => self.started + timeout,
             None => Instant::now() + shared.deadline,
         };
-        let (operation, caller) = (self.operation, self.caller.clone());
-        let response = run(
-            &shared.database,
-            operation,
-            caller,
+        let context = Context {
+            database: &shared.database,
+            operation: self.operation,
+            caller: self.caller.clone(),
+            is_root: false,
+            // Only table descriptions use the region.
+            region: "",
+            endpoint: None,
             deadline,
-            &self.memory,
-            body,
-        );
-        Ok(response.await?)
+            memory: &self.memory,
+        };
+        Ok(reply(context.call(request).await?, &self.memory)?)
     }
 
     fn fail(&self, call_error: CallError) -> Status {
@@ -158,14 +165,13 @@ impl Call {
         response
     }
 
-    /// Completes a unary call. Its request message must have been dropped.
-    async fn unary<A>(
+    /// Completes a unary call.
+    async fn unary<R: Execute, A>(
         &self,
-        body: Result<Vec<u8>, CallError>,
-        reply: impl FnOnce(&[u8]) -> Result<A, CallError>,
+        request: Result<R, CallError>,
+        reply: impl FnOnce(R::Output, &Reservation) -> Result<A, Error>,
     ) -> Result<Response<A>, Status> {
-        let response = async { reply(&self.run(&body?).await?) }.await;
-        match response {
+        match self.run(request, reply).await {
             Ok(response) => Ok(self.respond(response)),
             Err(call_error) => Err(self.fail(call_error)),
         }
@@ -198,10 +204,9 @@ impl ScanState {
         // Yield so that the previous page is sent, and a disconnect is noticed, before reading
         // more.
         tokio::task::yield_now().await;
-        let page = async {
-            let body = request::scan(&self.request)?;
-            reply::page(&self.call.run(&body).await?)
-        };
+        let page = self
+            .call
+            .run(request::scan(self.request.clone()), reply::page);
         let page = page
             .await
             .map_err(|call_error| self.call.fail(call_error))?;
@@ -221,14 +226,14 @@ impl ScanState {
 impl Kv for Service {
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         let call = self.begin(Operation::GetItem, &request)?;
-        let body = request::get(&request.into_inner());
-        call.unary(body, reply::get).await
+        let request = request::get(request.into_inner());
+        call.unary(request, reply::get).await
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<WriteResponse>, Status> {
         let call = self.begin(Operation::PutItem, &request)?;
-        let body = request::put(&request.into_inner());
-        call.unary(body, reply::write).await
+        let request = request::put(request.into_inner());
+        call.unary(request, reply::write).await
     }
 
     async fn update(
@@ -236,8 +241,8 @@ impl Kv for Service {
         request: Request<UpdateRequest>,
     ) -> Result<Response<WriteResponse>, Status> {
         let call = self.begin(Operation::UpdateItem, &request)?;
-        let body = request::update(&request.into_inner());
-        call.unary(body, reply::write).await
+        let request = request::update(request.into_inner());
+        call.unary(request, reply::write).await
     }
 
     async fn delete(
@@ -245,38 +250,42 @@ impl Kv for Service {
         request: Request<DeleteRequest>,
     ) -> Result<Response<WriteResponse>, Status> {
         let call = self.begin(Operation::DeleteItem, &request)?;
-        let body = request::delete(&request.into_inner());
-        call.unary(body, reply::write).await
+        let request = request::delete(request.into_inner());
+        call.unary(request, reply::write).await
     }
 
     async fn batch(
         &self,
         request: Request<BatchRequest>,
     ) -> Result<Response<BatchResponse>, Status> {
-        let sent = request.get_ref();
-        let writes = !sent.writes.is_empty();
-        let operation = match writes {
-            true => Operation::BatchWriteItem,
-            false => Operation::BatchGetItem,
-        };
-        let call = self.begin(operation, &request)?;
-        let body = match (sent.reads.is_empty(), writes) {
-            (false, true) => Err(CallError::invalid(
-                "A batch cannot contain both reads and writes",
-            )),
-            (_, true) => request::batch_writes(sent),
-            (_, false) => request::batch_reads(sent),
-        };
+        if !request.get_ref().writes.is_empty() {
+            let call = self.begin(Operation::BatchWriteItem, &request)?;
+            let request = request::batch_writes(request.into_inner());
+            return call.unary(request, reply::batch_writes).await;
+        }
+        let call = self.begin(Operation::BatchGetItem, &request)?;
         // The reply repeats the parameters of reads whose keys are unprocessed.
-        let mut reads = request.into_inner().reads;
-        reads.values_mut().for_each(|reads| reads.keys = Vec::new());
-        call.unary(body, |text| reply::batch(text, &reads)).await
+        let sent = request.get_ref().reads.iter().map(|(table, reads)| {
+            let parameters = Reads {
+                keys: Vec::new(),
+                consistency: reads.consistency,
+                projection: reads.projection.clone(),
+                names: reads.names.clone(),
+            };
+            (table.clone(), parameters)
+        });
+        let sent = sent.collect();
+        let request = request::batch_reads(request.into_inner());
+        call.unary(request, |tables, memory| {
+            reply::batch_reads(tables, sent, memory)
+        })
+        .await
     }
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Page>, Status> {
         let call = self.begin(Operation::Query, &request)?;
-        let body = request::query(&request.into_inner());
-        call.unary(body, reply::page).await
+        let request = request::query(request.into_inner());
+        call.unary(request, reply::page).await
     }
 
     type ScanStream = BoxStream<'static, Result<Page, Status>>;
@@ -308,8 +317,8 @@ impl Kv for Service {
     ) -> Result<Response<TransactWriteResponse>, Status> {
         let operation = Operation::TransactWriteItems;
         let call = self.begin(operation, &request)?;
-        let body = request::transact_write(&request.into_inner());
-        call.unary(Ok(body), reply::transact_write).await
+        let request = request::transact_write(request.into_inner());
+        call.unary(Ok(request), reply::transact_write).await
     }
 
     async fn transact_get(
@@ -318,8 +327,8 @@ impl Kv for Service {
     ) -> Result<Response<TransactGetResponse>, Status> {
         let operation = Operation::TransactGetItems;
         let call = self.begin(operation, &request)?;
-        let body = request::transact_get(&request.into_inner());
-        call.unary(Ok(body), reply::transact_get).await
+        let request = request::transact_get(request.into_inner());
+        call.unary(Ok(request), reply::transact_get).await
     }
 }
 

@@ -1,59 +1,72 @@
-//! Converts attribute values from protobuf to JSON, and from the data model to protobuf.
+//! Converts attribute values between protobuf and the data model.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_model::value::{self, AttributeValue};
+use kv_model::json::Checked;
+use kv_model::value::{self, AttributeValue, DEPTH_MAX, Error as Invalid};
 use kv_proto::kv::value::Kind;
-use kv_proto::kv::{Item, Strings, Value};
+use kv_proto::kv::{Item, Value};
 use prost::encoding::{self, WireType};
 
-use kv_dynamo::output::{array, object, string};
-
-/// Appends an item's JSON. The protobuf decoder has already limited the nesting depth.
-pub(super) fn write_item(item: &Item, out: &mut Vec<u8>) {
-    object(out, |o| {
-        for (name, value) in &item.attributes {
-            o.value_escaped(name, |out| write_value(value, out));
-        }
-    });
+/// Converts an `Item` message. The error is the one that the equivalent JSON would cause.
+pub fn parse_item(item: Item) -> Checked<value::Item> {
+    Checked(members(item, 1).map_err(Into::into))
 }
 
-/// Appends a value's JSON. A value without a kind becomes `{}`, which the operation rejects.
-pub(super) fn write_value(value: &Value, out: &mut Vec<u8>) {
-    let texts = |texts: &Strings, out: &mut Vec<u8>| {
-        array(out, &texts.values, |text, out| string(text, out));
-    };
-    object(out, |o| match &value.kind {
-        None => {}
-        Some(Kind::S(text)) => o.string("S", text),
-        Some(Kind::N(text)) => o.string("N", text),
-        Some(Kind::B(bytes)) => o.value("B", |out| write_binary(bytes, out)),
-        Some(Kind::Bool(flag)) => o.bool("BOOL", *flag),
-        Some(Kind::Null(flag)) => o.bool("NULL", *flag),
-        Some(Kind::M(item)) => o.value("M", |out| write_item(item, out)),
-        Some(Kind::L(list)) => o.array("L", &list.values, write_value),
-        Some(Kind::Ss(members)) => o.value("SS", |out| texts(members, out)),
-        Some(Kind::Ns(members)) => o.value("NS", |out| texts(members, out)),
-        Some(Kind::Bs(members)) => {
-            o.array("BS", &members.values, |bytes, out| write_binary(bytes, out));
-        }
-    });
+/// Like [`parse_item`], for one value.
+pub(super) fn parse_value(value: Value) -> Checked<AttributeValue> {
+    Checked(convert(value, 1).map_err(Into::into))
 }
 
-fn write_binary(bytes: &[u8], out: &mut Vec<u8>) {
-    string(&STANDARD.encode(bytes), out);
+fn members<C: FromIterator<(String, AttributeValue)>>(
+    item: Item,
+    level: usize,
+) -> Result<C, Invalid> {
+    let all = item.attributes.into_iter();
+    all.map(|(name, value)| Ok((name, convert(value, level)?)))
+        .collect()
+}
+
+/// `level` is the nesting level, which is 1 for a top-level attribute.
+fn convert(value: Value, level: usize) -> Result<AttributeValue, Invalid> {
+    if level > DEPTH_MAX {
+        return Err(Invalid::TooDeep);
+    }
+    let number = |text: &String| text.parse().map_err(Invalid::Number);
+    // A binary is copied, because it would keep the buffer of the whole message alive.
+    let binary = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
+    match value.kind.ok_or(Invalid::NoType)? {
+        Kind::S(text) => Ok(AttributeValue::S(text)),
+        Kind::N(text) => number(&text).map(AttributeValue::N),
+        Kind::B(bytes) => Ok(AttributeValue::B(binary(&bytes))),
+        Kind::Bool(flag) => Ok(AttributeValue::Bool(flag)),
+        Kind::Null(true) => Ok(AttributeValue::Null),
+        Kind::Null(false) => Err(Invalid::NullNotTrue),
+        Kind::M(item) => members::<Vec<_>>(item, level + 1).map(AttributeValue::map),
+        Kind::L(list) => {
+            let mut values = Vec::with_capacity(list.values.len());
+            for value in list.values {
+                values.push(convert(value, level + 1)?);
+            }
+            Ok(AttributeValue::L(values))
+        }
+        Kind::Ss(set) => AttributeValue::string_set(set.values),
+        Kind::Ns(set) => {
+            AttributeValue::number_set(set.values.iter().map(number).collect::<Result<_, _>>()?)
+        }
+        Kind::Bs(set) => AttributeValue::binary_set(set.values.iter().map(binary).collect()),
+    }
 }
 
 /// Serializes an item as an `Item` message of `kv.proto`.
-pub(super) fn serialize(item: &value::Item) -> Bytes {
+pub fn serialize(item: &value::Item) -> Bytes {
     let mut out = Vec::new();
     put_members(item.iter(), &mut out);
     out.shrink_to_fit();
     out.into()
 }
 
-fn put_members<'a>(
+/// Appends the fields of an `Item` message.
+pub(super) fn put_members<'a>(
     members: impl Iterator<Item = (&'a String, &'a AttributeValue)>,
     out: &mut Vec<u8>,
 ) {
@@ -103,4 +116,58 @@ fn put_message(number: u32, out: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) 
     encoding::encode_varint((end - start) as u64, out);
     let length_bytes = out.len() - end;
     out[start..].rotate_right(length_bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_proto::kv::{Binaries, List, Strings};
+
+    use super::*;
+
+    fn strings(texts: &[&str]) -> Strings {
+        Strings {
+            values: texts.iter().map(|text| (*text).to_owned()).collect(),
+        }
+    }
+
+    fn assert_same(kind: Option<Kind>, json: &str) {
+        let expected: Checked<AttributeValue> = serde_json::from_str(json).unwrap();
+        assert_eq!(parse_value(Value { kind }), expected, "{json}");
+    }
+
+    #[test]
+    fn values_have_the_same_errors_as_their_json() {
+        assert_same(None, "{}");
+        let twice = Binaries {
+            values: vec![Bytes::from_static(b"a"); 2],
+        };
+        for (kind, json) in [
+            (Kind::N("007".into()), r#"{"N":"007"}"#),
+            (Kind::N("x".into()), r#"{"N":"x"}"#),
+            (Kind::N("1e999".into()), r#"{"N":"1e999"}"#),
+            (Kind::Null(false), r#"{"NULL":false}"#),
+            (Kind::Ss(strings(&[])), r#"{"SS":[]}"#),
+            (Kind::Ss(strings(&["b", "a"])), r#"{"SS":["b","a"]}"#),
+            (Kind::Ns(strings(&["1", "1.0"])), r#"{"NS":["1","1.0"]}"#),
+            (
+                Kind::Ns(strings(&["1", "1", "x"])),
+                r#"{"NS":["1","1","x"]}"#,
+            ),
+            (Kind::Bs(twice), r#"{"BS":["YQ==","YQ=="]}"#),
+        ] {
+            assert_same(Some(kind), json);
+        }
+    }
+
+    #[test]
+    fn nesting_has_the_same_limit_as_in_json() {
+        let (mut kind, mut json) = (Kind::Null(true), r#"{"NULL":true}"#.to_owned());
+        for _ in 0..=DEPTH_MAX {
+            kind = Kind::L(List {
+                values: vec![Value { kind: Some(kind) }],
+            });
+            json = format!(r#"{{"L":[{json}]}}"#);
+            assert_same(Some(kind.clone()), &json);
+        }
+    }
 }

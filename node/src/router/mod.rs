@@ -26,11 +26,11 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
-use kv_dynamo::WallClock;
 use crate::runtime::OnFatal;
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;
 use kv_api::Database;
+use kv_dynamo::WallClock;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
 /// they reject deadlines that are two minutes away. The difference allows for clock skew.

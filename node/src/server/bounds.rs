@@ -3,9 +3,9 @@
 //! The node exits if a flush cannot create its file, or if the process exceeds its memory limit.
 //! Clients must not be able to cause either.
 
-use kv_frontend::Sizes;
 use crate::machine::{self, Memory};
 use crate::transport;
+use kv_frontend::Sizes;
 
 /// The open files are divided equally among the engine's SST files, authenticated clients, other
 /// clients, and everything else, including the log and peers.

@@ -19,13 +19,13 @@ use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
-use kv_frontend::Limits;
 use crate::router::Client;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
 use crate::telemetry::{Metrics, NodeMetrics};
 use crate::transport::{self, Hint, Transport};
+use kv_frontend::Limits;
 
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -14,8 +14,8 @@ mod metrics;
 mod node;
 
 pub use drops::DropLog;
+pub(crate) use forwards::trace_forward;
+pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};
 pub use logging::{Format, LoggingError, init};
 pub use metrics::{Metrics, latency_seconds};
 pub use node::{NodeMetrics, Report};
-pub(crate) use forwards::trace_forward;
-pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};

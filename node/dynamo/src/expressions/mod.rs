@@ -293,6 +293,18 @@ impl Selection {
         })
     }
 
+    /// Returns the selected part of an encoded item, or all of it without a selection.
+    ///
+    /// # Errors
+    /// [`Error::Internal`] if the item cannot be decoded.
+    pub fn apply(selection: Option<&Self>, encoded: Bytes) -> Result<Bytes, Error> {
+        let Some(selection) = selection else {
+            return Ok(encoded);
+        };
+        let whole = item::decode(&encoded).map_err(|error| Error::Internal(error.to_string()))?;
+        Ok(item::encode(&selection.projection.apply(&whole)))
+    }
+
     /// Rejects nested paths into key attributes.
     ///
     /// # Errors

@@ -480,6 +480,20 @@ pub(super) fn satisfies(value: &str, rules: &[Rule]) -> bool {
     report.violations.is_empty()
 }
 
+/// Returns whether a number satisfies all `rules`.
+pub(super) fn satisfies_number(value: i64, rules: &[Rule]) -> bool {
+    let mut report = Report::default();
+    check_number(value, rules, &mut report);
+    report.violations.is_empty()
+}
+
+/// Returns whether the length of a list or a map satisfies all `rules`.
+pub(super) fn satisfies_length(length: usize, rules: &[Rule]) -> bool {
+    let mut report = Report::default();
+    check_length(length, rules, &mut report);
+    report.violations.is_empty()
+}
+
 fn check_length(length: usize, rules: &[Rule], report: &mut Report) {
     for rule in rules {
         let (rule, form) = rule.with_form();

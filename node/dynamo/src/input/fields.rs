@@ -3,14 +3,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::marker::PhantomData;
 use std::ops::Deref;
 
 use kv_model::json::{self, Checked};
-use kv_model::value::AttributeValue;
+use kv_model::value::{AttributeValue, Item};
+use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, Visitor};
+use serde_json::value::RawValue;
 
 /// A string that borrows from the body unless it contains escapes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Text<'a>(pub Cow<'a, str>);
 
 impl Deref for Text<'_> {
@@ -18,6 +21,18 @@ impl Deref for Text<'_> {
 
     fn deref(&self) -> &str {
         &self.0
+    }
+}
+
+impl From<String> for Text<'_> {
+    fn from(text: String) -> Self {
+        Text(Cow::Owned(text))
+    }
+}
+
+impl<'a> From<&'a str> for Text<'a> {
+    fn from(text: &'a str) -> Self {
+        Text(Cow::Borrowed(text))
     }
 }
 
@@ -49,8 +64,77 @@ impl<'de: 'a, 'a> Deserialize<'de> for Text<'a> {
     }
 }
 
+/// An item or a key. An invalid value is reported when the operation reaches it, because other
+/// errors may take precedence.
+#[derive(Debug)]
+pub enum Attributes<'a> {
+    /// DynamoDB JSON, as it was sent.
+    Json(&'a RawValue),
+    Parsed(Checked<Item>),
+}
+
+impl Attributes<'_> {
+    /// Deserializes the attributes together with their request, which saves a pass over them.
+    pub(crate) fn parse_now<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Self>, D::Error> {
+        Ok(Some(Attributes::Parsed(Checked::deserialize(
+            deserializer,
+        )?)))
+    }
+
+    /// Returns the JSON, if the attributes are held in that form.
+    pub(crate) fn json(&self) -> Option<&RawValue> {
+        match self {
+            Attributes::Json(json) => Some(json),
+            Attributes::Parsed(_) => None,
+        }
+    }
+}
+
+impl<'de: 'a, 'a> Deserialize<'de> for Attributes<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Deserialize::deserialize(deserializer).map(Attributes::Json)
+    }
+}
+
+/// A JSON object as a list of pairs, in document order.
+#[derive(Debug)]
+pub struct Pairs<'a, T>(pub Vec<(Text<'a>, T)>);
+
+impl<T> Default for Pairs<'_, T> {
+    fn default() -> Self {
+        Pairs(Vec::new())
+    }
+}
+
+impl<'de: 'a, 'a, T: Deserialize<'de>> Deserialize<'de> for Pairs<'a, T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct PairsVisitor<T>(PhantomData<T>);
+
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for PairsVisitor<T> {
+            type Value = Vec<(Text<'de>, T)>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut pairs = Vec::new();
+                while let Some(pair) = map.next_entry()? {
+                    pairs.push(pair);
+                }
+                Ok(pairs)
+            }
+        }
+
+        let pairs = deserializer.deserialize_map(PairsVisitor(PhantomData))?;
+        Ok(Pairs(pairs))
+    }
+}
+
 /// `ExpressionAttributeNames`: attribute names by placeholder. Null entries are omitted.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Names(pub BTreeMap<String, String>);
 
 impl<'de> Deserialize<'de> for Names {
@@ -84,6 +168,18 @@ impl<'de> Deserialize<'de> for Names {
 /// duplicate placeholder the last entry wins, unless an earlier one has a serialization error.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Values<'a>(pub Vec<(Text<'a>, Checked<AttributeValue>)>);
+
+/// The placeholders must be distinct.
+impl FromIterator<(String, Checked<AttributeValue>)> for Values<'_> {
+    fn from_iter<I: IntoIterator<Item = (String, Checked<AttributeValue>)>>(all: I) -> Self {
+        let all = all
+            .into_iter()
+            .map(|(name, value)| (Text::from(name), value));
+        let mut values: Vec<_> = all.collect();
+        values.sort_by(|(one, _), (other, _)| one.cmp(other));
+        Values(values)
+    }
+}
 
 /// Most requests have at most this many values.
 const TYPICAL_VALUE_COUNT: usize = 8;
@@ -122,7 +218,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Values<'a> {
 }
 
 /// A boolean, or a string that DynamoDB accepts as one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Bool(pub bool);
 
 /// Parses a string where a boolean is expected.
@@ -162,7 +258,7 @@ impl<'de> Deserialize<'de> for Bool {
 }
 
 /// An integer. A fractional part is truncated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Int(pub i64);
 
 impl<'de> Deserialize<'de> for Int {

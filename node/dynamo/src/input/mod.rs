@@ -15,6 +15,7 @@
 //! - `items`, `statements`, `streams`, `tables`, `transactions`: hand-written schemas.
 //! - `generated`: schemas generated from the API model, and `patterns`: their regular expressions.
 //! - `check`: full validation, and `once`: the fast path.
+//! - `typed`: validation of requests that were not parsed from JSON.
 //! - `violations`, `messages`, `tree`: the construction of error messages.
 //! - `fields`: types for request members.
 //! - `lenient`: non-standard JSON that DynamoDB accepts.
@@ -32,12 +33,13 @@ mod streams;
 mod tables;
 mod transactions;
 mod tree;
+mod typed;
 mod violations;
 
 use super::error::Error;
 
 pub use check::{account_of_arn, check, table_name_of};
-pub use fields::{Bool, Int, Names, Text, Values};
+pub use fields::{Attributes, Bool, Int, Names, Pairs, Text, Values};
 pub use generated::{CREATE_TABLE_INPUT as CREATE_TABLE, UPDATE_TABLE_INPUT as UPDATE_TABLE};
 pub use items::{
     BATCH_GET_ITEM, BATCH_WRITE_ITEM, DELETE_ITEM, GET_ITEM, PUT_ITEM, QUERY, SCAN, UPDATE_ITEM,
@@ -48,6 +50,7 @@ pub use statements::{BATCH_EXECUTE_STATEMENT, EXECUTE_STATEMENT};
 pub use streams::{DESCRIBE_STREAM, GET_RECORDS, GET_SHARD_ITERATOR, LIST_STREAMS};
 pub use tables::{LIST_TABLES, NOTHING, RESOURCE_ARN, TABLE_NAME_ONLY, UPDATE_TIME_TO_LIVE};
 pub use transactions::{EXECUTE_TRANSACTION, TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS};
+pub(crate) use typed::{check_typed, inspect, to_json};
 
 /// Returns the generated input schema of an operation.
 ///

@@ -23,11 +23,7 @@ pub fn limits(body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 }
 
 /// Returns the endpoint that the client is already using.
-pub fn endpoints(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub fn endpoints(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     read::<serde::de::IgnoredAny>(&NOTHING, body)?;
     let regional = format!("dynamodb.{}.amazonaws.com", context.region);
     let address = context.endpoint.unwrap_or(&regional);

@@ -54,10 +54,7 @@ impl<'a> Arn<'a> {
 ///
 /// # Errors
 /// Fails if the ARN is not a backup's, or if the caller may not access it.
-pub fn check_backup<'t>(
-    context: &Context<'_>,
-    text: &'t str,
-) -> Result<Arn<'t>, Error> {
+pub fn check_backup<'t>(context: &Context<'_>, text: &'t str) -> Result<Arn<'t>, Error> {
     let Some(arn) = Arn::parse_subresource(text, "backup") else {
         return Err(Error::validation("Invalid Backup ARN"));
     };

@@ -1,44 +1,11 @@
-//! Shared code of the batch operations: ordered maps by table, and concurrent execution.
+//! Shared code of the batch operations: concurrent execution, and unprocessed requests.
 
-use std::fmt;
 use std::future::Future;
-use std::marker::PhantomData;
 
 use futures::future::join_all;
 use kv_api as api;
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 
 use crate::error::Error;
-use crate::input::Text;
-
-/// A JSON object as a list of pairs, in document order.
-#[derive(Debug)]
-pub struct Pairs<'a, T>(pub Vec<(Text<'a>, T)>);
-
-impl<'de: 'a, 'a, T: Deserialize<'de>> Deserialize<'de> for Pairs<'a, T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct PairsVisitor<T>(PhantomData<T>);
-
-        impl<'de, T: Deserialize<'de>> Visitor<'de> for PairsVisitor<T> {
-            type Value = Vec<(Text<'de>, T)>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut pairs = Vec::new();
-                while let Some(pair) = map.next_entry()? {
-                    pairs.push(pair);
-                }
-                Ok(pairs)
-            }
-        }
-
-        let pairs = deserializer.deserialize_map(PairsVisitor(PhantomData))?;
-        Ok(Pairs(pairs))
-    }
-}
 
 /// The outcome of one request in a batch.
 #[derive(Debug)]

@@ -3,82 +3,97 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use kv_api::{self as api, Consistency, Get, GetResponse};
 use kv_api::tables::Table;
+use kv_api::{self as api, Consistency, Get, GetResponse};
+use kv_frontend::Reservation;
 use kv_model::expression::Limits;
 use kv_model::value::Item;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
-use super::batch::{Outcome, Pairs, classify_outcomes};
+use super::batch::{Outcome, classify_outcomes};
 use super::get_item::{selection, size};
-use super::{Context, consistency, read};
-use crate::capacity::{self, Report};
+use super::{Context, Execute, consistency, read};
+use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::expressions::{Selection, check_parameters};
-use crate::input::{BATCH_GET_ITEM, Bool, Names, Text};
+use crate::input::{BATCH_GET_ITEM, Structure};
 use crate::keys;
 use crate::memory::ItemWriter;
 use crate::output::{self, Object};
+use crate::requests::{BatchGetItem, KeysAndAttributes};
 use crate::values::{self, Layer};
-use kv_frontend::Reservation;
 
 const KEYS_MAX: usize = 100;
 /// The maximum total size of the returned items. Further keys are left unprocessed.
 const RESPONSE_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// After this much JSON, the other keys are left unprocessed too. 16 MiB of binary values fit.
-const JSON_BYTES_MAX: usize = 22 << 20;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    request_items: Pairs<'a, KeysAndAttributes<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct KeysAndAttributes<'a> {
-    #[serde(borrow)]
-    keys: Vec<&'a RawValue>,
-    consistent_read: Option<Bool>,
-    #[serde(borrow)]
-    projection_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    attributes_to_get: Option<Vec<Text<'a>>>,
-}
+/// Once the serialized response has this many bytes, the other keys are left unprocessed too. The
+/// JSON of 16 MiB of binary values fits.
+const SERIALIZED_BYTES_MAX: usize = 22 << 20;
 
 /// The validated part of a request for one table.
-struct Part<'r, 'a> {
+struct Part<'r> {
     /// The table name or ARN as it was sent. The response repeats it.
     name: &'r str,
-    sent: &'r KeysAndAttributes<'a>,
     keys: Vec<Item>,
     selection: Option<Selection>,
     consistency: Consistency,
 }
 
-/// The part of a response for one table.
-#[derive(Default)]
-struct TableResponse {
-    /// The index of the key, the item and its capacity units.
+/// The result of `BatchGetItem` for one table.
+#[derive(Debug)]
+pub struct BatchGetOutput {
+    /// The table name or ARN as it was sent.
+    pub table: String,
+    /// The requested keys.
+    pub keys: Vec<Item>,
+    /// The index of the key, the projected item and its capacity units.
     found: Vec<(usize, Bytes, f64)>,
-    units: f64,
-    unprocessed: Vec<usize>,
+    /// The indexes of the keys that the client must request again.
+    pub unprocessed: Vec<usize>,
+    pub consumed: Option<Consumed>,
 }
 
-pub async fn run(
+impl BatchGetOutput {
+    /// Calls `write` to append each encoded item to the response `out`. Once the response is full,
+    /// the remaining keys become unprocessed and are not charged.
+    pub fn write_items(&mut self, out: &mut Vec<u8>, mut write: impl FnMut(&[u8], &mut Vec<u8>)) {
+        for (index, item, units) in self.found.drain(..) {
+            if out.len() <= SERIALIZED_BYTES_MAX {
+                write(&item, out);
+                continue;
+            }
+            self.unprocessed.push(index);
+            if let Some(consumed) = &mut self.consumed {
+                consumed.units -= units;
+            }
+        }
+    }
+}
+
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let mut request: BatchGetItem<'_> = read(&BATCH_GET_ITEM, body)?;
+    let tables = get_all(context, &mut request).await?;
+    write_response(context.memory, &request, tables, out)
+}
+
+#[async_trait]
+impl Execute for BatchGetItem<'_> {
+    type Output = Vec<BatchGetOutput>;
+    const INPUT: &'static Structure = &BATCH_GET_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<Vec<BatchGetOutput>, Error> {
+        get_all(context, &mut self).await
+    }
+}
+
+async fn get_all(
     context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let request: Request<'_> = read(&BATCH_GET_ITEM, body)?;
-    let parts = check(&request)?;
+    request: &mut BatchGetItem<'_>,
+) -> Result<Vec<BatchGetOutput>, Error> {
+    let report = Report::parse(request.return_consumed_capacity.as_deref());
+    let parts = check(request)?;
     let mut gets = Vec::new();
     for part in &parts {
         let table = context.active_table(part.name, "BatchGetItem").await?;
@@ -114,21 +129,19 @@ pub async fn run(
     }
     results.sort_unstable_by_key(|(index, _)| *index);
     let outcomes = classify_outcomes(results.into_iter().map(|(_, result)| result))?;
-    let response = collect(&parts, outcomes);
-    let found = response.iter().flat_map(|response| &response.found);
-    context
-        .memory
-        .shrink_to(reserved + found.map(|(_, item, _)| item.len()).sum::<usize>());
-    let report = Report::parse(request.return_consumed_capacity.as_deref());
-    write_response(context.memory, &parts, response, report, out)
+    let tables = collect(parts, outcomes, report)?;
+    let found = tables.iter().flat_map(|table| &table.found);
+    let found_bytes: usize = found.map(|(_, item, _)| item.len()).sum();
+    context.memory.shrink_to(reserved + found_bytes);
+    Ok(tables)
 }
 
 /// Runs the checks that do not need the tables.
-fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
+fn check<'r>(request: &'r mut BatchGetItem<'_>) -> Result<Vec<Part<'r>>, Error> {
     check_not_mixed(request)?;
     let mut count = 0;
     let mut parts = Vec::new();
-    for (name, sent) in &request.request_items.0 {
+    for (name, sent) in &mut request.request_items.0 {
         check_parameters(
             &[("ProjectionExpression", sent.projection_expression.is_some())],
             &[("AttributesToGet", sent.attributes_to_get.is_some())],
@@ -137,8 +150,8 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
         )?;
         let parsed: Vec<Item> = sent
             .keys
-            .iter()
-            .map(|key| values::parse_item(key, Layer::Current))
+            .iter_mut()
+            .map(|key| values::take_item(Some(key), Layer::Current))
             .collect::<Result<_, _>>()?;
         count += parsed.len();
         if count > KEYS_MAX {
@@ -163,7 +176,6 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
         }
         parts.push(Part {
             name,
-            sent,
             keys: parsed,
             selection,
             consistency: consistency(sent.consistent_read),
@@ -174,7 +186,7 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
 
 /// Rejects a mix of expressions and legacy parameters, even across different tables
 /// (paritysuite/dynamodb-conformance, `error-messages/batchGetItem`).
-fn check_not_mixed(request: &Request<'_>) -> Result<(), Error> {
+fn check_not_mixed(request: &BatchGetItem<'_>) -> Result<(), Error> {
     let sent = || request.request_items.0.iter().map(|(_, sent)| sent);
     let expression = sent().any(|sent| sent.projection_expression.is_some());
     let attributes = sent().any(|sent| sent.attributes_to_get.is_some());
@@ -186,7 +198,7 @@ fn check_not_mixed(request: &Request<'_>) -> Result<(), Error> {
     )
 }
 
-fn rows(part: &Part<'_, '_>, table: &Table) -> Result<Vec<Bytes>, Error> {
+fn rows(part: &Part<'_>, table: &Table) -> Result<Vec<Bytes>, Error> {
     if let Some(selection) = &part.selection {
         selection.check_keys(table)?;
     }
@@ -197,84 +209,88 @@ fn rows(part: &Part<'_, '_>, table: &Table) -> Result<Vec<Bytes>, Error> {
 }
 
 /// Groups the outcomes by table, up to the size limit of a response.
-fn collect(parts: &[Part<'_, '_>], outcomes: Vec<Outcome<GetResponse>>) -> Vec<TableResponse> {
+fn collect(
+    parts: Vec<Part<'_>>,
+    outcomes: Vec<Outcome<GetResponse>>,
+    report: Report,
+) -> Result<Vec<BatchGetOutput>, Error> {
     let mut outcomes = outcomes.into_iter();
     let mut bytes = 0;
-    let of_part = |part: &Part<'_, '_>| {
-        let mut response = TableResponse::default();
+    let of_part = |part: Part<'_>| {
+        let (mut found, mut unprocessed, mut total) = (Vec::new(), Vec::new(), 0.0);
         for (index, outcome) in outcomes.by_ref().take(part.keys.len()).enumerate() {
             let Outcome::Done(got) = outcome else {
-                response.unprocessed.push(index);
+                unprocessed.push(index);
                 continue;
             };
             let size = got.item.as_deref().map_or(0, size);
             if bytes > 0 && bytes + size > RESPONSE_BYTES_MAX {
-                response.unprocessed.push(index);
+                unprocessed.push(index);
                 continue;
             }
             bytes += size;
             let units = capacity::read_units(size, part.consistency == Consistency::Strong);
-            match got.item {
-                Some(item) => response.found.push((index, item, units)),
-                None => response.units += units,
+            total += units;
+            if let Some(item) = got.item {
+                found.push((
+                    index,
+                    Selection::apply(part.selection.as_ref(), item)?,
+                    units,
+                ));
             }
         }
-        response
+        Ok(BatchGetOutput {
+            table: part.name.to_owned(),
+            keys: part.keys,
+            found,
+            unprocessed,
+            consumed: Consumed::new(report, part.name, total),
+        })
     };
-    parts.iter().map(of_part).collect()
+    parts.into_iter().map(of_part).collect()
 }
 
 fn write_response(
     memory: &Reservation,
-    parts: &[Part<'_, '_>],
-    mut response: Vec<TableResponse>,
-    report: Report,
+    request: &BatchGetItem<'_>,
+    mut tables: Vec<BatchGetOutput>,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
+    let sent = &request.request_items.0;
     let mut items = ItemWriter::new(memory);
     output::object(out, |o| {
         o.object("Responses", |o| {
-            for (part, response) in parts.iter().zip(&mut response) {
-                o.value_escaped(part.name, |out| {
+            for ((name, _), table) in sent.iter().zip(&mut tables) {
+                o.value_escaped(name, |out| {
                     out.push(b'[');
-                    for (at, (index, item, units)) in response.found.iter().enumerate() {
-                        if out.len() > JSON_BYTES_MAX {
-                            response.unprocessed.push(*index);
-                            continue;
-                        }
-                        out.extend((at > 0).then_some(b','));
-                        items.item(item, part.selection.as_ref(), out);
-                        response.units += units;
-                    }
+                    let mut separator = None;
+                    table.write_items(out, |item, out| {
+                        out.extend(separator.replace(b','));
+                        items.item(item, out);
+                    });
                     out.push(b']');
                 });
             }
         });
-        let both = || parts.iter().zip(&response);
         o.object("UnprocessedKeys", |o| {
-            for (part, response) in both().filter(|(_, response)| !response.unprocessed.is_empty())
-            {
-                o.value_escaped(part.name, |out| {
-                    output::object(out, |o| {
-                        write_unprocessed(o, part.sent, &response.unprocessed)
+            for ((name, sent), table) in sent.iter().zip(&tables) {
+                if !table.unprocessed.is_empty() {
+                    o.value_escaped(name, |out| {
+                        output::object(out, |o| write_unprocessed(o, sent, &table.unprocessed));
                     });
-                });
+                }
             }
         });
-        if report != Report::None {
-            o.array("ConsumedCapacity", both(), |(part, response), out| {
-                output::object(out, |o| {
-                    capacity::describe(o, report, part.name, response.units)
-                });
-            });
-        }
+        capacity::write_all(o, tables.iter().flat_map(|table| &table.consumed));
     });
     items.finish()
 }
 
 /// Writes the unprocessed part of a request as it was sent.
 fn write_unprocessed(o: &mut Object<'_>, sent: &KeysAndAttributes<'_>, unprocessed: &[usize]) {
-    let keys = unprocessed.iter().filter_map(|index| sent.keys.get(*index));
+    let keys = unprocessed
+        .iter()
+        .filter_map(|index| sent.keys.get(*index)?.json());
     o.array("Keys", keys, |key, out| {
         out.extend_from_slice(key.get().as_bytes())
     });

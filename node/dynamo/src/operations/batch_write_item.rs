@@ -4,107 +4,123 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use kv_api::{Action, ReturnValues, Write, WriteResponse};
+use async_trait::async_trait;
 use kv_api::tables::Table;
+use kv_api::{Action, ReturnValues, Write};
 use kv_model::encoding::item;
 use kv_model::value::{Item, check_item};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::batch::{Outcome, Pairs, run_all};
-use super::write::{Collection, counts_indexes, write_collections};
-use super::{Context, read};
-use crate::capacity::{self, Report};
+use super::batch::{Outcome, run_all};
+use super::write::{Collection, Collections, counts_indexes, write_collections};
+use super::{Context, Execute, read};
+use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
-use crate::input::{BATCH_WRITE_ITEM, Text};
+use crate::input::{BATCH_WRITE_ITEM, Structure};
+use crate::requests::{BatchWrite, BatchWriteItem, WriteRequest};
 use crate::values::{self, Layer};
 use crate::{keys, output};
 
 const WRITES_MAX: usize = 25;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    request_items: Pairs<'a, Vec<&'a RawValue>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_item_collection_metrics: Option<Text<'a>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct WriteRequest<'a> {
-    #[serde(borrow)]
-    put_request: Option<PutRequest<'a>>,
-    #[serde(borrow)]
-    delete_request: Option<DeleteRequest<'a>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct PutRequest<'a> {
-    #[serde(borrow)]
-    item: &'a RawValue,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct DeleteRequest<'a> {
-    #[serde(borrow)]
-    key: &'a RawValue,
-}
-
-enum Change {
+/// A validated write of a batch.
+#[derive(Debug)]
+pub enum Change {
     Put(Item),
+    /// Deletes the item with this key.
     Delete(Item),
 }
 
+/// The result of `BatchWriteItem` for one table.
+#[derive(Debug)]
+pub struct BatchWriteOutput {
+    /// The table name or ARN as it was sent.
+    pub table: String,
+    /// The writes that the client must send again, each with its index in the request.
+    pub unprocessed: Vec<(usize, Change)>,
+    pub consumed: Option<Consumed>,
+    collections: Collections,
+}
+
 /// The validated part of a request for one table.
-struct Part<'r, 'a> {
+struct Part {
     /// The table name or ARN as it was sent. The response repeats it.
-    name: &'r str,
-    sent: &'r [&'a RawValue],
+    name: String,
     changes: Vec<Change>,
 }
 
-pub async fn run(
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let mut request: BatchWriteItem<'_> = read(&BATCH_WRITE_ITEM, body)?;
+    let tables = write_all(context, &mut request).await?;
+    write_response(&request, &tables, out);
+    Ok(())
+}
+
+#[async_trait]
+impl Execute for BatchWriteItem<'_> {
+    type Output = Vec<BatchWriteOutput>;
+    const INPUT: &'static Structure = &BATCH_WRITE_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<Vec<BatchWriteOutput>, Error> {
+        write_all(context, &mut self).await
+    }
+}
+
+async fn write_all(
     context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let request: Request<'_> = read(&BATCH_WRITE_ITEM, body)?;
-    let parts = check(&request)?;
+    request: &mut BatchWriteItem<'_>,
+) -> Result<Vec<BatchWriteOutput>, Error> {
+    let parts = check(request)?;
     // Validate all writes before executing any.
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let requested = request.return_item_collection_metrics.as_deref();
-    let mut writes = Vec::new();
-    let mut collections: Vec<Vec<Collection>> = Vec::new();
+    let (mut writes, mut collections) = (Vec::new(), Vec::new());
     for part in &parts {
-        let table = context.active_table(part.name, "BatchWriteItem").await?;
-        let of_part = prepare_writes(part, &table, report)?;
-        let touched = of_part
-            .iter()
-            .filter_map(|write| Collection::of(&table, &write.key, requested));
-        collections.push(touched.collect());
-        writes.extend(of_part);
+        let table = context.active_table(&part.name, "BatchWriteItem").await?;
+        for write in prepare_writes(part, &table, report)? {
+            collections.push(Collection::of(&table, &write.key, requested));
+            writes.push(write);
+        }
     }
     let tasks = writes.into_iter().map(|write| {
         let (database, caller) = (Arc::clone(context.database), context.caller.clone());
         let deadline = context.deadline;
         async move { database.write(&caller, write, deadline).await }
     });
-    let outcomes = run_all(tasks.collect()).await?;
-    write_response(&parts, &outcomes, report, &collections, out);
-    Ok(())
+    let mut outcomes = run_all(tasks.collect()).await?.into_iter().zip(collections);
+    let of_part = |part: Part| {
+        let mut table = BatchWriteOutput {
+            consumed: Consumed::new(report, &part.name, 0.0),
+            table: part.name,
+            unprocessed: Vec::new(),
+            collections: Collections::default(),
+        };
+        for (change, (outcome, collection)) in
+            part.changes.into_iter().enumerate().zip(&mut outcomes)
+        {
+            let mut bytes = 0;
+            match outcome {
+                Outcome::Unprocessed => table.unprocessed.push(change),
+                Outcome::Done(written) => {
+                    bytes = written.collection_bytes;
+                    if let Some(consumed) = &mut table.consumed {
+                        consumed.add_write(&written, 1.0);
+                    }
+                }
+            }
+            if let Some(collection) = collection {
+                table.collections.add(collection, bytes);
+            }
+        }
+        table
+    };
+    Ok(parts.into_iter().map(of_part).collect())
 }
 
 /// Runs the checks that do not need the tables.
-fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
+fn check(request: &mut BatchWriteItem<'_>) -> Result<Vec<Part>, Error> {
     let mut count = 0;
     let mut parts = Vec::new();
-    for (name, sent) in &request.request_items.0 {
+    for (name, sent) in &mut request.request_items.0 {
         let mut changes = Vec::with_capacity(sent.len());
         for one in sent {
             changes.push(change(one)?);
@@ -116,25 +132,28 @@ fn check<'r, 'a>(request: &'r Request<'a>) -> Result<Vec<Part<'r, 'a>>, Error> {
             }
         }
         parts.push(Part {
-            name,
-            sent,
+            name: name.to_string(),
             changes,
         });
     }
     Ok(parts)
 }
 
-fn change(sent: &RawValue) -> Result<Change, Error> {
-    let request: WriteRequest<'_> =
-        serde_json::from_str(sent.get()).map_err(|_| Error::Serialization(None))?;
+fn change(sent: &mut BatchWrite<'_>) -> Result<Change, Error> {
+    let request: WriteRequest<'_> = match sent {
+        BatchWrite::Json(json) => {
+            serde_json::from_str(json.get()).map_err(|_| Error::Serialization(None))?
+        }
+        BatchWrite::Parsed(request) => std::mem::take(request),
+    };
     match (request.put_request, request.delete_request) {
-        (Some(put), None) => {
-            let new = values::parse_item(put.item, Layer::Older)?;
+        (Some(mut put), None) => {
+            let new = values::take_item(Some(&mut put.item), Layer::Older)?;
             check_item(&new).map_err(|error| Error::Validation(error.to_string()))?;
             Ok(Change::Put(new))
         }
-        (None, Some(delete)) => Ok(Change::Delete(values::parse_item(
-            delete.key,
+        (None, Some(mut delete)) => Ok(Change::Delete(values::take_item(
+            Some(&mut delete.key),
             Layer::Older,
         )?)),
         (Some(_), Some(_)) | (None, None) => Err(Error::validation(
@@ -143,7 +162,7 @@ fn change(sent: &RawValue) -> Result<Change, Error> {
     }
 }
 
-fn prepare_writes(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<Vec<Write>, Error> {
+fn prepare_writes(part: &Part, table: &Table, report: Report) -> Result<Vec<Write>, Error> {
     let return_index_capacity = counts_indexes(table, report);
     let mut rows = HashSet::new();
     let mut writes = Vec::with_capacity(part.changes.len());
@@ -176,73 +195,30 @@ fn prepare_writes(part: &Part<'_, '_>, table: &Table, report: Report) -> Result<
     Ok(writes)
 }
 
-fn write_response(
-    parts: &[Part<'_, '_>],
-    outcomes: &[Outcome<WriteResponse>],
-    report: Report,
-    collections: &[Vec<Collection>],
-    out: &mut Vec<u8>,
-) {
-    let mut rest = outcomes;
-    let mut by_part = Vec::with_capacity(parts.len());
-    for part in parts {
-        let (mine, others) = rest.split_at(part.changes.len().min(rest.len()));
-        by_part.push((part, mine));
-        rest = others;
-    }
+fn write_response(request: &BatchWriteItem<'_>, tables: &[BatchWriteOutput], out: &mut Vec<u8>) {
     output::object(out, |o| {
         o.object("UnprocessedItems", |o| {
-            for (part, outcomes) in &by_part {
-                let sent = part.sent.iter().zip(*outcomes);
-                let mut left = sent
-                    .filter(|(_, outcome)| matches!(outcome, Outcome::Unprocessed))
-                    .peekable();
-                if left.peek().is_some() {
-                    o.value_escaped(part.name, |out| {
-                        output::array(out, left, |(sent, _), out| {
-                            out.extend_from_slice(sent.get().as_bytes());
+            let all = request.request_items.0.iter().zip(tables);
+            for ((name, sent), table) in all.filter(|(_, table)| !table.unprocessed.is_empty()) {
+                let left =
+                    table
+                        .unprocessed
+                        .iter()
+                        .filter_map(|(index, _)| match sent.get(*index)? {
+                            BatchWrite::Json(json) => Some(json.get().as_bytes()),
+                            BatchWrite::Parsed(_) => None,
                         });
-                    });
-                }
+                o.value_escaped(name, |out| {
+                    output::array(out, left, |json, out| out.extend_from_slice(json));
+                });
             }
         });
-        let metrics = by_part.iter().zip(collections);
-        let mut metrics = metrics
-            .filter(|(_, touched)| !touched.is_empty())
-            .peekable();
-        if metrics.peek().is_some() {
-            o.object("ItemCollectionMetrics", |o| {
-                for ((part, outcomes), touched) in metrics {
-                    o.value_escaped(part.name, |out| {
-                        let bytes = outcomes.iter().map(|outcome| match outcome {
-                            Outcome::Done(written) => written.collection_bytes,
-                            Outcome::Unprocessed => 0,
-                        });
-                        write_collections(touched.iter().zip(bytes), out);
-                    });
-                }
-            });
-        }
-        if report != Report::None {
-            o.array("ConsumedCapacity", &by_part, |(part, outcomes), out| {
-                let units = outcomes.iter().map(|outcome| match outcome {
-                    Outcome::Done(written) => {
-                        capacity::write_units(written.old_size, written.new_size)
-                    }
-                    Outcome::Unprocessed => 0.0,
-                });
-                let units = units.sum();
-                let used =
-                    capacity::sum_index_usage(outcomes.iter().filter_map(
-                        |outcome| match outcome {
-                            Outcome::Done(written) => Some(&written.indexes[..]),
-                            Outcome::Unprocessed => None,
-                        },
-                    ));
-                output::object(out, |o| {
-                    capacity::describe_with_indexes(o, report, part.name, units, &used);
-                });
-            });
-        }
+        write_collections(
+            o,
+            tables
+                .iter()
+                .map(|table| (&table.table, &table.collections)),
+        );
+        capacity::write_all(o, tables.iter().flat_map(|table| &table.consumed));
     });
 }

@@ -20,10 +20,7 @@ pub(super) const CONCURRENCY_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the table with its current counts.
-pub(super) async fn with_counts(
-    context: &Context<'_>,
-    table: &Arc<Table>,
-) -> Arc<Table> {
+pub(super) async fn with_counts(context: &Context<'_>, table: &Arc<Table>) -> Arc<Table> {
     if !matches!(table.status, TableStatus::Active | TableStatus::Updating) {
         return Arc::clone(table);
     }
@@ -53,10 +50,7 @@ pub(super) async fn with_counts(
 }
 
 /// Returns the totals per keyspace and index number.
-async fn sums(
-    context: &Context<'_>,
-    keyspaces: &[u64],
-) -> BTreeMap<(u64, u32), Count> {
+async fn sums(context: &Context<'_>, keyspaces: &[u64]) -> BTreeMap<(u64, u32), Count> {
     let deadline = context.deadline.min(Instant::now() + TIMEOUT);
     let mut left = keyspaces.iter().flat_map(|keyspace| {
         let groups = context.database.partitions(*keyspace);

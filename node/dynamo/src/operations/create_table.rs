@@ -122,11 +122,7 @@ pub(super) struct Stream<'a> {
     pub stream_view_type: Option<Text<'a>>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&CREATE_TABLE, body)?;
     table_checks::check_class(request.table_class.as_deref())?;
     let billing = billing(

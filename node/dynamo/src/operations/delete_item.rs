@@ -1,48 +1,19 @@
 //! `DeleteItem`: deletes an item if it exists.
 
-use std::mem;
-
+use async_trait::async_trait;
 use kv_api::{Action, Write};
-use kv_model::json::Checked;
 use kv_model::value::Item;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::Context;
 use super::write::{
-    Collection, Surface, check_returns_old, counts_indexes, returns, send, write_response,
+    Collection, Surface, WriteOutput, check_returns_old, counts_indexes, read_write, returns, send,
 };
+use super::{Context, Execute};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
-use crate::input::{DELETE_ITEM, Names, Text, Values};
-use crate::values;
-use crate::{keys, legacy};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    key: Checked<Item>,
-    #[serde(borrow)]
-    condition_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    expression_attribute_values: Option<Values<'a>>,
-    #[serde(borrow)]
-    return_values: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_values_on_condition_check_failure: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_item_collection_metrics: Option<Text<'a>>,
-    #[serde(borrow)]
-    expected: Option<&'a RawValue>,
-    #[serde(borrow)]
-    conditional_operator: Option<Text<'a>>,
-}
+use crate::input::{DELETE_ITEM, Structure};
+use crate::requests::DeleteItem;
+use crate::{keys, legacy, values};
 
 /// The parts of a request that can be validated without the table.
 struct Parsed {
@@ -51,7 +22,7 @@ struct Parsed {
 }
 
 impl Parsed {
-    fn of(request: &mut Request<'_>, surface: Surface) -> Result<Self, Error> {
+    fn of(request: &mut DeleteItem<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
         let legacy_parameters = [
             ("Expected", request.expected.is_some()),
@@ -69,7 +40,7 @@ impl Parsed {
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
-        let key = values::take(mem::take(&mut request.key), layer)?;
+        let key = values::take_item(request.key.as_mut(), layer)?;
         check_returns_old(request.return_values.as_deref())?;
         let expected = legacy::expected(
             request.expected,
@@ -87,30 +58,30 @@ impl Parsed {
     }
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    execute(context, body, Surface::Api, out).await
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let (request, parsed) = read_write(&DELETE_ITEM, body, Parsed::of)?;
+    apply(context, &request, parsed).await?.write_json(out);
+    Ok(())
 }
 
-/// Like [`run`], for a PartiQL statement.
-pub(super) async fn run_for_statement(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    execute(context, body, Surface::Statement, out).await
+#[async_trait]
+impl Execute for DeleteItem<'_> {
+    type Output = WriteOutput;
+    const INPUT: &'static Structure = &DELETE_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+        let surface = Surface::of(context);
+        let parsed =
+            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+        apply(context, &self, parsed).await
+    }
 }
 
-async fn execute(
+async fn apply(
     context: &Context<'_>,
-    body: &[u8],
-    surface: Surface,
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let (request, Parsed { key, expressions }) = surface.read(&DELETE_ITEM, body, Parsed::of)?;
+    request: &DeleteItem<'_>,
+    Parsed { key, expressions }: Parsed,
+) -> Result<WriteOutput, Error> {
     let table = context
         .active_table(&request.table_name, "DeleteItem")
         .await?;
@@ -135,7 +106,10 @@ async fn execute(
         ..Default::default()
     };
     let written = send(context, &table, write).await?;
-    let name = &request.table_name;
-    write_response(&written, report, name, collection.as_ref(), out);
-    Ok(())
+    Ok(WriteOutput::new(
+        written,
+        report,
+        &request.table_name,
+        collection,
+    ))
 }

@@ -8,11 +8,7 @@ use crate::error::Error;
 use crate::input::TABLE_NAME_ONLY;
 use crate::{describe, output};
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;

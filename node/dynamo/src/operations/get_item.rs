@@ -2,42 +2,33 @@
 //!
 //! This is the hot path. Without a projection, the encoded item is converted directly to JSON.
 
-use std::mem;
-
+use async_trait::async_trait;
+use bytes::Bytes;
 use kv_api::{Consistency, Get};
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
-use kv_model::json::Checked;
 use kv_model::value::Item;
-use serde::Deserialize;
 
-use super::{Context, consistency, read_and};
-use crate::capacity::{self, Report};
+use super::{Context, Execute, consistency, read_and};
+use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_parameters};
-use crate::input::{Bool, GET_ITEM, Names, Text};
+use crate::input::{GET_ITEM, Names, Structure, Text};
 use crate::memory::ItemWriter;
+use crate::requests::GetItem;
 use crate::values::{self, Layer};
 use crate::{keys, output};
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    key: Checked<Item>,
-    consistent_read: Option<Bool>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    projection_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    attributes_to_get: Option<Vec<Text<'a>>>,
+/// The result of `GetItem`.
+#[derive(Debug)]
+pub struct GetOutput {
+    /// The encoded item after projection, if it exists.
+    pub item: Option<Bytes>,
+    pub consumed: Option<Consumed>,
 }
 
 /// Returns the key and the projection, validated as far as possible without the table.
-fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Selection>), Error> {
+fn parse(request: &mut GetItem<'_>, limits: Limits) -> Result<(Item, Option<Selection>), Error> {
     check_parameters(
         &[(
             "ProjectionExpression",
@@ -47,7 +38,7 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Sele
         request.expression_attribute_names.is_some(),
         false,
     )?;
-    let key = values::take(mem::take(&mut request.key), Layer::Current)?;
+    let key = values::take_item(request.key.as_mut(), Layer::Current)?;
     let selection = selection(
         request.projection_expression.as_deref(),
         request.attributes_to_get.as_deref(),
@@ -57,13 +48,36 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<(Item, Option<Sele
     Ok((key, selection))
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let limits = context.operation.limits();
-    let (request, (key, selection)) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
+    let (request, parsed) = read_and(&GET_ITEM, body, |request| parse(request, limits))?;
+    let got = get(context, &request, parsed).await?;
+    let mut items = ItemWriter::new(context.memory);
+    output::object(out, |o| {
+        if let Some(encoded) = &got.item {
+            o.value("Item", |out| items.item(encoded, out));
+        }
+        capacity::write(o, got.consumed.as_ref());
+    });
+    items.finish()
+}
+
+#[async_trait]
+impl Execute for GetItem<'_> {
+    type Output = GetOutput;
+    const INPUT: &'static Structure = &GET_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<GetOutput, Error> {
+        let parsed = parse(&mut self, context.operation.limits())?;
+        get(context, &self, parsed).await
+    }
+}
+
+async fn get(
+    context: &Context<'_>,
+    request: &GetItem<'_>,
+    (key, selection): (Item, Option<Selection>),
+) -> Result<GetOutput, Error> {
     let table = context.active_table(&request.table_name, "GetItem").await?;
     let keyed = keys::encode_key(&table, &key)?;
     if let Some(selection) = &selection {
@@ -81,18 +95,18 @@ pub async fn run(
         .get(&context.caller, get, context.deadline)
         .await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    let mut items = ItemWriter::new(context.memory);
-    output::object(out, |o| {
-        if let Some(encoded) = &got.item {
-            o.value("Item", |out| items.item(encoded, selection.as_ref(), out));
-        }
-        if report != Report::None {
-            let size = got.item.as_ref().map_or(0, |encoded| size(encoded));
-            let units = capacity::read_units(size, consistency == Consistency::Strong);
-            capacity::report(o, report, &request.table_name, units);
-        }
-    });
-    items.finish()
+    let mut consumed = Consumed::new(report, &request.table_name, 0.0);
+    if let Some(consumed) = &mut consumed {
+        let size = got.item.as_deref().map_or(0, size);
+        consumed.units = capacity::read_units(size, consistency == Consistency::Strong);
+    }
+    let item = got
+        .item
+        .map(|item| Selection::apply(selection.as_ref(), item));
+    Ok(GetOutput {
+        item: item.transpose()?,
+        consumed,
+    })
 }
 
 /// Parses `ProjectionExpression` or `AttributesToGet`.

@@ -38,11 +38,7 @@ struct ListRequest<'a> {
 }
 
 /// `DescribeContributorInsights`
-pub async fn describe(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated(context.operation.name())?, body)?;
     let table = table_of(context, &request).await?;
     let index = request.index_name.as_deref().unwrap_or_default();
@@ -58,11 +54,7 @@ pub async fn describe(
 }
 
 /// `UpdateContributorInsights`
-pub async fn update(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated(context.operation.name())?, body)?;
     context.catch_up().await?;
     let table = table_of(context, &request).await?;
@@ -115,11 +107,7 @@ pub async fn update(
 }
 
 /// `ListContributorInsights`: lists the tables and indexes with insights enabled, by name.
-pub async fn list(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: ListRequest<'_> = read(of_generated(context.operation.name())?, body)?;
     let limit = request
         .max_results

@@ -17,11 +17,7 @@ struct Request<'a> {
     limit: Option<Int>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&LIST_TABLES, body)?;
     let limit = request
         .limit

@@ -53,15 +53,21 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use async_trait::async_trait;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use kv_api::{self as api, Caller};
 use kv_api::tables::{Table, TableStatus};
+use kv_api::{self as api, Caller};
 use kv_model::expression::Limits;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-pub(super) use batch::Pairs;
+pub use batch_get_item::BatchGetOutput;
+pub use batch_write_item::{BatchWriteOutput, Change};
+pub use get_item::GetOutput;
+pub use pages::PageOutput;
+pub use transactions::{TransactGetOutput, TransactWriteOutput};
 pub use update_item::check as check_update_item;
+pub use write::WriteOutput;
 
 use super::auth::digits_of;
 use super::describe;
@@ -69,8 +75,8 @@ use super::error::Error;
 use super::input::{self, Structure, account_of_arn, table_name_of};
 use super::memory;
 use super::policy::{self, Part};
-use kv_frontend::Reservation;
 use kv_api::Database;
+use kv_frontend::Reservation;
 
 /// Defines [`Operation`] and the conversions between operations and their names.
 macro_rules! operations {
@@ -327,6 +333,18 @@ impl Operation {
     }
 }
 
+/// A [typed request](crate::requests), which [`Context::call`] can run.
+#[async_trait]
+pub trait Execute: Serialize + Send + Sync + Sized {
+    /// The operation's result. Its items are encoded (`kv_model::encoding::item`).
+    type Output: Send;
+    /// The input schema of the operation.
+    const INPUT: &'static Structure;
+
+    /// Runs a request that satisfies [`Execute::INPUT`] and whose memory is reserved.
+    async fn execute(self, context: &Context<'_>) -> Result<Self::Output, Error>;
+}
+
 /// The state of the request that an operation serves.
 pub struct Context<'c> {
     pub database: &'c Arc<dyn Database>,
@@ -351,6 +369,31 @@ impl Context<'_> {
     pub async fn admit(&self, body: &[u8]) -> Result<(), Error> {
         let bytes = memory::estimate(self.operation, body);
         Ok(self.memory.resize(bytes).await?)
+    }
+
+    /// Validates and runs a typed request, with the same checks and errors as for its JSON body.
+    /// Sets the reservation to the memory that the request needs. The caller must reserve the
+    /// memory of its response (see [`ItemWriter`](crate::ItemWriter)).
+    ///
+    /// # Errors
+    /// The error to return to the client.
+    pub async fn call<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
+        let inspection = input::inspect(R::INPUT, &request);
+        self.memory.resize(inspection.bytes).await?;
+        if !inspection.is_valid {
+            let body = input::to_json(&request)?;
+            input::check(R::INPUT, &body)?;
+            // The request has members in JSON, which only the estimate of a body covers.
+            self.admit(&body).await?;
+        }
+        request.execute(self).await
+    }
+
+    /// Like [`Context::call`], for a request that a PartiQL statement was planned into. The
+    /// statement's reservation already covers it.
+    async fn call_planned<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
+        input::check_typed(R::INPUT, &request)?;
+        request.execute(self).await
     }
 
     /// Reads a page, or as much of it as one database call returns.

@@ -8,10 +8,12 @@ use std::ops::Bound;
 use bytes::Bytes;
 use kv_api::{Consistency, Expression, Page, PageResponse};
 use kv_model::encoding::key::Range;
+use kv_model::json::write_item;
+use kv_model::value::Item;
 
 use super::Context;
 use super::target::Target;
-use crate::capacity::{self, Kind, Report};
+use crate::capacity::{self, Consumed, Kind, Report};
 use crate::error::Error;
 use crate::memory::ItemWriter;
 use crate::output;
@@ -172,47 +174,66 @@ pub(super) fn end_of(bound: Bound<Vec<u8>>) -> Bytes {
     }
 }
 
-/// Writes the response. `table` is the name or ARN from the request, which the response repeats.
-pub fn write_response(
-    memory: &Reservation,
-    page: &PageResponse,
-    target: Target<'_>,
-    table: &str,
-    count_only: bool,
-    (report, consistency): (Report, Consistency),
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let mut items = ItemWriter::new(memory);
-    items.write(page.items.iter().map(Bytes::len).sum(), out, |_| Ok(()));
-    output::object(out, |o| {
-        o.number("Count", page.count);
-        o.number("ScannedCount", page.scanned);
-        if !count_only {
-            o.array("Items", &page.items, |encoded, out| {
-                items.item(encoded, None, out)
-            });
-        }
-        let key = page.last.as_ref().and_then(|row| target.write_key(row));
-        if let Some(key) = key {
-            o.value("LastEvaluatedKey", |out| out.extend_from_slice(&key));
-        }
+/// The result of `Query` and `Scan`.
+#[derive(Debug)]
+pub struct PageOutput {
+    /// The encoded items after filtering and projection. `None` if only the count was requested.
+    pub items: Option<Vec<Bytes>>,
+    /// The number of items that passed the filter.
+    pub count: u64,
+    /// The number of items that were scanned.
+    pub scanned: u64,
+    /// The bytes that count toward the size limit of a page.
+    pub scanned_bytes: u64,
+    /// The key after which the next page starts, unless the range has ended.
+    pub last_key: Option<Item>,
+    pub consumed: Option<Consumed>,
+}
+
+impl PageOutput {
+    /// `table` is the name or ARN from the request, which the response repeats.
+    pub(super) fn new(
+        page: PageResponse,
+        target: Target<'_>,
+        table: &str,
+        count_only: bool,
+        (report, consistency): (Report, Consistency),
+    ) -> Self {
         let strong = consistency == Consistency::Strong;
         let units = capacity::read_units(page.bytes, strong);
-        match target.index {
-            None => capacity::report(o, report, table, units),
-            Some(_) if report == Report::None => {}
-            Some(index) => {
-                let fetched = page.fetched as f64 * if strong { 1.0 } else { 0.5 };
-                let kind = match index.schema.is_local() {
-                    true => Kind::Local,
-                    false => Kind::Global,
-                };
-                let used = [(&*index.schema.name, kind, units)];
-                o.object("ConsumedCapacity", |o| {
-                    capacity::describe_with_indexes(o, report, table, fetched, &used);
-                });
-            }
+        let mut consumed = Consumed::new(report, table, units);
+        if let (Some(consumed), Some(index)) = (&mut consumed, target.index) {
+            let kind = match index.schema.is_local() {
+                true => Kind::Local,
+                false => Kind::Global,
+            };
+            consumed.units = page.fetched as f64 * if strong { 1.0 } else { 0.5 };
+            consumed.add_index(&index.schema.name, kind, units);
         }
-    });
-    items.finish()
+        PageOutput {
+            count: page.count,
+            scanned: page.scanned,
+            scanned_bytes: page.charged_bytes(),
+            last_key: page.last.as_ref().and_then(|row| target.key_of_row(row)),
+            items: (!count_only).then_some(page.items),
+            consumed,
+        }
+    }
+
+    pub(super) fn write_json(&self, memory: &Reservation, out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut writer = ItemWriter::new(memory);
+        writer.reserve(self.items.iter().flatten(), out);
+        output::object(out, |o| {
+            o.number("Count", self.count);
+            o.number("ScannedCount", self.scanned);
+            if let Some(items) = &self.items {
+                o.array("Items", items, |encoded, out| writer.item(encoded, out));
+            }
+            if let Some(key) = &self.last_key {
+                o.value("LastEvaluatedKey", |out| write_item(key, out));
+            }
+            capacity::write(o, self.consumed.as_ref());
+        });
+        writer.finish()
+    }
 }

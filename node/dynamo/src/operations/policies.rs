@@ -116,11 +116,7 @@ impl<'a> Resource<'a> {
     }
 }
 
-pub async fn put(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn put(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("PutResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     let sent = request.policy.as_deref().unwrap_or_default();
@@ -166,11 +162,7 @@ pub async fn put(
     Ok(())
 }
 
-pub async fn get(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn get(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("GetResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     let found = resource.find(context, &request.resource_arn).await?;
@@ -183,11 +175,7 @@ pub async fn get(
     Ok(())
 }
 
-pub async fn delete(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn delete(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(of_generated("DeleteResourcePolicy")?, body)?;
     let resource = Resource::of(&request.resource_arn, context.region)?;
     context.catch_up().await?;

@@ -1,55 +1,20 @@
 //! `Query`: reads the items of one partition key in sort key order.
 
+use async_trait::async_trait;
 use kv_api::Expression;
 use kv_model::expression::{Condition, KeyClauses, Limits};
 use kv_model::value::Item;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
+use super::pages::{self, PAGE_BYTES, PageOutput, PageRequest, check_select};
 use super::target::{Target, start_key_out_of_range};
-use super::{Context, consistency, read};
+use super::{Context, Execute, consistency, read};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
-use crate::input::{Bool, Int, Names, QUERY, Text, Values};
+use crate::input::{Attributes, Bool, QUERY, Structure};
 use crate::legacy;
+use crate::requests::Query;
 use crate::values::{self, Layer};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    #[serde(borrow)]
-    index_name: Option<Text<'a>>,
-    #[serde(borrow)]
-    select: Option<Text<'a>>,
-    limit: Option<Int>,
-    consistent_read: Option<Bool>,
-    scan_index_forward: Option<Bool>,
-    #[serde(borrow)]
-    exclusive_start_key: Option<&'a RawValue>,
-    #[serde(borrow)]
-    key_condition_expression: Option<Text<'a>>,
-    #[serde(borrow)]
-    filter_expression: Option<Text<'a>>,
-    #[serde(borrow)]
-    projection_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    expression_attribute_values: Option<Values<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    attributes_to_get: Option<Vec<Text<'a>>>,
-    #[serde(borrow)]
-    query_filter: Option<&'a RawValue>,
-    #[serde(borrow)]
-    conditional_operator: Option<Text<'a>>,
-    #[serde(borrow)]
-    key_conditions: Option<&'a RawValue>,
-}
 
 /// The parsed expressions and start key of a request.
 struct Parsed {
@@ -59,40 +24,30 @@ struct Parsed {
     start_key: Option<Item>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let done = execute(context, body, false, PAGE_BYTES, out).await;
-    done.map(drop)
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let page = query(context, read(&QUERY, body)?, PAGE_BYTES).await?;
+    page.write_json(context.memory, out)
 }
 
-/// The amount of data that a query scanned, before filtering.
-pub(super) struct Scanned {
-    pub items: u64,
-    pub bytes: u64,
+#[async_trait]
+impl Execute for Query<'_> {
+    type Output = PageOutput;
+    const INPUT: &'static Structure = &QUERY;
+
+    async fn execute(self, context: &Context<'_>) -> Result<PageOutput, Error> {
+        query(context, self, PAGE_BYTES).await
+    }
 }
 
-/// Like [`run`], for PartiQL. The filter may use key attributes, and its conditions on the sort key
-/// narrow the scanned range. Scans at most `max_bytes`.
-pub(super) async fn run_filtering_keys(
+/// Runs a query that scans at most `max_bytes`.
+pub(super) async fn query(
     context: &Context<'_>,
-    body: &[u8],
+    mut request: Query<'_>,
     max_bytes: u64,
-    out: &mut Vec<u8>,
-) -> Result<Scanned, Error> {
-    execute(context, body, true, max_bytes, out).await
-}
-
-async fn execute(
-    context: &Context<'_>,
-    body: &[u8],
-    filters_keys: bool,
-    max_bytes: u64,
-    out: &mut Vec<u8>,
-) -> Result<Scanned, Error> {
-    let mut request: Request<'_> = read(&QUERY, body)?;
+) -> Result<PageOutput, Error> {
+    // In PartiQL, the filter may use key attributes, and its conditions on the sort key narrow the
+    // scanned range.
+    let filters_keys = context.operation.is_partiql();
     check(&request)?;
     let parsed = parse(&mut request, context.operation.limits())?;
     let count_only = check_select(
@@ -178,23 +133,17 @@ async fn execute(
     }
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    pages::write_response(
-        context.memory,
-        &page,
+    Ok(PageOutput::new(
+        page,
         target,
         name,
         count_only,
         (report, consistency),
-        out,
-    )?;
-    Ok(Scanned {
-        items: page.scanned,
-        bytes: page.charged_bytes(),
-    })
+    ))
 }
 
 /// Validates the combination of parameters.
-fn check(request: &Request<'_>) -> Result<(), Error> {
+fn check(request: &Query<'_>) -> Result<(), Error> {
     let keyed = request.key_condition_expression.is_some();
     let legacy = [
         ("AttributesToGet", request.attributes_to_get.is_some()),
@@ -253,9 +202,12 @@ fn omits_start_key_prefix(message: &str) -> bool {
 }
 
 /// Parses an `ExclusiveStartKey`.
-pub(super) fn start_key(text: Option<&RawValue>, layer: Layer) -> Result<Option<Item>, Error> {
-    let Some(text) = text else { return Ok(None) };
-    match values::parse_item(text, layer) {
+pub(super) fn start_key(
+    sent: Option<&mut Attributes<'_>>,
+    layer: Layer,
+) -> Result<Option<Item>, Error> {
+    let Some(sent) = sent else { return Ok(None) };
+    match values::take_item(Some(sent), layer) {
         Ok(key) => Ok(Some(key)),
         Err(Error::Validation(message)) if omits_start_key_prefix(&message) => {
             Err(Error::Validation(message))
@@ -267,7 +219,7 @@ pub(super) fn start_key(text: Option<&RawValue>, layer: Layer) -> Result<Option<
     }
 }
 
-fn parse(request: &mut Request<'_>, limits: Limits) -> Result<Parsed, Error> {
+fn parse(request: &mut Query<'_>, limits: Limits) -> Result<Parsed, Error> {
     let from_attributes = request
         .attributes_to_get
         .as_deref()
@@ -278,7 +230,7 @@ fn parse(request: &mut Request<'_>, limits: Limits) -> Result<Parsed, Error> {
         request.conditional_operator.as_deref(),
         Layer::Current,
     )?;
-    let start_key = start_key(request.exclusive_start_key, Layer::Current)?;
+    let start_key = start_key(request.exclusive_start_key.as_mut(), Layer::Current)?;
     let legacy_clauses = request
         .key_conditions
         .map(|text| legacy::key_conditions(text, request.index_name.is_some()))

@@ -44,11 +44,7 @@ struct Recovery {
 }
 
 /// `UpdateContinuousBackups`, with a body that has been validated. Only disabling succeeds.
-pub async fn update(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Update<'_> =
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     let recovery = &request.point_in_time_recovery_specification;
@@ -131,11 +127,7 @@ impl Restore<'_> {
         }
     }
 
-    async fn source_of_arn(
-        &self,
-        context: &Context<'_>,
-        text: &str,
-    ) -> Result<Arc<Table>, Error> {
+    async fn source_of_arn(&self, context: &Context<'_>, text: &str) -> Result<Arc<Table>, Error> {
         if !text.starts_with("arn:") {
             return Err(Error::invalid(format_args!(
                 "ARNs must start with 'arn:': {text}"
@@ -173,10 +165,7 @@ pub async fn restore(context: &Context<'_>, body: &[u8]) -> Result<Error, Error>
 }
 
 /// Looks up a table. A missing table is a `TableNotFoundException`, as in the newer operations.
-pub async fn find_table(
-    context: &Context<'_>,
-    name: &str,
-) -> Result<Arc<Table>, Error> {
+pub async fn find_table(context: &Context<'_>, name: &str) -> Result<Arc<Table>, Error> {
     context.table(name).await.map_err(|error| match error {
         Error::ResourceNotFound(_) => Error::Named(
             "TableNotFoundException",

@@ -3,53 +3,21 @@
 //! Segments are equal ranges of placement tokens. They cover the table without overlap and are
 //! unaffected by partition splits.
 
+use async_trait::async_trait;
 use kv_model::encoding::key::Range;
 use kv_model::expression::{self, Kind, Reason};
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::pages::{self, PAGE_BYTES, PageRequest, check_select};
+use super::pages::{self, PAGE_BYTES, PageOutput, PageRequest, check_select};
 use super::query::start_key;
 use super::target::Target;
-use super::{Context, consistency, read};
+use super::{Context, Execute, consistency, read};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_condition_keys, check_parameters};
-use crate::input::{Bool, Int, Names, SCAN, Text, Values};
+use crate::input::{Int, SCAN, Structure};
 use crate::legacy;
+use crate::requests::Scan;
 use crate::values::Layer;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    #[serde(borrow)]
-    index_name: Option<Text<'a>>,
-    #[serde(borrow)]
-    select: Option<Text<'a>>,
-    limit: Option<Int>,
-    consistent_read: Option<Bool>,
-    segment: Option<Int>,
-    total_segments: Option<Int>,
-    #[serde(borrow)]
-    exclusive_start_key: Option<&'a RawValue>,
-    #[serde(borrow)]
-    filter_expression: Option<Text<'a>>,
-    #[serde(borrow)]
-    projection_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    expression_attribute_values: Option<Values<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    attributes_to_get: Option<Vec<Text<'a>>>,
-    #[serde(borrow)]
-    scan_filter: Option<&'a RawValue>,
-    #[serde(borrow)]
-    conditional_operator: Option<Text<'a>>,
-}
 
 /// One of `total` equal parts of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,12 +26,22 @@ struct Segment {
     total: u32,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let mut request: Request<'_> = read(&SCAN, body)?;
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let page = scan(context, read(&SCAN, body)?).await?;
+    page.write_json(context.memory, out)
+}
+
+#[async_trait]
+impl Execute for Scan<'_> {
+    type Output = PageOutput;
+    const INPUT: &'static Structure = &SCAN;
+
+    async fn execute(self, context: &Context<'_>) -> Result<PageOutput, Error> {
+        scan(context, self).await
+    }
+}
+
+async fn scan(context: &Context<'_>, mut request: Scan<'_>) -> Result<PageOutput, Error> {
     let legacy_parameters = [
         ("AttributesToGet", request.attributes_to_get.is_some()),
         ("ScanFilter", request.scan_filter.is_some()),
@@ -91,7 +69,7 @@ pub async fn run(
     let from_attributes = from_attributes.transpose()?;
     let operator = request.conditional_operator.as_deref();
     let legacy_filter = legacy::filter(request.scan_filter, operator, Layer::Older)?;
-    let start_key = start_key(request.exclusive_start_key, Layer::Older)?;
+    let start_key = start_key(request.exclusive_start_key.as_mut(), Layer::Older)?;
     let segment = Segment::of(request.segment, request.total_segments)?;
     let mut expressions = Expressions::new(
         request.expression_attribute_names.take(),
@@ -175,15 +153,13 @@ pub async fn run(
     let page = pages::read_page(context, target, page_request).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let name = &request.table_name;
-    pages::write_response(
-        context.memory,
-        &page,
+    Ok(PageOutput::new(
+        page,
         target,
         name,
         count_only,
         (report, consistency),
-        out,
-    )
+    ))
 }
 
 /// Appends the size to the error for an oversized filter. DynamoDB does this only for `Scan`.

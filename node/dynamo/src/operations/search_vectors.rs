@@ -15,8 +15,8 @@ use std::collections::BinaryHeap;
 use std::fmt;
 
 use bytes::Bytes;
-use kv_api::{Consistency, Expression, Page};
 use kv_api::tables::{Index, Table, TableStatus};
+use kv_api::{Consistency, Expression, Page};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{Part, Range, partition_key, partition_rows, token, token_rows};
 use kv_model::expression::{Comparator, Condition, Expr, Limits, Operand};
@@ -106,11 +106,7 @@ struct Search {
     selection: Option<Selection>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let mut request = read(of_generated(context.operation.name())?, body)?;
     let search = parse(&mut request)?;
     let index_name = &*request.index_name;
@@ -502,7 +498,7 @@ fn write_response(
     output::object(out, |o| {
         o.array("SearchResults", &results, |(item, score), out| {
             output::object(out, |o| {
-                o.value("Item", |out| items.item(item, None, out));
+                o.value("Item", |out| items.item(item, out));
                 o.float("Score", f64::from(*score));
             });
         });

@@ -6,8 +6,10 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use kv_api::Consistency;
-use kv_model::json::write_value;
+use kv_model::encoding::item;
+use kv_model::json::{write_item, write_value};
 use kv_model::value::{AttributeValue, ITEM_SIZE_MAX, Item};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -16,17 +18,19 @@ use tokio::task::JoinSet;
 
 use super::pages::PAGE_BYTES;
 use super::target::Target;
-use super::{Context, delete_item, get_item, put_item, query, read, scan, update_item};
-use crate::capacity::{self, Report};
+use super::{Context, get_item, query, read};
+use crate::capacity::{self, Consumed, Report};
 use crate::error::{Error, write_message};
-use crate::input::{BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, Text};
+use crate::input::{
+    BATCH_EXECUTE_STATEMENT, Bool, EXECUTE_STATEMENT, Int, QUERY, Text, check_typed,
+};
 use crate::keys::encode_key;
 use crate::memory::ItemWriter;
 use crate::output;
 use crate::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
 use crate::partiql::{self, Path, Select, Statement, Step, limits};
+use crate::requests::{DeleteItem, GetItem, PutItem, UpdateItem, WriteAction};
 use crate::values::{self, Layer};
-use kv_frontend::Reservation;
 
 /// A `SELECT` over a list of partition keys ends its page between two keys once it has this many
 /// items (DynamoDB's reference for PartiQL's `IN`).
@@ -58,22 +62,6 @@ struct BatchRequest<'a> {
     statements: Vec<Request<'a>>,
     #[serde(borrow)]
     return_consumed_capacity: Option<Text<'a>>,
-}
-
-/// The members of an inner operation's response that are passed on.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct InnerResponse<'a> {
-    #[serde(borrow, default)]
-    items: Vec<&'a RawValue>,
-    #[serde(borrow)]
-    item: Option<&'a RawValue>,
-    #[serde(borrow)]
-    attributes: Option<&'a RawValue>,
-    #[serde(borrow)]
-    last_evaluated_key: Option<&'a RawValue>,
-    #[serde(borrow)]
-    consumed_capacity: Option<&'a RawValue>,
 }
 
 /// The content of a `NextToken`: the point at which a `SELECT` resumes.
@@ -137,28 +125,19 @@ impl Request<'_> {
     }
 }
 
-pub async fn execute(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn execute(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&EXECUTE_STATEMENT, body)?;
     let statement = request.parse()?;
     if let Statement::Select(select) = &statement {
         return execute_select(context, &request, select, out).await;
     }
     let options = request.options();
-    let body = planned_write(context, &statement, &options).await?;
-    let mut inner = Vec::new();
-    write(context, &statement, &body, &options, &mut inner).await?;
-    let response = parse_response(&inner)?;
+    let action = planned_write(context, &statement, &options).await?;
+    let (attributes, consumed) = write(context, &statement, action, &options).await;
+    let attributes = attributes?;
     output::object(out, |o| {
-        o.array("Items", response.attributes, |attributes, out| {
-            raw(attributes, out);
-        });
-        if let Some(capacity) = response.consumed_capacity {
-            o.value("ConsumedCapacity", |out| raw(capacity, out));
-        }
+        o.array("Items", attributes.as_deref(), output::item);
+        capacity::write(o, consumed.as_ref());
     });
     Ok(())
 }
@@ -177,11 +156,7 @@ pub(super) async fn keys(
 }
 
 /// Returns the key attributes of the table or index that a `SELECT` reads.
-async fn keys_of(
-    context: &Context<'_>,
-    select: &Select,
-    consistent: bool,
-) -> Result<Keys, Error> {
+async fn keys_of(context: &Context<'_>, select: &Select, consistent: bool) -> Result<Keys, Error> {
     let consistency = match consistent {
         true => Consistency::Strong,
         false => Consistency::Eventual,
@@ -235,48 +210,38 @@ async fn execute_select(
     // The remaining item and byte limits, shared by all queries of the statement.
     let (mut limit, mut bytes) = (request.options().limit, PAGE_BYTES);
     let mut items = Vec::new();
-    let mut capacity = Capacity::default();
+    let mut consumed = Vec::new();
     let values = match plan::read_plan(select, &keys)? {
         ReadPlan::Scan => None,
         ReadPlan::Queries(values) => Some(values),
     };
     let count = values.as_ref().map_or(1, Vec::len);
-    let mut last_key = None;
     while token.query < count {
         let key = token.key.take();
         let options = RequestOptions {
-            start: key.as_deref().map(RawValue::get),
+            start: key.as_deref(),
             limit,
             ..request.options()
         };
-        let mut inner = Vec::new();
-        match &values {
-            None => {
-                let body = plan::scan(select, &options);
-                let done = scan::run(context, body.as_bytes(), &mut inner).await;
-                done.map_err(strip_expression_names)?;
-            }
+        let page = match &values {
+            None => context.call_planned(plan::scan(select, &options)).await,
             Some(values) => {
-                let body = plan::query(select, &keys, values[token.query].as_deref(), &options);
-                let body = body.as_bytes();
-                let done = query::run_filtering_keys(context, body, bytes, &mut inner).await;
-                let scanned = done.map_err(strip_expression_names)?;
-                limit = limit.map(|limit| limit.saturating_sub_unsigned(scanned.items));
-                bytes = bytes.saturating_sub(scanned.bytes);
+                let planned = plan::query(select, &keys, values[token.query].as_deref(), &options);
+                check_typed(&QUERY, &planned)?;
+                query::query(context, planned, bytes).await
             }
+        };
+        let page = page.map_err(strip_expression_names)?;
+        limit = limit.map(|limit| limit.saturating_sub_unsigned(page.scanned));
+        bytes = bytes.saturating_sub(page.scanned_bytes);
+        items.extend(page.items.into_iter().flatten());
+        if let Some(more) = page.consumed {
+            more.add_to(&mut consumed);
         }
-        let page = parse_response(&inner)?;
-        for item in &page.items {
+        if let Some(key) = page.last_key {
             let mut json = Vec::new();
-            projected(context.memory, select.paths.as_deref(), item, &mut json)?;
-            // This copy, and the one in the response.
-            context.memory.try_grow(2 * json.len())?;
-            items.push(json);
-        }
-        capacity.add(page.consumed_capacity)?;
-        if let Some(key) = page.last_evaluated_key {
-            token.key = Some(key.to_owned());
-            last_key = Some(key.to_owned());
+            write_item(&key, &mut json);
+            token.key = Some(serde_json::from_slice(&json).map_err(internal)?);
             break;
         }
         token.query += 1;
@@ -290,66 +255,31 @@ async fn execute_select(
         token.hash = request.hash()?;
         next = Some(STANDARD.encode(serde_json::to_vec(&token).map_err(internal)?));
     }
+    let mut writer = ItemWriter::new(context.memory);
+    writer.reserve(&items, out);
     output::object(out, |o| {
         o.array("Items", &items, |item, out| {
-            out.extend_from_slice(item);
+            write_projected(&mut writer, select.paths.as_deref(), item, out);
         });
         if let Some(token) = &next {
             o.string("NextToken", token);
         }
-        if let Some(key) = &last_key {
-            o.value("LastEvaluatedKey", |out| raw(key, out));
-        }
-        if let Some(capacity) = &capacity.0 {
-            o.value("ConsumedCapacity", |out| {
-                out.extend_from_slice(capacity.to_string().as_bytes());
+        if let (Some(_), Some(key)) = (&next, &token.key) {
+            o.value("LastEvaluatedKey", |out| {
+                out.extend_from_slice(key.get().as_bytes())
             });
         }
+        capacity::write(o, consumed.first());
     });
-    Ok(())
+    writer.finish()
 }
 
-/// The total consumed capacity of several inner operations.
-#[derive(Default)]
-struct Capacity(Option<serde_json::Value>);
-
-impl Capacity {
-    fn add(&mut self, more: Option<&RawValue>) -> Result<(), Error> {
-        let Some(more) = more else { return Ok(()) };
-        let more: serde_json::Value = serde_json::from_str(more.get()).map_err(internal)?;
-        match &mut self.0 {
-            None => self.0 = Some(more),
-            Some(sum) => add_numbers(sum, &more),
-        }
-        Ok(())
-    }
-}
-
-fn add_numbers(sum: &mut serde_json::Value, more: &serde_json::Value) {
-    use serde_json::Value;
-    match (sum, more) {
-        (Value::Object(sum), Value::Object(more)) => {
-            for (name, value) in more {
-                match sum.get_mut(name) {
-                    Some(existing) => add_numbers(existing, value),
-                    None => drop(sum.insert(name.clone(), value.clone())),
-                }
-            }
-        }
-        (sum @ Value::Number(_), Value::Number(more)) => {
-            let total = sum.as_f64().unwrap_or(0.0) + more.as_f64().unwrap_or(0.0);
-            *sum = Value::from(total);
-        }
-        _ => {}
-    }
-}
-
-/// Plans a write statement and returns the body of the equivalent request.
-async fn planned_write(
+/// Plans a write statement.
+async fn planned_write<'w>(
     context: &Context<'_>,
     statement: &Statement,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'w>,
+) -> Result<WriteAction<'w>, Error> {
     let keys = keys(
         context,
         statement.table(),
@@ -376,95 +306,137 @@ async fn planned_write(
             table,
             changes,
             condition,
-            returning,
-        } => plan::update(table, changes, condition, *returning, &keys, &inner_options),
+            ..
+        } => plan::update(table, changes, condition, &keys, &inner_options),
         Statement::Delete {
-            table,
-            condition,
-            returning,
-        } => plan::delete(table, condition, *returning, &keys, &inner_options),
+            table, condition, ..
+        } => plan::delete(table, condition, &keys, &inner_options),
     }
 }
 
-/// Runs the planned body of a write statement. If its condition fails, the consumed capacity is
-/// still written to `out`.
+/// Runs a planned write. Returns the attributes that the statement asks for, and the consumed
+/// capacity, which a failed condition has too.
 async fn write(
     context: &Context<'_>,
     statement: &Statement,
-    body: &str,
+    action: WriteAction<'_>,
     options: &RequestOptions<'_>,
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let body = body.as_bytes();
+) -> (Result<Option<Bytes>, Error>, Option<Consumed>) {
+    let WriteAction {
+        table_name,
+        key,
+        item,
+        update_expression,
+        condition_expression,
+        expression_attribute_names,
+        expression_attribute_values,
+        return_values_on_condition_check_failure,
+    } = action;
+    let return_consumed_capacity = options.capacity.map(Text::from);
     let done = match statement {
         Statement::Select(_) => Err(Error::Internal("unexpected read in a write request".into())),
-        Statement::Insert { .. } => put_item::run_for_statement(context, body, out).await,
-        Statement::Update { .. } => update_item::run_for_statement(context, body, out).await,
-        Statement::Delete { .. } => delete_item::run_for_statement(context, body, out).await,
+        Statement::Insert { .. } => {
+            let put = PutItem {
+                table_name,
+                item,
+                condition_expression,
+                expression_attribute_names,
+                expression_attribute_values,
+                return_values_on_condition_check_failure,
+                return_consumed_capacity,
+                ..PutItem::default()
+            };
+            context.call_planned(put).await
+        }
+        Statement::Update { returning, .. } => {
+            let update = UpdateItem {
+                table_name,
+                key,
+                update_expression,
+                return_values: returning.map(Text::from),
+                condition_expression,
+                expression_attribute_names,
+                expression_attribute_values,
+                return_values_on_condition_check_failure,
+                return_consumed_capacity,
+                ..UpdateItem::default()
+            };
+            context.call_planned(update).await
+        }
+        Statement::Delete { returning, .. } => {
+            let delete = DeleteItem {
+                table_name,
+                key,
+                return_values: returning.map(Text::from),
+                condition_expression,
+                expression_attribute_names,
+                expression_attribute_values,
+                return_values_on_condition_check_failure,
+                return_consumed_capacity,
+                ..DeleteItem::default()
+            };
+            context.call_planned(delete).await
+        }
     };
-    let Err(Error::ConditionalCheckFailed { item }) = done else {
-        return done.map_err(strip_expression_names);
+    let item = match done {
+        Ok(written) => return (Ok(written.attributes), written.consumed),
+        Err(Error::ConditionalCheckFailed { item }) => item,
+        Err(error) => return (Err(strip_expression_names(error)), None),
     };
     let size = item.as_deref().map_or(0, get_item::size);
     let units = capacity::write_units(size, size);
-    output::object(out, |o| {
-        capacity::report(o, Report::parse(options.capacity), statement.table(), units);
-    });
-    match (statement, item) {
+    let result = match (statement, item) {
         (Statement::Insert { .. }, _) => Err(Error::Named(
             "DuplicateItemException",
             "Duplicate primary key exists in table".into(),
         )),
         // Deleting an item that does not exist succeeds regardless of the condition.
-        (Statement::Delete { .. }, None) => Ok(()),
+        (Statement::Delete { .. }, None) => Ok(None),
         (_, item) => Err(Error::ConditionalCheckFailed {
             item: item.filter(|_| options.on_failure == Some("ALL_OLD")),
         }),
-    }
+    };
+    let report = Report::parse(options.capacity);
+    (result, Consumed::new(report, statement.table(), units))
 }
 
-fn raw(json: &RawValue, out: &mut Vec<u8>) {
-    out.extend_from_slice(json.get().as_bytes());
-}
-
-fn internal(error: serde_json::Error) -> Error {
+fn internal(error: impl std::error::Error) -> Error {
     Error::Internal(error.to_string())
 }
 
-fn parse_response(inner: &[u8]) -> Result<InnerResponse<'_>, Error> {
-    if inner.is_empty() {
-        return Ok(InnerResponse::default());
-    }
-    serde_json::from_slice(inner).map_err(internal)
-}
-
-/// Applies the projection of a `SELECT`. Nested values become top-level attributes.
-fn projected(
-    memory: &Reservation,
+/// Writes an encoded item with the projection of a `SELECT`. Nested values become top-level
+/// attributes.
+fn write_projected(
+    writer: &mut ItemWriter<'_>,
     paths: Option<&[Path]>,
-    item: &RawValue,
+    encoded: &[u8],
     out: &mut Vec<u8>,
-) -> Result<(), Error> {
+) {
     let is_whole = |path: &Path| path.0.len() == 1;
     let Some(paths) = paths.filter(|paths| !paths.iter().all(is_whole)) else {
-        raw(item, out);
-        return Ok(());
+        return writer.item(encoded, out);
     };
-    let item = values::parse_item(item, Layer::Older)?;
+    let item = match item::decode(encoded) {
+        Ok(item) => item,
+        Err(error) => return writer.write(0, out, |_| Err(internal(error))),
+    };
     let shown: BTreeMap<_, _> = paths.iter().filter_map(|path| pick(&item, path)).collect();
-    // Paths may overlap, so the result can be many times as large as the item.
-    let mut writer = ItemWriter::new(memory);
-    output::object(out, |o| {
-        for (name, value) in &shown {
-            o.value_escaped(name, |out| {
-                writer.write(0, out, |out| {
-                    write_value(value, out);
-                    Ok(())
-                });
-            });
-        }
+    // Paths may overlap, so the result can be many times as large as the item. Each member is
+    // therefore charged separately.
+    writer.write(0, out, |out| {
+        out.push(b'{');
+        Ok(())
     });
-    writer.finish()
+    for (at, (name, value)) in shown.iter().enumerate() {
+        writer.write(name.len(), out, |out| {
+            out.extend((at > 0).then_some(b','));
+            output::string(name, out);
+            out.push(b':');
+            write_value(value, out);
+            Ok(())
+        });
+    }
+    out.push(b'}');
 }
 
 fn pick<'i>(item: &'i Item, path: &Path) -> Option<(String, &'i AttributeValue)> {
@@ -481,11 +453,7 @@ fn pick<'i>(item: &'i Item, path: &Path) -> Option<(String, &'i AttributeValue)>
     Some((path.shown(), value))
 }
 
-pub async fn batch(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: BatchRequest<'_> = read(&BATCH_EXECUTE_STATEMENT, body)?;
     let statements: Vec<Result<Statement, Error>> =
         request.statements.iter().map(Request::parse).collect();
@@ -552,32 +520,22 @@ pub async fn batch(
         let (index, done) = joined.map_err(|error| Error::Internal(error.to_string()))?;
         outcomes[index] = Some(done);
     }
-    let mut capacities: Vec<(&str, Capacity)> = Vec::new();
-    for (table, outcome) in tables.iter().zip(&outcomes) {
+    let mut consumed = Vec::new();
+    for outcome in outcomes.iter_mut().flatten() {
         let used = match outcome {
-            Some(Ok(done)) => done.capacity.as_deref(),
-            Some(Err(failure)) => failure.capacity.as_deref(),
-            None => None,
+            Ok(done) => done.consumed.take(),
+            Err(failure) => failure.consumed.take(),
         };
-        let Some(used) = used else { continue };
-        let at = capacities.iter().position(|(name, _)| name == table);
-        let at = at.unwrap_or_else(|| {
-            capacities.push((table, Capacity::default()));
-            capacities.len() - 1
-        });
-        capacities[at].1.add(Some(used))?;
+        if let Some(used) = used {
+            used.add_to(&mut consumed);
+        }
     }
     output::object(out, |o| {
         let all = tables.iter().zip(outcomes.iter().flatten());
         o.array("Responses", all, |(table, outcome), out| {
             write_response(table, outcome, out);
         });
-        if !capacities.is_empty() {
-            let all = capacities.iter().filter_map(|(_, sum)| sum.0.as_ref());
-            o.array("ConsumedCapacity", all, |sum, out| {
-                out.extend_from_slice(sum.to_string().as_bytes());
-            });
-        }
+        capacity::write_all(o, &consumed);
     });
     Ok(())
 }
@@ -598,8 +556,6 @@ async fn check_distinct(
             range: schema.range.iter().map(|key| key.name.clone()).collect(),
         };
         let key = plan::key(statement, &keys);
-        let key = key.and_then(|json| serde_json::from_str::<Box<RawValue>>(&json).ok());
-        let key = key.and_then(|json| values::parse_item(&json, Layer::Older).ok());
         let row = key.and_then(|key| encode_key(&table, &key).ok());
         if row.is_some_and(|keyed| !rows.insert(keyed.row)) {
             return Err(Error::validation(
@@ -613,8 +569,8 @@ async fn check_distinct(
 /// The result of a successful statement in a batch.
 struct Success {
     /// The returned item, as JSON.
-    item: Option<String>,
-    capacity: Option<Box<RawValue>>,
+    item: Option<Vec<u8>>,
+    consumed: Option<Consumed>,
 }
 
 /// The error of a failed statement in a batch.
@@ -623,7 +579,7 @@ struct Failure {
     /// Whether the statement itself is invalid. If so, its response has no table name.
     is_invalid_statement: bool,
     /// The capacity that the failed statement consumed.
-    capacity: Option<Box<RawValue>>,
+    consumed: Option<Consumed>,
 }
 
 impl Failure {
@@ -632,7 +588,7 @@ impl Failure {
         Failure {
             is_invalid_statement: matches!(error, Error::Validation(_)),
             error,
-            capacity: None,
+            consumed: None,
         }
     }
 }
@@ -642,7 +598,7 @@ impl From<Error> for Failure {
         Failure {
             error,
             is_invalid_statement: false,
-            capacity: None,
+            consumed: None,
         }
     }
 }
@@ -652,43 +608,50 @@ async fn batch_one(
     statement: Statement,
     options: &RequestOptions<'_>,
 ) -> Result<Success, Failure> {
-    let mut inner = Vec::new();
-    match statement {
+    let mut json = Vec::new();
+    let consumed = match &statement {
         Statement::Select(select) => {
-            let body = planned_get(context, &select, options).await;
-            let body = body.map_err(Failure::from_planning)?;
-            let done = get_item::run(context, body.as_bytes(), &mut inner).await;
-            done.map_err(strip_expression_names)?;
+            let get = planned_get(context, select, options).await;
+            let got = context
+                .call_planned(get.map_err(Failure::from_planning)?)
+                .await;
+            let got = got.map_err(strip_expression_names)?;
+            if let Some(item) = &got.item {
+                let mut writer = ItemWriter::new(context.memory);
+                writer.item(item, &mut json);
+                writer.finish()?;
+            }
+            got.consumed
         }
         statement => {
-            let body = planned_write(context, &statement, options).await;
-            let body = body.map_err(Failure::from_planning)?;
-            if let Err(error) = write(context, &statement, &body, options, &mut inner).await {
-                let capacity = parse_response(&inner)?
-                    .consumed_capacity
-                    .map(ToOwned::to_owned);
-                return Err(Failure {
-                    capacity,
-                    ..error.into()
-                });
+            let action = planned_write(context, statement, options).await;
+            let action = action.map_err(Failure::from_planning)?;
+            let (attributes, consumed) = write(context, statement, action, options).await;
+            match attributes {
+                Ok(Some(attributes)) => output::item(&attributes, &mut json),
+                Ok(None) => {}
+                Err(error) => {
+                    return Err(Failure {
+                        consumed,
+                        ..error.into()
+                    });
+                }
             }
+            consumed
         }
-    }
-    let response = parse_response(&inner)?;
-    let item = response.item.or(response.attributes);
+    };
     // The item's copy here and the one in the response. A write has happened by now.
-    let reserved = context
-        .memory
-        .try_grow(2 * item.map_or(0, |item| item.get().len()));
-    reserved.map_err(|error| match response.item {
-        Some(_) => Error::from(error),
-        None => Error::Internal(format!(
+    json.shrink_to_fit();
+    let reserved = context.memory.try_grow(2 * json.len());
+    reserved.map_err(|error| match statement.is_read() {
+        true => Error::from(error),
+        false => Error::Internal(format!(
             "The statement was executed, but its item cannot be returned: {error}"
         )),
     })?;
     Ok(Success {
-        item: item.map(|item| item.get().to_owned()),
-        capacity: response.consumed_capacity.map(ToOwned::to_owned),
+        item: (!json.is_empty()).then_some(json),
+        consumed,
     })
 }
 
@@ -698,7 +661,7 @@ fn write_response(table: &str, outcome: &Result<Success, Failure>, out: &mut Vec
         match outcome {
             Ok(done) => {
                 if let Some(item) = &done.item {
-                    o.value("Item", |out| out.extend_from_slice(item.as_bytes()));
+                    o.value("Item", |out| out.extend_from_slice(item));
                 }
             }
             Err(Failure { error, .. }) => o.object("Error", |o| {
@@ -718,12 +681,12 @@ fn write_response(table: &str, outcome: &Result<Success, Failure>, out: &mut Vec
     });
 }
 
-/// Plans a `SELECT` in a batch and returns the body of the equivalent `GetItem`.
-async fn planned_get(
+/// Plans a `SELECT` in a batch.
+async fn planned_get<'w>(
     context: &Context<'_>,
     select: &Select,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'w>,
+) -> Result<GetItem<'w>, Error> {
     let keys = keys_of(context, select, options.consistent).await?;
     plan::get(select, &keys, options).ok_or_else(|| {
         Error::validation(

@@ -154,11 +154,7 @@ pub async fn untag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     apply(context, &table, change).await
 }
 
-pub async fn list(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&RESOURCE_ARN, body)?;
     let arn = &*request.resource_arn;
     check_arn(arn, context.region)?;

@@ -8,13 +8,12 @@ use kv_model::encoding::key::{
 };
 use kv_model::expression::{Condition, KeyClauses, RangeCondition};
 use kv_model::index::{Place, Projection};
-use kv_model::json::write_value;
 use kv_model::schema::{self, HASH_KEY_LEN_MAX, KeyAttribute, RANGE_KEY_LEN_MAX};
 use kv_model::value::{AttributeValue, Item};
 
 use crate::error::Error;
 use crate::expressions::Selection;
-use crate::{keys, output};
+use crate::keys;
 
 /// A table, or one of its indexes.
 #[derive(Clone, Copy, Debug)]
@@ -434,19 +433,12 @@ impl<'t> Target<'t> {
         Ok(())
     }
 
-    /// Returns the key of a row as JSON, or `None` if the row key cannot be decoded.
-    pub fn write_key(&self, row: &[u8]) -> Option<Vec<u8>> {
-        let Some(index) = self.index else {
-            return keys::write_key(&self.table.schema, row);
-        };
-        let key = index.schema.key_of_row(&self.table.schema, row).ok()?;
-        let mut out = Vec::with_capacity(96);
-        output::object(&mut out, |o| {
-            for (name, value) in &key {
-                o.value_escaped(name, |out| write_value(value, out));
-            }
-        });
-        Some(out)
+    /// Returns the key of a row, or `None` if the row key cannot be decoded.
+    pub fn key_of_row(&self, row: &[u8]) -> Option<Item> {
+        match self.index {
+            Some(index) => index.schema.key_of_row(&self.table.schema, row).ok(),
+            None => keys::key_of_row(&self.table.schema, row),
+        }
     }
 }
 

@@ -26,11 +26,7 @@ struct Specification<'a> {
     attribute_name: Text<'a>,
 }
 
-pub async fn update(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Update<'_> = read(&UPDATE_TIME_TO_LIVE, body)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
@@ -82,11 +78,7 @@ pub async fn update(
     Ok(())
 }
 
-pub async fn describe(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     let table = context.table(&request.table_name).await?;
     output::object(out, |o| {

@@ -180,11 +180,7 @@ async fn kinesis_destination_error(
 }
 
 /// Returns the error for a resource of a kind that cannot exist in ringkv.
-fn resource_not_found(
-    operation: Operation,
-    context: &Context<'_>,
-    request: &Request<'_>,
-) -> Error {
+fn resource_not_found(operation: Operation, context: &Context<'_>, request: &Request<'_>) -> Error {
     match operation {
         Operation::DescribeBackup | Operation::DeleteBackup | Operation::RestoreTableFromBackup => {
             backup_not_found(operation, context, request)
@@ -210,11 +206,7 @@ fn resource_not_found(
 
 /// Returns the error for describing, deleting or restoring a backup (ack-api-quirks,
 /// DDB-BACKUP-005, DDB-TABLE-273, -274).
-fn backup_not_found(
-    operation: Operation,
-    context: &Context<'_>,
-    request: &Request<'_>,
-) -> Error {
+fn backup_not_found(operation: Operation, context: &Context<'_>, request: &Request<'_>) -> Error {
     let backup = text(&request.backup_arn);
     let restores = operation == Operation::RestoreTableFromBackup;
     match arns::check_backup(context, backup) {

@@ -1,50 +1,17 @@
 //! `UpdateItem`: changes the attributes of an item, creating it if necessary.
 
-use std::mem;
-
+use async_trait::async_trait;
 use kv_api::{Action, Write};
-use kv_model::json::Checked;
 use kv_model::value::Item;
-use serde::Deserialize;
-use serde_json::value::RawValue;
 
-use super::Context;
-use super::write::{Collection, Surface, counts_indexes, returns, send, write_response};
+use super::write::{Collection, Surface, WriteOutput, counts_indexes, read_write, returns, send};
+use super::{Context, Execute};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
-use crate::input::{Names, Text, UPDATE_ITEM, Values};
-use crate::values;
-use crate::{keys, legacy};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Request<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    key: Checked<Item>,
-    #[serde(borrow)]
-    update_expression: Option<Text<'a>>,
-    #[serde(borrow)]
-    condition_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    expression_attribute_values: Option<Values<'a>>,
-    #[serde(borrow)]
-    return_values: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_values_on_condition_check_failure: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_item_collection_metrics: Option<Text<'a>>,
-    #[serde(borrow)]
-    attribute_updates: Option<&'a RawValue>,
-    #[serde(borrow)]
-    expected: Option<&'a RawValue>,
-    #[serde(borrow)]
-    conditional_operator: Option<Text<'a>>,
-}
+use crate::input::{Structure, UPDATE_ITEM};
+use crate::requests::UpdateItem;
+use crate::{keys, legacy, values};
 
 /// The parts of a request that can be validated without the table.
 struct Parsed {
@@ -53,7 +20,7 @@ struct Parsed {
 }
 
 impl Parsed {
-    fn of(request: &mut Request<'_>, surface: Surface) -> Result<Self, Error> {
+    fn of(request: &mut UpdateItem<'_>, surface: Surface) -> Result<Self, Error> {
         let layer = surface.layer();
         let legacy_parameters = [
             ("AttributeUpdates", request.attribute_updates.is_some()),
@@ -75,7 +42,7 @@ impl Parsed {
             request.expression_attribute_names.is_some(),
             request.expression_attribute_values.is_some(),
         )?;
-        let key = values::take(mem::take(&mut request.key), layer)?;
+        let key = values::take_item(request.key.as_mut(), layer)?;
         let changes = legacy::updates(request.attribute_updates, layer)?;
         let operator = request.conditional_operator.as_deref();
         let expected = legacy::expected(request.expected, operator, layer)?;
@@ -91,23 +58,10 @@ impl Parsed {
     }
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    execute(context, body, Surface::Api, out).await
-}
-
-/// Like [`run`], for PartiQL's `UPDATE`. Only the item's size is limited, not that of the
-/// expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`, October
-/// 2026).
-pub(super) async fn run_for_statement(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    execute(context, body, Surface::Statement, out).await
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let (request, parsed) = read_write(&UPDATE_ITEM, body, Parsed::of)?;
+    apply(context, &request, parsed).await?.write_json(out);
+    Ok(())
 }
 
 /// Parses a body and runs all checks that do not need the table.
@@ -115,20 +69,27 @@ pub(super) async fn run_for_statement(
 /// # Errors
 /// The error to return to the client.
 pub fn check(body: &[u8]) -> Result<(), Error> {
-    parse(body, Surface::Api).map(drop)
+    read_write(&UPDATE_ITEM, body, Parsed::of).map(drop)
 }
 
-fn parse(body: &[u8], surface: Surface) -> Result<(Request<'_>, Parsed), Error> {
-    surface.read(&UPDATE_ITEM, body, Parsed::of)
+#[async_trait]
+impl Execute for UpdateItem<'_> {
+    type Output = WriteOutput;
+    const INPUT: &'static Structure = &UPDATE_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+        let surface = Surface::of(context);
+        let parsed =
+            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+        apply(context, &self, parsed).await
+    }
 }
 
-async fn execute(
+async fn apply(
     context: &Context<'_>,
-    body: &[u8],
-    surface: Surface,
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let (request, Parsed { key, expressions }) = parse(body, surface)?;
+    request: &UpdateItem<'_>,
+    Parsed { key, expressions }: Parsed,
+) -> Result<WriteOutput, Error> {
     let table = context
         .active_table(&request.table_name, "UpdateItem")
         .await?;
@@ -150,8 +111,11 @@ async fn execute(
             == Some("ALL_OLD"),
         action: Some(Action::Update(expressions.update.unwrap_or_default())),
         return_index_capacity: counts_indexes(&table, report),
-        // With `AttributeUpdates`, only the item's size is limited.
-        check_statement_size: surface == Surface::Api && request.update_expression.is_some(),
+        // With `AttributeUpdates` and in PartiQL, only the item's size is limited, not that of the
+        // expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`,
+        // October 2026).
+        check_statement_size: Surface::of(context) == Surface::Api
+            && request.update_expression.is_some(),
         ..Default::default()
     };
     let written = send(context, &table, write).await;
@@ -159,7 +123,10 @@ async fn execute(
         Some(_) => legacy::translate_error(error),
         None => error,
     })?;
-    let name = &request.table_name;
-    write_response(&written, report, name, collection.as_ref(), out);
-    Ok(())
+    Ok(WriteOutput::new(
+        written,
+        report,
+        &request.table_name,
+        collection,
+    ))
 }

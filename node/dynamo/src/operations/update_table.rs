@@ -57,11 +57,7 @@ pub struct Request<'a> {
     vector_index_updates: Option<Vec<vectors::Update<'a>>>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let mut request: Request<'_> = read(&UPDATE_TABLE, body)?;
     drop_empty(&mut request);
     table_checks::check_class(request.table_class.as_deref())?;

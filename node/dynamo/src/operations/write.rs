@@ -1,7 +1,8 @@
 //! Shared code of `PutItem`, `UpdateItem` and `DeleteItem`.
 
-use kv_api::{self as api, ReturnValues, Write, WriteResponse};
+use bytes::Bytes;
 use kv_api::tables::Table;
+use kv_api::{self as api, ReturnValues, Write, WriteResponse};
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
 use kv_model::json::write_value;
@@ -9,10 +10,10 @@ use kv_model::value::AttributeValue;
 use serde::Deserialize;
 
 use super::{Context, read_and};
-use crate::capacity::{self, Report};
+use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::input::Structure;
-use crate::output;
+use crate::output::{self, Object};
 use crate::throttle::Throttle;
 use crate::values::{Layer, needs_older_layer};
 
@@ -26,11 +27,18 @@ use crate::values::{Layer, needs_older_layer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Surface {
     Api,
-    /// A PartiQL statement, planned into the body of a request.
+    /// A PartiQL statement, planned into a request.
     Statement,
 }
 
 impl Surface {
+    pub(super) fn of(context: &Context<'_>) -> Self {
+        match context.operation.is_partiql() {
+            true => Surface::Statement,
+            false => Surface::Api,
+        }
+    }
+
     /// Returns the layer that validates the values.
     pub(super) fn layer(self) -> Layer {
         match self {
@@ -47,28 +55,28 @@ impl Surface {
         }
     }
 
-    /// Deserializes a request and validates it with `parse`, without the table (see [`read_and`]).
-    pub(super) fn read<'b, T: Deserialize<'b>, P>(
-        self,
-        input: &'static Structure,
-        body: &'b [u8],
-        parse: impl Fn(&mut T, Surface) -> Result<P, Error>,
-    ) -> Result<(T, P), Error> {
-        read_and(input, body, |request| {
-            parse(request, self).map_err(|error| self.add_error_count(error, body))
-        })
-    }
-
-    /// Adds the error count to a validation error that precedes the table lookup. Bodies with very
-    /// deeply nested values are handled by the older layer, which adds no count.
-    pub(super) fn add_error_count(self, error: Error, body: &[u8]) -> Error {
+    /// Adds the error count to a validation error that precedes the table lookup.
+    pub(super) fn add_error_count(self, error: Error) -> Error {
         match error {
-            Error::Validation(message) if self == Surface::Api && !needs_older_layer(body, 1) => {
-                Error::one_violation(message)
-            }
+            Error::Validation(message) if self == Surface::Api => Error::one_violation(message),
             other => other,
         }
     }
+}
+
+/// Deserializes a write and validates it with `parse`, without the table (see [`read_and`]).
+pub(super) fn read_write<'b, T: Deserialize<'b>, P>(
+    input: &'static Structure,
+    body: &'b [u8],
+    parse: impl Fn(&mut T, Surface) -> Result<P, Error>,
+) -> Result<(T, P), Error> {
+    read_and(input, body, |request| {
+        // The older layer handles bodies with very deeply nested values, and adds no error count.
+        parse(request, Surface::Api).map_err(|error| match needs_older_layer(body, 1) {
+            true => error,
+            false => Surface::Api.add_error_count(error),
+        })
+    })
 }
 
 /// Checks `ReturnValues` of a put or a delete, which can return only the old item.
@@ -130,19 +138,35 @@ impl Collection {
     }
 }
 
-/// Writes the metrics of each distinct collection that a request modified in one table.
-pub(super) fn write_collections<'c>(
-    touched: impl Iterator<Item = (&'c Collection, u64)>,
-    out: &mut Vec<u8>,
-) {
-    let mut all: Vec<(&Collection, u64)> = Vec::new();
-    for (one, bytes) in touched {
-        match all.iter_mut().find(|(known, _)| *known == one) {
+/// The distinct collections that a request modified in one table, with their known sizes in bytes.
+#[derive(Debug, Default)]
+pub(super) struct Collections(Vec<(Collection, u64)>);
+
+impl Collections {
+    pub(super) fn add(&mut self, collection: Collection, bytes: u64) {
+        match self.0.iter_mut().find(|(known, _)| *known == collection) {
             Some((_, largest)) => *largest = bytes.max(*largest),
-            None => all.push((one, bytes)),
+            None => self.0.push((collection, bytes)),
         }
     }
-    output::array(out, all, |(one, bytes), out| one.write(bytes, out));
+}
+
+/// Writes the `ItemCollectionMetrics` of several tables, unless there are none.
+pub(super) fn write_collections<'c>(
+    o: &mut Object<'_>,
+    tables: impl Iterator<Item = (&'c String, &'c Collections)>,
+) {
+    let mut tables = tables.filter(|(_, all)| !all.0.is_empty()).peekable();
+    if tables.peek().is_none() {
+        return;
+    }
+    o.object("ItemCollectionMetrics", |o| {
+        for (table, all) in tables {
+            o.value_escaped(table, |out| {
+                output::array(out, &all.0, |(one, bytes), out| one.write(*bytes, out));
+            });
+        }
+    });
 }
 
 /// Sends a write to the cluster.
@@ -165,24 +189,43 @@ pub(super) async fn send(
     })
 }
 
-/// Writes the response to a write.
-pub(super) fn write_response(
-    written: &WriteResponse,
-    report: Report,
-    table: &str,
-    collection: Option<&Collection>,
-    out: &mut Vec<u8>,
-) {
-    output::object(out, |o| {
-        if let Some(attributes) = &written.attributes {
-            o.value("Attributes", |out| output::item(attributes, out));
+/// The result of `PutItem`, `UpdateItem` and `DeleteItem`.
+#[derive(Debug)]
+pub struct WriteOutput {
+    /// The attributes that `ReturnValues` selects, as an encoded item.
+    pub attributes: Option<Bytes>,
+    pub consumed: Option<Consumed>,
+    /// The modified collection and its known size in bytes.
+    collection: Option<(Collection, u64)>,
+}
+
+impl WriteOutput {
+    pub(super) fn new(
+        written: WriteResponse,
+        report: Report,
+        table: &str,
+        collection: Option<Collection>,
+    ) -> Self {
+        let mut consumed = Consumed::new(report, table, 0.0);
+        if let Some(consumed) = &mut consumed {
+            consumed.add_write(&written, 1.0);
         }
-        let units = capacity::write_units(written.old_size, written.new_size);
-        capacity::report_with_indexes(o, report, table, units, &written.indexes);
-        if let Some(collection) = collection {
-            o.value("ItemCollectionMetrics", |out| {
-                collection.write(written.collection_bytes, out);
-            });
+        WriteOutput {
+            collection: collection.map(|collection| (collection, written.collection_bytes)),
+            attributes: written.attributes,
+            consumed,
         }
-    });
+    }
+
+    pub(super) fn write_json(&self, out: &mut Vec<u8>) {
+        output::object(out, |o| {
+            if let Some(attributes) = &self.attributes {
+                o.value("Attributes", |out| output::item(attributes, out));
+            }
+            capacity::write(o, self.consumed.as_ref());
+            if let Some((collection, bytes)) = &self.collection {
+                o.value("ItemCollectionMetrics", |out| collection.write(*bytes, out));
+            }
+        });
+    }
 }

@@ -1,7 +1,7 @@
 //! Helpers for DynamoDB JSON, the format in which a statement's values are held.
 
-use kv_model::AttributeValue;
 use kv_model::json::{self, Checked};
+use kv_model::{AttributeValue, Item};
 
 use crate::error::Error;
 
@@ -30,6 +30,19 @@ pub fn read(value: &str) -> Result<AttributeValue, Error> {
         }),
         Err(_) => Err(Error::Serialization(None)),
     }
+}
+
+/// Parses an attribute value for a request, whose operation reports an invalid one.
+pub fn checked(value: &str) -> Checked<AttributeValue> {
+    // The analyzer writes valid JSON, and has parsed the parameters.
+    serde_json::from_str(value).unwrap_or(Checked(Err(json::TypeError::Value.into())))
+}
+
+/// Parses an item or a key from names and values.
+pub fn item<'m>(members: impl IntoIterator<Item = (&'m String, &'m str)>) -> Checked<Item> {
+    let members = members.into_iter();
+    let members = members.map(|(name, value)| Ok((name.clone(), checked(value).0?)));
+    Checked(members.collect())
 }
 
 /// Returns the type of a value, or `None` if it is invalid. [`read`] reports the error.

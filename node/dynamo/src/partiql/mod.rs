@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   text ─► lex, parse ─► syntax tree ─► analyze, bind the `?` parameters ─► Statement ─►
-//!   plan, with the table's keys ─► the body of a Query, Scan, PutItem, UpdateItem or DeleteItem
+//!   plan, with the table's keys ─► a typed Query, Scan, PutItem, UpdateItem or DeleteItem
 //! ```
 //!
 //! The operation's own checks and limits then apply. A statement never does more work than that
@@ -12,7 +12,7 @@
 //! - `lexer`, `reserved` and `parser`: from text to a syntax tree.
 //! - `analyzer`: from the syntax tree to a [`Statement`].
 //! - `checks` and [`limits`]: validation that does not depend on the table.
-//! - [`plan`] and `writer`: from a statement to a request body and its expressions.
+//! - [`plan`] and `writer`: from a statement to a typed request and its expressions.
 //! - `json`: helpers for DynamoDB JSON.
 
 mod analyzer;

@@ -1,13 +1,15 @@
-//! Chooses the operation that implements a statement, and builds its request body.
+//! Chooses the operation that implements a statement, and builds its typed request.
 
 use std::cmp::Ordering;
 
-use kv_model::AttributeValue;
+use kv_model::json::Checked;
+use kv_model::{AttributeValue, Item};
+use serde_json::value::RawValue;
 
-use super::json::{self, json_object, json_string};
 use super::writer::ExpressionWriter;
-use super::{Change, Condition, Operand, Path, Select, Statement};
+use super::{Change, Condition, Operand, Path, Select, Statement, json};
 use crate::error::Error;
+use crate::requests::{Attributes, Bool, GetItem, Int, Query, Scan, Text, WriteAction};
 
 /// The maximum number of partition keys in one `IN` (Developer Guide, "PartiQL operators").
 const PARTITIONS_MAX: usize = 50;
@@ -31,7 +33,7 @@ pub struct RequestOptions<'w> {
     pub consistent: bool,
     pub limit: Option<i64>,
     /// The exclusive start key, in DynamoDB JSON.
-    pub start: Option<&'w str>,
+    pub start: Option<&'w RawValue>,
     pub capacity: Option<&'w str>,
     /// The value of `ReturnValuesOnConditionCheckFailure`.
     pub on_failure: Option<&'w str>,
@@ -176,36 +178,6 @@ fn compare_keys(one: &str, other: &str) -> Ordering {
     }
 }
 
-type Members = Vec<(&'static str, String)>;
-
-fn body(members: Members) -> String {
-    let members: Vec<(String, String)> = members
-        .into_iter()
-        .map(|(name, json)| (name.to_owned(), json))
-        .collect();
-    json_object(&members)
-}
-
-fn page_members(select: &Select, options: &RequestOptions<'_>) -> Members {
-    let mut members: Members = vec![("TableName", json_string(&select.table))];
-    if let Some(index) = &select.index {
-        members.push(("IndexName", json_string(index)));
-    }
-    if options.consistent {
-        members.push(("ConsistentRead", "true".into()));
-    }
-    if let Some(limit) = options.limit {
-        members.push(("Limit", limit.to_string()));
-    }
-    if let Some(start) = options.start {
-        members.push(("ExclusiveStartKey", start.to_owned()));
-    }
-    if let Some(capacity) = options.capacity {
-        members.push(("ReturnConsumedCapacity", json_string(capacity)));
-    }
-    members
-}
-
 /// Returns a projection of whole top-level attributes. Nested values are later extracted from each
 /// page and returned under their own names.
 fn top_level_projection(select: &Select, expressions: &mut ExpressionWriter) -> Option<String> {
@@ -213,7 +185,7 @@ fn top_level_projection(select: &Select, expressions: &mut ExpressionWriter) -> 
     heads.sort_unstable();
     heads.dedup();
     let names: Vec<String> = heads.iter().map(|name| expressions.name(name)).collect();
-    (!names.is_empty()).then(|| json_string(&names.join(", ")))
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 fn filter(rest: &[&Condition], expressions: &mut ExpressionWriter) -> Option<String> {
@@ -221,22 +193,18 @@ fn filter(rest: &[&Condition], expressions: &mut ExpressionWriter) -> Option<Str
         return None;
     }
     let all = Condition::And(rest.iter().map(|condition| (*condition).clone()).collect());
-    Some(json_string(&expressions.condition(&all)))
+    Some(expressions.condition(&all))
 }
 
-/// Builds the body of a `Query`. `hash` is the partition key's value, if it comes from a list of
-/// values.
-pub fn query(
+/// Builds a `Query`. `hash` is the partition key's value, if it comes from a list of values.
+pub fn query<'w>(
     select: &Select,
     keys: &Keys,
     hash: Option<&str>,
-    options: &RequestOptions<'_>,
-) -> String {
+    options: &RequestOptions<'w>,
+) -> Query<'w> {
     let mut expressions = ExpressionWriter::default();
-    let mut members = page_members(select, options);
-    if let Some(names) = top_level_projection(select, &mut expressions) {
-        members.push(("ProjectionExpression", names));
-    }
+    let projection = top_level_projection(select, &mut expressions);
     let mut rest = conjuncts(select.condition.as_ref());
     let mut clauses = Vec::new();
     for name in &keys.hash {
@@ -273,107 +241,106 @@ pub fn query(
         }
         break;
     }
-    members.push((
-        "KeyConditionExpression",
-        json_string(&clauses.join(" AND ")),
-    ));
-    if let Some(filter) = filter(&rest, &mut expressions) {
-        members.push(("FilterExpression", filter));
-    }
+    let filter = filter(&rest, &mut expressions);
     let is_descending = |name: &String| select.order.iter().any(|(by, down)| by == name && *down);
-    if keys.range.iter().any(is_descending) {
-        members.push(("ScanIndexForward", "false".into()));
+    Query {
+        table_name: select.table.clone().into(),
+        index_name: select.index.clone().map(Text::from),
+        consistent_read: Some(Bool(options.consistent)),
+        limit: options.limit.map(Int),
+        exclusive_start_key: options.start.map(Attributes::Json),
+        return_consumed_capacity: options.capacity.map(Text::from),
+        projection_expression: projection.map(Text::from),
+        filter_expression: filter.map(Text::from),
+        expression_attribute_names: expressions.names(),
+        expression_attribute_values: expressions.values(),
+        key_condition_expression: Some(clauses.join(" AND ").into()),
+        scan_index_forward: Some(Bool(!keys.range.iter().any(is_descending))),
+        ..Query::default()
     }
-    members.extend(expressions.members());
-    body(members)
 }
 
-/// Builds the body of a `Scan`.
-pub fn scan(select: &Select, options: &RequestOptions<'_>) -> String {
+/// Builds a `Scan`.
+pub fn scan<'w>(select: &Select, options: &RequestOptions<'w>) -> Scan<'w> {
     let mut expressions = ExpressionWriter::default();
-    let mut members = page_members(select, options);
-    if let Some(names) = top_level_projection(select, &mut expressions) {
-        members.push(("ProjectionExpression", names));
+    let projection = top_level_projection(select, &mut expressions);
+    let filter = filter(&conjuncts(select.condition.as_ref()), &mut expressions);
+    Scan {
+        table_name: select.table.clone().into(),
+        index_name: select.index.clone().map(Text::from),
+        consistent_read: Some(Bool(options.consistent)),
+        limit: options.limit.map(Int),
+        exclusive_start_key: options.start.map(Attributes::Json),
+        return_consumed_capacity: options.capacity.map(Text::from),
+        projection_expression: projection.map(Text::from),
+        filter_expression: filter.map(Text::from),
+        expression_attribute_names: expressions.names(),
+        expression_attribute_values: expressions.values(),
+        ..Scan::default()
     }
-    let rest = conjuncts(select.condition.as_ref());
-    if let Some(filter) = filter(&rest, &mut expressions) {
-        members.push(("FilterExpression", filter));
-    }
-    members.extend(expressions.members());
-    body(members)
 }
 
-/// Splits a condition into the primary key, as JSON, and the remaining conditions. Returns `None`
-/// unless the condition fixes the whole key.
+/// Splits a condition into the primary key and the remaining conditions. Returns `None` unless the
+/// condition fixes the whole key.
 fn primary_key<'c>(
     condition: Option<&'c Condition>,
     keys: &Keys,
-) -> Option<(String, Vec<&'c Condition>)> {
+) -> Option<(Checked<Item>, Vec<&'c Condition>)> {
     let mut rest = conjuncts(condition);
     let mut key = Vec::new();
     for name in keys.hash.iter().chain(&keys.range) {
-        let value = take_equality(&mut rest, name)?;
-        key.push((name.clone(), value.to_owned()));
+        key.push((name, take_equality(&mut rest, name)?));
     }
-    Some((json_object(&key), rest))
+    Some((json::item(key), rest))
 }
 
-/// Builds the body of a `GetItem`. Returns `None` unless the statement selects one item by its
-/// primary key alone.
-pub fn get(select: &Select, keys: &Keys, options: &RequestOptions<'_>) -> Option<String> {
+/// Builds a `GetItem`. Returns `None` unless the statement selects one item by its primary key
+/// alone.
+pub fn get<'w>(select: &Select, keys: &Keys, options: &RequestOptions<'w>) -> Option<GetItem<'w>> {
     let (key, rest) = primary_key(select.condition.as_ref(), keys)?;
     if !rest.is_empty() || select.index.is_some() {
         return None;
     }
     let mut expressions = ExpressionWriter::default();
-    let mut members = page_members(select, options);
     // A single item is returned as `GetItem` returns it, with nested values inside their attributes
     // (as in DynamoDB Local).
-    if let Some(paths) = &select.paths {
+    let projection = select.paths.as_ref().map(|paths| {
         let paths: Vec<String> = paths.iter().map(|path| expressions.path(path)).collect();
-        members.push(("ProjectionExpression", json_string(&paths.join(", "))));
-    }
-    members.push(("Key", key));
-    members.extend(expressions.members());
-    Some(body(members))
+        paths.join(", ")
+    });
+    Some(GetItem {
+        table_name: select.table.clone().into(),
+        key: Some(Attributes::Parsed(key)),
+        consistent_read: Some(Bool(options.consistent)),
+        return_consumed_capacity: options.capacity.map(Text::from),
+        projection_expression: projection.map(Text::from),
+        expression_attribute_names: expressions.names(),
+        attributes_to_get: None,
+    })
 }
 
-/// Returns the primary key, as JSON, of the single item that a statement accesses, or `None` if it
-/// does not specify one.
-pub fn key(statement: &Statement, keys: &Keys) -> Option<String> {
+/// Returns the primary key of the single item that a statement accesses, or `None` if it does not
+/// specify a valid one.
+pub fn key(statement: &Statement, keys: &Keys) -> Option<Item> {
     let condition = match statement {
         Statement::Select(select) => select.condition.as_ref(),
         Statement::Update { condition, .. } | Statement::Delete { condition, .. } => {
             Some(condition)
         }
         Statement::Insert { item, .. } => {
-            let names = keys.hash.iter().chain(&keys.range);
-            let members = names.map(|name| item.iter().find(|(member, _)| member == name).cloned());
-            return members
-                .collect::<Option<Vec<_>>>()
-                .map(|key| json_object(&key));
+            let members = keys.hash.iter().chain(&keys.range).map(|name| {
+                let (_, value) = item.iter().find(|(member, _)| member == name)?;
+                Some((name, value.as_str()))
+            });
+            return json::item(members.collect::<Option<Vec<_>>>()?).0.ok();
         }
     };
-    primary_key(condition, keys).map(|(key, _)| key)
+    primary_key(condition, keys)?.0.0.ok()
 }
 
 /// Returns the error for a write that does not specify the whole primary key.
 pub fn key_missing() -> Error {
     Error::validation("Where clause does not contain a mandatory equality on all key attributes")
-}
-
-fn write_members(table: &str, options: &RequestOptions<'_>) -> Members {
-    let mut members: Members = vec![("TableName", json_string(table))];
-    if let Some(capacity) = options.capacity {
-        members.push(("ReturnConsumedCapacity", json_string(capacity)));
-    }
-    if let Some(on_failure) = options.on_failure {
-        members.push((
-            "ReturnValuesOnConditionCheckFailure",
-            json_string(on_failure),
-        ));
-    }
-    members
 }
 
 /// Applies `function` to the partition key, which every item has, to test whether the item exists.
@@ -400,29 +367,35 @@ fn guarded(
     format!("{test} {operator} {}", expressions.condition(&all))
 }
 
-/// Completes the body of a write.
-fn write_body(
-    mut members: Members,
-    returning: Option<&str>,
+/// Builds a write from its condition and the placeholders of all its expressions.
+fn action<'w>(
+    table: &str,
+    key: Option<Checked<Item>>,
+    condition: Option<String>,
     expressions: &ExpressionWriter,
-) -> String {
-    if let Some(returning) = returning {
-        members.push(("ReturnValues", json_string(returning)));
+    options: &RequestOptions<'w>,
+) -> WriteAction<'w> {
+    WriteAction {
+        table_name: table.to_owned().into(),
+        key: key.map(Attributes::Parsed),
+        condition_expression: condition.map(Text::from),
+        expression_attribute_names: expressions.names(),
+        expression_attribute_values: expressions.values(),
+        return_values_on_condition_check_failure: options.on_failure.map(Text::from),
+        ..WriteAction::default()
     }
-    members.extend(expressions.members());
-    body(members)
 }
 
-/// Builds the body of a `PutItem` that requires the item not to exist.
+/// Builds a put that requires the item not to exist.
 ///
 /// # Errors
 /// Returns [`Error::Validation`] if the item lacks a key attribute.
-pub fn insert(
+pub fn insert<'w>(
     table: &str,
     item: &[(String, String)],
     keys: &Keys,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'w>,
+) -> Result<WriteAction<'w>, Error> {
     let mut names = keys.hash.iter().chain(&keys.range);
     if let Some(name) = names.find(|name| item.iter().all(|(member, _)| member != *name)) {
         return Err(Error::validation(format!(
@@ -430,97 +403,87 @@ pub fn insert(
         )));
     }
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, options);
-    members.push(("Item", json_object(item)));
     let condition = existence_test("attribute_not_exists", keys, &mut expressions);
-    members.push(("ConditionExpression", json_string(&condition)));
-    Ok(write_body(members, None, &expressions))
+    let item = json::item(item.iter().map(|(name, value)| (name, value.as_str())));
+    Ok(WriteAction {
+        item: Some(Attributes::Parsed(item)),
+        ..action(table, None, Some(condition), &expressions, options)
+    })
 }
 
-/// Builds the body of an `UpdateItem` that requires the item to exist.
+/// Builds an update that requires the item to exist.
 ///
 /// # Errors
 /// Returns [`Error::Validation`] if the condition does not fix the whole key.
-pub fn update(
+pub fn update<'w>(
     table: &str,
     changes: &[Change],
     condition: &Condition,
-    returning: Option<&str>,
     keys: &Keys,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'w>,
+) -> Result<WriteAction<'w>, Error> {
     let (key, rest) = primary_key(Some(condition), keys).ok_or_else(key_missing)?;
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, options);
-    members.push(("Key", key));
-    members.push((
-        "UpdateExpression",
-        json_string(&expressions.update(changes)),
-    ));
-    let text = guarded("attribute_exists", "AND", rest, keys, &mut expressions);
-    members.push(("ConditionExpression", json_string(&text)));
-    Ok(write_body(members, returning, &expressions))
+    let update = expressions.update(changes);
+    let condition = guarded("attribute_exists", "AND", rest, keys, &mut expressions);
+    Ok(WriteAction {
+        update_expression: Some(update.into()),
+        ..action(table, Some(key), Some(condition), &expressions, options)
+    })
 }
 
-/// Builds the body of a `DeleteItem`.
+/// Builds a delete.
 ///
 /// # Errors
 /// Returns [`Error::Validation`] if the condition does not fix the whole key.
-pub fn delete(
+pub fn delete<'w>(
     table: &str,
     condition: &Condition,
-    returning: Option<&str>,
     keys: &Keys,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'w>,
+) -> Result<WriteAction<'w>, Error> {
     let (key, rest) = primary_key(Some(condition), keys).ok_or_else(key_missing)?;
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, options);
-    members.push(("Key", key));
-    if let Some(condition) = filter(&rest, &mut expressions) {
-        members.push(("ConditionExpression", condition));
-    }
-    Ok(write_body(members, returning, &expressions))
+    let condition = filter(&rest, &mut expressions);
+    Ok(action(table, Some(key), condition, &expressions, options))
 }
 
-/// Builds the body of a transaction's `Delete`, whose condition does not fail if the item is
-/// absent.
+/// Builds a delete for a transaction, whose condition does not fail if the item is absent.
 ///
 /// # Errors
 /// Returns [`Error::Validation`] if the condition does not fix the whole key.
-pub fn delete_if_exists(
+pub fn delete_if_exists<'w>(
     table: &str,
     condition: &Condition,
     keys: &Keys,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'w>,
+) -> Result<WriteAction<'w>, Error> {
     let (key, rest) = primary_key(Some(condition), keys).ok_or_else(key_missing)?;
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, options);
-    members.push(("Key", key));
-    if !rest.is_empty() {
-        let text = guarded("attribute_not_exists", "OR", rest, keys, &mut expressions);
-        members.push(("ConditionExpression", json_string(&text)));
-    }
-    Ok(write_body(members, None, &expressions))
+    let condition = (!rest.is_empty())
+        .then(|| guarded("attribute_not_exists", "OR", rest, keys, &mut expressions));
+    Ok(action(table, Some(key), condition, &expressions, options))
 }
 
-/// Builds the body of a `ConditionCheck` that requires the item to exist and satisfy the condition.
-/// Returns `None` unless the condition fixes the whole key and has at least one other term.
-pub fn check(
+/// Builds a condition check that requires the item to exist and satisfy the condition. Returns
+/// `None` unless the condition fixes the whole key and has at least one other term.
+pub fn check<'w>(
     table: &str,
     condition: &Condition,
     keys: &Keys,
-    options: &RequestOptions<'_>,
-) -> Option<String> {
+    options: &RequestOptions<'w>,
+) -> Option<WriteAction<'w>> {
     let (key, rest) = primary_key(Some(condition), keys)?;
     if rest.is_empty() {
         return None;
     }
     let mut expressions = ExpressionWriter::default();
-    let mut members = write_members(table, options);
-    members.push(("Key", key));
-    let text = guarded("attribute_exists", "AND", rest, keys, &mut expressions);
-    members.push(("ConditionExpression", json_string(&text)));
-    Some(write_body(members, None, &expressions))
+    let condition = guarded("attribute_exists", "AND", rest, keys, &mut expressions);
+    Some(action(
+        table,
+        Some(key),
+        Some(condition),
+        &expressions,
+        options,
+    ))
 }

@@ -17,6 +17,14 @@ fn select(text: &str, parameters: &[&str]) -> Select {
     }
 }
 
+/// Returns the JSON body of a planned request, without its absent members.
+fn body_of(request: &impl serde::Serialize) -> serde_json::Value {
+    let mut body = serde_json::to_value(request).expect("JSON");
+    let members = body.as_object_mut().expect("an object");
+    members.retain(|_, value| !value.is_null());
+    body
+}
+
 #[test]
 fn fixed_partition_key_plans_query() {
     let select = select(
@@ -28,12 +36,23 @@ fn fixed_partition_key_plans_query() {
         ReadPlan::Queries(vec![None])
     );
     assert_eq!(
-        plan::query(&select, &keys(), None, &RequestOptions::default()),
-        "{\"TableName\":\"T\",\"IndexName\":\"by-b\",\"ProjectionExpression\":\"#n0, #n1\",\
-         \"KeyConditionExpression\":\"#n2 = :v0 AND begins_with(#n3, :v1)\",\"FilterExpression\":\"#n4 > :v2\",\
-         \"ScanIndexForward\":\"false\",\"ExpressionAttributeNames\":{\"#n0\":\"a\",\"#n1\":\"b\",\"#n4\":\"n\",\"#n2\":\"pk\",\
-         \"#n3\":\"sk\"},\"ExpressionAttributeValues\":{\":v0\":{\"N\":\"7\"},\":v1\":{\"S\":\"x\"},\":v2\":{\"N\":\"3\"}}}"
-            .replace("\"false\"", "false")
+        body_of(&plan::query(
+            &select,
+            &keys(),
+            None,
+            &RequestOptions::default()
+        )),
+        serde_json::json!({
+            "TableName": "T",
+            "IndexName": "by-b",
+            "ConsistentRead": false,
+            "ProjectionExpression": "#n0, #n1",
+            "KeyConditionExpression": "#n2 = :v0 AND begins_with(#n3, :v1)",
+            "FilterExpression": "#n4 > :v2",
+            "ScanIndexForward": false,
+            "ExpressionAttributeNames": {"#n0": "a", "#n1": "b", "#n2": "pk", "#n3": "sk", "#n4": "n"},
+            "ExpressionAttributeValues": {":v0": {"N": "7"}, ":v1": {"S": "x"}, ":v2": {"N": "3"}},
+        })
     );
 }
 
@@ -47,12 +66,13 @@ fn key_list_plans_queries_and_other_conditions_scan() {
         panic!("a scan");
     };
     assert_eq!(values.len(), 2);
-    let body = plan::query(
+    let query = plan::query(
         &many,
         &keys(),
         values[1].as_deref(),
         &RequestOptions::default(),
     );
+    let body = body_of(&query).to_string();
     assert!(body.contains("\"#n0 = :v0 AND #n1 = :v1\"") && !body.contains("Filter"));
     for (text, expected) in [
         ("pk = 'b' OR pk = 'c' OR pk = 'a'", ["b", "c", "a"]),
@@ -119,19 +139,18 @@ fn writes_need_the_whole_key() {
             &table,
             &changes,
             condition,
-            returning,
             &keys(),
             &RequestOptions::default(),
         )
     };
-    let body = plan(&condition).expect("planned");
+    assert_eq!(returning, Some("UPDATED_NEW"));
+    let body = body_of(&plan(&condition).expect("planned")).to_string();
     for part in [
         "\"Key\":{\"pk\":{\"S\":\"p\"},\"sk\":{\"N\":\"1\"}}",
         "\"SET #n0 = #n0 + :v0, #n1 = list_append(#n1, :v1) REMOVE #n2.#n3 ADD #n4 :v2\"",
         "{\"L\":[{\"N\":\"1\"},{\"S\":\"x\"}]}",
-        "{\"NS\":[\"1\",\"-2\"]}",
+        "{\"NS\":[\"-2\",\"1\"]}",
         "attribute_exists(#n5) AND NOT (attribute_not_exists(#n0))",
-        "\"ReturnValues\":\"UPDATED_NEW\"",
     ] {
         assert!(body.contains(part), "{part} is not in {body}");
     }
@@ -404,9 +423,7 @@ fn folds_sums_into_update_expression() {
         };
         let mut writer = writer::ExpressionWriter::default();
         let mut update = writer.update(&changes);
-        let members = writer.members();
-        let values = members.last().expect("values").1.as_str();
-        let values: serde_json::Value = serde_json::from_str(values).expect("JSON");
+        let values = body_of(&writer.values().expect("values"));
         for (name, value) in values.as_object().expect("an object") {
             let number = value["N"].as_str().unwrap_or_default();
             update = update.replace(name, &format!("{{{number}}}"));
@@ -752,7 +769,7 @@ proptest! {
     }
 
     #[test]
-    fn random_token_sequences_plan_to_valid_json(tokens in prop::collection::vec(
+    fn random_token_sequences_can_be_planned(tokens in prop::collection::vec(
         prop::sample::select(vec![
             "SELECT", "*", "FROM", "T", "WHERE", "a", "=", "1", "AND", "OR", "NOT", "(", ")", "[", "]", "{", "}", "'x'", ":", ",",
             "IN", "BETWEEN", "IS", "MISSING", "UPDATE", "SET", "REMOVE", "size", "set_add", "<<", ">>", "-", ".", "RETURNING", "ALL",
@@ -762,10 +779,10 @@ proptest! {
         if let Ok(Statement::Select(select)) = parse(&tokens.join(" "), &[]) {
             let Ok(reading) = plan::read_plan(&select, &keys()) else { return Ok(()) };
             let body = match reading {
-                ReadPlan::Scan => plan::scan(&select, &RequestOptions::default()),
-                ReadPlan::Queries(values) => plan::query(&select, &keys(), values[0].as_deref(), &RequestOptions::default()),
+                ReadPlan::Scan => body_of(&plan::scan(&select, &RequestOptions::default())),
+                ReadPlan::Queries(values) => body_of(&plan::query(&select, &keys(), values[0].as_deref(), &RequestOptions::default())),
             };
-            prop_assert!(serde_json::from_str::<serde_json::Value>(&body).is_ok(), "{body}");
+            prop_assert!(body["TableName"].is_string(), "{body}");
         }
     }
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use kv_model::AttributeValue;
 use kv_model::expression::Placeholders;
 
-use super::json::{self, json_object, json_string};
-use super::{Change, Condition, Operand, Path, Source, Step};
+use super::{Change, Condition, Operand, Path, Source, Step, json};
 use crate::error::Error;
+use crate::requests::{Names, Values};
 
 /// Writes the expressions of one request, and collects the names and values of their placeholders.
 #[derive(Debug, Default)]
@@ -140,39 +140,26 @@ impl ExpressionWriter {
     /// # Errors
     /// Returns [`Error::Validation`] for an invalid value or an empty name.
     pub fn placeholders(&self) -> Result<Placeholders, Error> {
-        let names = self.names.iter();
-        let names = names.map(|(name, placeholder)| (placeholder.clone(), name.clone()));
         let values = self.values.iter().enumerate();
         let values = values.map(|(number, json)| Ok((format!(":v{number}"), json::read(json)?)));
         let values: BTreeMap<String, AttributeValue> = values.collect::<Result<_, Error>>()?;
-        let names: BTreeMap<String, String> = names.collect();
         Ok(Placeholders::new(
-            (!names.is_empty()).then_some(names),
+            self.names().map(|names| names.0),
             (!values.is_empty()).then_some(values),
         )?)
     }
 
-    /// Returns the request members `ExpressionAttributeNames` and `ExpressionAttributeValues`,
-    /// where they are not empty.
-    pub fn members(&self) -> Vec<(&'static str, String)> {
-        let mut members = Vec::new();
-        if !self.names.is_empty() {
-            let names: Vec<(String, String)> = self
-                .names
-                .iter()
-                .map(|(name, placeholder)| (placeholder.clone(), json_string(name)))
-                .collect();
-            members.push(("ExpressionAttributeNames", json_object(&names)));
-        }
-        if !self.values.is_empty() {
-            let values: Vec<(String, String)> = self
-                .values
-                .iter()
-                .enumerate()
-                .map(|(number, json)| (format!(":v{number}"), json.clone()))
-                .collect();
-            members.push(("ExpressionAttributeValues", json_object(&values)));
-        }
-        members
+    /// Returns `ExpressionAttributeNames`, unless it would be empty.
+    pub fn names(&self) -> Option<Names> {
+        let names = self.names.iter();
+        let names = names.map(|(name, placeholder)| (placeholder.clone(), name.clone()));
+        (!self.names.is_empty()).then(|| Names(names.collect()))
+    }
+
+    /// Returns `ExpressionAttributeValues`, unless it would be empty.
+    pub fn values<'a>(&self) -> Option<Values<'a>> {
+        let values = self.values.iter().enumerate();
+        let values = values.map(|(number, value)| (format!(":v{number}"), json::checked(value)));
+        (!self.values.is_empty()).then(|| values.collect())
     }
 }

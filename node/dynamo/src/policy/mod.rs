@@ -33,8 +33,7 @@ use super::describe::label;
 use super::error::Error;
 pub use canonical::{canonical, shown};
 pub use document::{Document, Kind};
-pub use evaluate::RequestContext;
-use evaluate::{Decision, RequestContext, user_arn};
+pub use evaluate::{Decision, RequestContext, user_arn};
 
 /// The actions that manage policies.
 const POLICY_ACTIONS: [&str; 3] = [

@@ -30,8 +30,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
-use kv_fake::Memory;
 use crate::support::{ANY_SIGNATURE, Server, target};
+use kv_fake::Memory;
 
 /// A timeout that is far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(20);

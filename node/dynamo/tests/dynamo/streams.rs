@@ -8,17 +8,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kv_api::ChangeLogState;
-use kv_api::change_log::{
-    ClosedVersion, Consumer, ConsumerKind, STREAM_VISIBLE_MS, log_position,
-};
+use kv_api::change_log::{ClosedVersion, Consumer, ConsumerKind, STREAM_VISIBLE_MS, log_position};
 use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::value::AttributeValue;
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
 
-use kv_fake::{CREATED_MS, Logged};
 use crate::support::{Server, create};
+use kv_fake::{CREATED_MS, Logged};
 
 /// Creates a table with a stream and returns the stream's ARN.
 async fn create_with_stream(server: &Server) -> Value {

@@ -1,7 +1,7 @@
 //! `TransactWriteItems`, `TransactGetItems` and `ExecuteTransaction`.
 
-use kv_api::{Error, ThrottleReason};
 use kv_api::TransactError;
+use kv_api::{Error, ThrottleReason};
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};

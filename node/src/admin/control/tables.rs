@@ -11,9 +11,9 @@ use kv_core::api::{Caller, RequestClass};
 use kv_proto::admin::{ControlTableRequest, ControlTableResponse};
 
 use crate::admin::ControlError;
+use kv_api::Database;
 use kv_dynamo::{Ids, Operation};
 use kv_frontend::Limits;
-use kv_api::Database;
 
 /// Shorter than the operator's timeout, so that the operator receives the error.
 const DEADLINE: Duration = Duration::from_secs(4);

@@ -34,10 +34,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use kv_disk::log::{record, synced, verify};
 use kv_core::ids::ReplicaId;
 use kv_core::store::span::{Span, Spans};
 use kv_core::store::{Error, LogStore, LogWrite, RecoveredLog, Result};
+use kv_disk::log::{record, synced, verify};
 use parking_lot::{Mutex, RwLock};
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};

@@ -146,16 +146,10 @@ pub fn grpc(bytes: &[u8]) {
         }
     };
     let Some(item) = item else { return };
-    let json = crate::kv::to_json(&item);
-    serde_json::from_slice::<serde_json::Value>(&json).expect("the output is valid JSON");
-    let parsed = serde_json::from_slice::<kv_model::json::Checked<kv_model::Item>>(&json);
-    if let Ok(kv_model::json::Checked(Ok(item))) = parsed {
+    if let Ok(item) = kv_grpc::parse_item(item).into_result() {
         crate::json::check_round_trips(&item);
-        let message = crate::kv::to_message(item.clone());
-        let json = crate::kv::to_json(&message);
-        let round_tripped =
-            serde_json::from_slice::<kv_model::json::Checked<kv_model::Item>>(&json);
-        assert_eq!(round_tripped.expect("JSON").0, Ok(item));
+        let message = kv::Item::decode(kv_grpc::serialize_item(&item)).expect("a valid message");
+        assert_eq!(kv_grpc::parse_item(message).into_result(), Ok(item));
     }
 }
 

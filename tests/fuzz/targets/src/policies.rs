@@ -1,7 +1,7 @@
 //! The target for resource-based policies. A parsed policy must evaluate without panicking.
 
-use kv_dynamo::policy::{Document, Kind};
 use kv_dynamo::policy::RequestContext;
+use kv_dynamo::policy::{Document, Kind};
 
 pub fn policy(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {

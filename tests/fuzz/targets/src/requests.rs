@@ -2,9 +2,9 @@
 
 use http::Request;
 
-use kv_dynamo::{AccessKey, Verifier};
 use kv_dynamo::Error;
 use kv_dynamo::input::{self, Structure};
+use kv_dynamo::{AccessKey, Verifier};
 
 fn input_of(operation: &str) -> Option<&'static Structure> {
     Some(match operation {

@@ -1,6 +1,7 @@
-//! The target for PartiQL. The planned requests must be valid JSON, and their expressions must pass
-//! the expression targets.
+//! The target for PartiQL. The expressions of the planned requests must pass the expression
+//! targets.
 
+use serde::Serialize;
 use serde_json::Value;
 
 use kv_dynamo::partiql::plan::{self, Keys, ReadPlan, RequestOptions};
@@ -29,47 +30,44 @@ fn check_plan(statement: &Statement) {
         hash: vec!["pk".into()],
         range: vec!["sk".into()],
     };
-    let wish = RequestOptions {
+    let options = RequestOptions {
         limit: Some(3),
         ..RequestOptions::default()
     };
-    let body = match statement {
+    let request = match statement {
         Statement::Select(select) => {
-            if let Some(body) = plan::get(select, &keys, &wish) {
-                check_request(&body);
+            if let Some(request) = plan::get(select, &keys, &options) {
+                check_request(&request);
             }
             match plan::read_plan(select, &keys) {
                 Ok(ReadPlan::Queries(values)) => {
                     for value in values {
-                        check_request(&plan::query(select, &keys, value.as_deref(), &wish));
+                        check_request(&plan::query(select, &keys, value.as_deref(), &options));
                     }
                     return;
                 }
-                Ok(ReadPlan::Scan) => Ok(plan::scan(select, &wish)),
+                Ok(ReadPlan::Scan) => return check_request(&plan::scan(select, &options)),
                 Err(_) => return,
             }
         }
-        Statement::Insert { table, item } => plan::insert(table, item, &keys, &wish),
+        Statement::Insert { table, item } => plan::insert(table, item, &keys, &options),
         Statement::Update {
             table,
             changes,
             condition,
-            returning,
-        } => plan::update(table, changes, condition, *returning, &keys, &wish),
+            ..
+        } => plan::update(table, changes, condition, &keys, &options),
         Statement::Delete {
-            table,
-            condition,
-            returning,
-        } => plan::delete(table, condition, *returning, &keys, &wish),
+            table, condition, ..
+        } => plan::delete(table, condition, &keys, &options),
     };
-    if let Ok(body) = body {
-        check_request(&body);
+    if let Ok(request) = request {
+        check_request(&request);
     }
 }
 
-fn check_request(body: &str) {
-    let parsed: Result<Value, _> = serde_json::from_str(body);
-    let parsed = parsed.unwrap_or_else(|error| panic!("{body}: {error}"));
+fn check_request(request: &impl Serialize) {
+    let parsed = serde_json::to_value(request).expect("a request has a JSON form");
     for (member, run) in [
         (
             "ConditionExpression",

@@ -57,11 +57,7 @@ fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, ChangeLogState>) 
     }
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&DESCRIBE_STREAM, body)?;
     let found = find(context, &request.stream_arn).await?;
     let limit = request

@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use kv_api::{ChangeLogState, Consistency, RowSource, Rows};
-use kv_api::ids::GroupId;
 use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::{ITERATOR_MS, STREAM_VISIBLE_MS, key_at};
+use kv_api::ids::GroupId;
 use kv_api::time::HlcTimestamp;
+use kv_api::{ChangeLogState, Consistency, RowSource, Rows};
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -94,11 +94,7 @@ impl Iterator {
     }
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&GET_SHARD_ITERATOR, body)?;
     let found = find(context, &request.stream_arn).await?;
     let after = start(context, &request, &found).await?;

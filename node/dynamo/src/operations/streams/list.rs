@@ -29,11 +29,7 @@ struct Request<'a> {
     exclusive_start_stream_arn: Option<Text<'a>>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&LIST_STREAMS, body)?;
     let limit = request
         .limit

@@ -21,11 +21,11 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kv_api::{Caller, ChangeLogState, Consistency, RowSource, Rows};
-use kv_api::change_log::{Consumer, log_position};
 use kv_api::Database;
+use kv_api::change_log::{Consumer, log_position};
 use kv_api::tables::{Stream, Table};
 use kv_api::time::HlcTimestamp;
+use kv_api::{Caller, ChangeLogState, Consistency, RowSource, Rows};
 use tokio::task::JoinSet;
 
 use super::Context;
@@ -144,10 +144,7 @@ async fn find(context: &Context<'_>, stream_arn: &str) -> Result<Found, Error> {
     }
 }
 
-async fn find_known(
-    context: &Context<'_>,
-    stream_arn: &str,
-) -> Result<Found, Error> {
+async fn find_known(context: &Context<'_>, stream_arn: &str) -> Result<Found, Error> {
     let parts = stream_arn
         .split_once(":table/")
         .and_then(|(_, rest)| rest.split_once("/stream/"));
@@ -196,11 +193,7 @@ fn arn_of(table: &Table, stream: &Stream, region: &str) -> String {
 }
 
 /// Returns whether the Raft group `group` is a partition of the table.
-async fn has_partition(
-    context: &Context<'_>,
-    table: &Table,
-    group: u64,
-) -> Result<bool, Error> {
+async fn has_partition(context: &Context<'_>, table: &Table, group: u64) -> Result<bool, Error> {
     let is_known = || {
         let partitions = context.database.partitions(table.id.0);
         partitions.iter().any(|(known, _)| *known == group)

@@ -1,8 +1,8 @@
 //! Formats a change log entry as a stream record.
 
 use bytes::Bytes;
-use kv_api::ids::GroupId;
 use kv_api::change_log::ChangeRecord;
+use kv_api::ids::GroupId;
 use kv_api::tables::StreamView;
 use kv_api::time::HlcTimestamp;
 use kv_model::encoding::item;
@@ -58,7 +58,9 @@ pub fn write(
     let (new, old) = (new.filter(|_| with_new), old.filter(|_| with_old));
     let size =
         |item: Option<&[u8]>| item.and_then(|item| item::size(item).ok()).unwrap_or(0) as u64;
-    let key = keys::write_key(&found.table.schema, &change.row).unwrap_or_else(|| b"{}".to_vec());
+    let mut key = Vec::new();
+    let attributes = keys::key_of_row(&found.table.schema, &change.row);
+    kv_model::json::write_item(&attributes.unwrap_or_default(), &mut key);
     let id = event_id(found.stream.id, group, at, change.timestamp);
     output::object(out, |o| {
         o.string("eventID", &id);

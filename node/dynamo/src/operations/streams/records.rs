@@ -1,10 +1,10 @@
 //! `GetRecords`.
 
 use bytes::Bytes;
-use kv_api::{Consistency, Row, RowSource, Rows};
-use kv_api::ids::GroupId;
 use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::{key_after, key_at, log_end, log_position};
+use kv_api::ids::GroupId;
+use kv_api::{Consistency, Row, RowSource, Rows};
 use prost::Message as _;
 use serde::Deserialize;
 
@@ -28,11 +28,7 @@ struct Request<'a> {
     limit: Option<Int>,
 }
 
-pub async fn run(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&GET_RECORDS, body)?;
     let now_ms = context.database.now_ms();
     let iterator = Iterator::parse(&request.shard_iterator, now_ms)?;

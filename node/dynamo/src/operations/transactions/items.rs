@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv_api::{Action, Consistency, Expression, Get, Write};
 use kv_api::tables::Table;
+use kv_api::{Action, Consistency, Expression, Get, Write};
 use kv_model::encoding::item;
 use kv_model::expression::{Condition, Limits, Update};
 use kv_model::json::{self, Checked};
 use kv_model::value::{self, AttributeValue, Item, check_item};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
@@ -18,62 +17,10 @@ use super::super::write::{Collection, counts_indexes};
 use crate::capacity::Report;
 use crate::error::Error;
 use crate::expressions::{Expressions, Selection, check_condition_keys};
-use crate::input::{Names, Text, Values};
+use crate::input::Text;
 use crate::keys;
+use crate::requests::{ReadAction, ReadItem, WriteAction, WriteItem};
 use crate::values::{self, Layer};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct WriteItem<'a> {
-    #[serde(borrow)]
-    pub condition_check: Option<Part<'a>>,
-    #[serde(borrow)]
-    pub put: Option<Part<'a>>,
-    #[serde(borrow)]
-    pub delete: Option<Part<'a>>,
-    #[serde(borrow)]
-    pub update: Option<Part<'a>>,
-}
-
-/// The union of the members of `ConditionCheck`, `Put`, `Delete` and `Update`.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct Part<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    #[serde(borrow)]
-    key: Option<&'a RawValue>,
-    #[serde(borrow)]
-    item: Option<&'a RawValue>,
-    #[serde(borrow)]
-    update_expression: Option<Text<'a>>,
-    #[serde(borrow)]
-    condition_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-    #[serde(borrow)]
-    expression_attribute_values: Option<Values<'a>>,
-    #[serde(borrow)]
-    return_values_on_condition_check_failure: Option<Text<'a>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ReadItem<'a> {
-    #[serde(borrow)]
-    pub get: ReadPart<'a>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct ReadPart<'a> {
-    #[serde(borrow)]
-    table_name: Text<'a>,
-    #[serde(borrow)]
-    key: &'a RawValue,
-    #[serde(borrow)]
-    projection_expression: Option<Text<'a>>,
-    expression_attribute_names: Option<Names>,
-}
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
@@ -84,9 +31,9 @@ enum Kind {
 }
 
 /// A write that has been validated as far as possible without its table.
-pub struct ParsedWrite<'a> {
+pub(super) struct ParsedWrite<'a> {
     kind: Kind,
-    part: Part<'a>,
+    part: Box<WriteAction<'a>>,
     /// The key, or the whole item of a put.
     item: Item,
     update: Option<(Update, Expression)>,
@@ -97,7 +44,7 @@ pub struct ParsedWrite<'a> {
 
 /// An error from validating an item against its table.
 #[derive(Debug)]
-pub enum PrepareError {
+pub(super) enum PrepareError {
     /// The whole request is rejected.
     Request(Error),
     /// The transaction is cancelled, with this message as the item's reason.
@@ -115,7 +62,7 @@ impl From<Error> for PrepareError {
 
 /// Returns whether `message` is about an empty key value, which rejects the whole request. No other
 /// message has this prefix.
-pub fn is_empty_value(message: &str) -> bool {
+pub(super) fn is_empty_value(message: &str) -> bool {
     message.starts_with("One or more parameter values are not valid.")
 }
 
@@ -124,7 +71,7 @@ impl<'a> WriteItem<'a> {
     ///
     /// # Errors
     /// [`Error::Validation`] or a serialization error.
-    pub fn parse(self, limits: Limits) -> Result<ParsedWrite<'a>, Error> {
+    pub(super) fn parse(self, limits: Limits) -> Result<ParsedWrite<'a>, Error> {
         let parts = [
             (Kind::Check, self.condition_check),
             (Kind::Put, self.put),
@@ -144,20 +91,21 @@ impl<'a> WriteItem<'a> {
                 "TransactItems can only contain one of Check, Put, Update or Delete",
             ));
         }
-        let sent = match kind {
-            Kind::Put => part.item,
-            _ => part.key,
+        let mut sent = match kind {
+            Kind::Put => part.item.take(),
+            _ => part.key.take(),
         };
-        let sent = sent.ok_or(Error::Serialization(None))?;
-        let item = match values::parse_item(sent, Layer::Older) {
-            Err(error) if is_reported_late(&error, sent) => {
+        let item = values::take_item(sent.as_mut(), Layer::Older);
+        // Only JSON can be nested deeply enough to be reported late.
+        let item = match (item, sent.as_ref().and_then(|sent| sent.json())) {
+            (Err(error), Some(sent)) if is_reported_late(&error, sent) => {
                 if kind == Kind::Put {
                     check_names(sent)?;
                 }
                 Parsed::of(kind, &mut part, limits)?;
                 return Err(error);
             }
-            item => item?,
+            (item, _) => item?,
         };
         if kind == Kind::Put {
             check_item(&item).map_err(|error| Error::Validation(error.to_string()))?;
@@ -178,7 +126,7 @@ impl<'a> WriteItem<'a> {
 /// Replaces the values of the update expression that are nested too deep, and returns whether there
 /// were any. DynamoDB validates the rest of such a request and then cancels the transaction
 /// (recorded by paritysuite/dynamodb-conformance, `limits/nestingDepth`).
-fn replace_deep_values(part: &mut Part<'_>) -> bool {
+fn replace_deep_values(part: &mut WriteAction<'_>) -> bool {
     let text = part.update_expression.as_deref().unwrap_or_default();
     let is_separator = |c: char| !(c.is_ascii_alphanumeric() || c == '_' || c == ':');
     let used: BTreeSet<&str> = text.split(is_separator).collect();
@@ -204,7 +152,7 @@ struct Parsed {
 }
 
 impl Parsed {
-    fn of(kind: Kind, part: &mut Part<'_>, limits: Limits) -> Result<Self, Error> {
+    fn of(kind: Kind, part: &mut WriteAction<'_>, limits: Limits) -> Result<Self, Error> {
         let mut expressions = Expressions::new(
             part.expression_attribute_names.take(),
             part.expression_attribute_values.take(),
@@ -267,7 +215,7 @@ impl ParsedWrite<'_> {
 
 /// A write that is ready to be sent to the cluster.
 #[derive(Debug)]
-pub struct PreparedWrite<'a> {
+pub(super) struct PreparedWrite<'a> {
     pub table_name: Text<'a>,
     pub write: Write,
     pub collection: Option<Collection>,
@@ -279,7 +227,7 @@ pub struct PreparedWrite<'a> {
 ///
 /// # Errors
 /// [`PrepareError`].
-pub fn prepare_write<'a>(
+pub(super) fn prepare_write<'a>(
     parsed: ParsedWrite<'a>,
     table: &Table,
     report: Report,
@@ -345,7 +293,7 @@ pub fn prepare_write<'a>(
 }
 
 /// A read that has been validated as far as possible without its table.
-pub struct ParsedRead<'a> {
+pub(super) struct ParsedRead<'a> {
     table_name: Text<'a>,
     key: Item,
     selection: Option<Selection>,
@@ -356,14 +304,14 @@ impl<'a> ReadItem<'a> {
     ///
     /// # Errors
     /// [`Error::Validation`] or a serialization error.
-    pub fn parse(self, limits: Limits) -> Result<ParsedRead<'a>, Error> {
-        let ReadPart {
+    pub(super) fn parse(self, limits: Limits) -> Result<ParsedRead<'a>, Error> {
+        let ReadAction {
             table_name,
-            key,
+            mut key,
             projection_expression,
             expression_attribute_names,
         } = self.get;
-        let key = values::parse_item(key, Layer::Older)?;
+        let key = values::take_item(key.as_mut(), Layer::Older)?;
         let projection = projection_expression.as_deref();
         let selection = selection(projection, None, expression_attribute_names, limits)?;
         Ok(ParsedRead {
@@ -382,7 +330,7 @@ impl ParsedRead<'_> {
 
 /// A read that is ready to be sent to the cluster.
 #[derive(Debug)]
-pub struct PreparedRead<'a> {
+pub(super) struct PreparedRead<'a> {
     pub table_name: Text<'a>,
     pub get: Get,
     pub selection: Option<Selection>,
@@ -392,7 +340,7 @@ pub struct PreparedRead<'a> {
 ///
 /// # Errors
 /// [`PrepareError`].
-pub fn prepare_read<'a>(
+pub(super) fn prepare_read<'a>(
     parsed: ParsedRead<'a>,
     table: &Table,
 ) -> Result<PreparedRead<'a>, PrepareError> {

@@ -15,25 +15,27 @@ mod statements;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kv_api::{self as api, GetResponse};
-use kv_api::{TransactError, TransactResult};
+use async_trait::async_trait;
+use bytes::Bytes;
+use kv_api::ids::TableId;
 use kv_api::tables::Table;
+use kv_api::{self as api, GetResponse, TransactError, TransactResult};
+use kv_frontend::Reservation;
 use kv_model::encoding::item;
-use kv_model::value::{ITEM_SIZE_MAX, item_size};
-use serde::Deserialize;
+use kv_model::value::{ITEM_SIZE_MAX, Item, item_size};
 
-use self::items::{
-    PrepareError, PreparedRead, ReadItem, WriteItem, is_empty_value, prepare_read, prepare_write,
-};
+use self::items::{PrepareError, PreparedRead, is_empty_value, prepare_read, prepare_write};
 pub use self::statements::execute;
 use super::get_item::size;
-use super::write::{Collection, write_collections};
-use super::{Context, Operation, read};
-use crate::capacity::{self, Report};
+use super::write::{Collections, write_collections};
+use super::{Context, Execute, Operation, read};
+use crate::capacity::{self, Consumed, Report};
 use crate::error::{Error, Reason};
-use crate::input::{TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS, Text};
+use crate::expressions::Selection;
+use crate::input::{Structure, TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS};
 use crate::memory::ItemWriter;
-use crate::output::{self, Object};
+use crate::output;
+use crate::requests::{ReadItem, TransactGetItems, TransactWriteItems, WriteItem};
 use crate::throttle::Throttle;
 
 /// The maximum total size of a transaction's items and values, in bytes.
@@ -41,59 +43,72 @@ const TRANSACTION_BYTES_MAX: u64 = 4 << 20;
 /// A transactional read or write costs twice as much as a normal one.
 const FACTOR: f64 = 2.0;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct WriteRequest<'a> {
-    #[serde(borrow)]
-    transact_items: Vec<WriteItem<'a>>,
-    #[serde(borrow)]
-    client_request_token: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
-    #[serde(borrow)]
-    return_item_collection_metrics: Option<Text<'a>>,
+/// The result of `TransactWriteItems`.
+#[derive(Debug)]
+pub struct TransactWriteOutput {
+    /// The consumed capacity of each table, if it was requested.
+    pub consumed: Vec<Consumed>,
+    /// The modified collections, by table name.
+    collections: BTreeMap<String, Collections>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct ReadRequest<'a> {
-    #[serde(borrow)]
-    transact_items: Vec<ReadItem<'a>>,
-    #[serde(borrow)]
-    return_consumed_capacity: Option<Text<'a>>,
+/// The result of `TransactGetItems`.
+#[derive(Debug)]
+pub struct TransactGetOutput {
+    /// The encoded items after projection, in request order.
+    pub items: Vec<Option<Bytes>>,
+    /// The consumed capacity of each table, if it was requested.
+    pub consumed: Vec<Consumed>,
 }
 
-pub async fn write(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let request: WriteRequest<'_> = read(&TRANSACT_WRITE_ITEMS, body)?;
-    let report = Report::parse(request.return_consumed_capacity.as_deref());
-    let metrics = request.return_item_collection_metrics.as_deref();
-    let token = request.client_request_token.as_deref().map(str::to_owned);
-    write_all(
-        context,
-        request.transact_items,
-        token,
-        report,
-        metrics,
-        |_| {},
-        out,
-    )
-    .await
+impl TransactGetOutput {
+    fn write_json(&self, memory: &Reservation, out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut writer = ItemWriter::new(memory);
+        output::object(out, |o| {
+            capacity::write_all(o, &self.consumed);
+            o.array("Responses", &self.items, |item, out| {
+                output::object(out, |o| {
+                    if let Some(encoded) = item {
+                        o.value("Item", |out| writer.item(encoded, out));
+                    }
+                });
+            });
+        });
+        writer.finish()
+    }
 }
 
-/// Runs a write transaction. The response has the members that `lead` writes, then the capacity.
+pub async fn write(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let request: TransactWriteItems<'_> = read(&TRANSACT_WRITE_ITEMS, body)?;
+    let written = request.execute(context).await?;
+    output::object(out, |o| {
+        capacity::write_all(o, &written.consumed);
+        write_collections(o, written.collections.iter());
+    });
+    Ok(())
+}
+
+#[async_trait]
+impl Execute for TransactWriteItems<'_> {
+    type Output = TransactWriteOutput;
+    const INPUT: &'static Structure = &TRANSACT_WRITE_ITEMS;
+
+    async fn execute(self, context: &Context<'_>) -> Result<TransactWriteOutput, Error> {
+        let report = Report::parse(self.return_consumed_capacity.as_deref());
+        let metrics = self.return_item_collection_metrics.as_deref();
+        let token = self.client_request_token.as_deref().map(str::to_owned);
+        write_all(context, self.transact_items, token, report, metrics).await
+    }
+}
+
+/// Runs a write transaction.
 async fn write_all(
     context: &Context<'_>,
     items: Vec<WriteItem<'_>>,
     token: Option<String>,
     report: Report,
     metrics: Option<&str>,
-    lead: impl FnOnce(&mut Object<'_>),
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+) -> Result<TransactWriteOutput, Error> {
     let mut parsed = Vec::with_capacity(items.len());
     for item in items {
         parsed.push(item.parse(context.operation.limits())?);
@@ -130,46 +145,34 @@ async fn write_all(
             return Err(Error::Internal("unexpected read in a write request".into()));
         }
     };
-    let mut used = Vec::new();
-    for (at, (item, table)) in all.iter().enumerate() {
-        let sum = usage_entry(&mut used, table, &item.table_name);
-        match written.as_ref().and_then(|written| written.get(at)) {
-            Some(one) => {
-                sum.units += capacity::write_units(one.old_size, one.new_size) * FACTOR;
-                sum.indexes.push(&one.indexes);
-            }
+    let mut used = Usage::new(
+        report,
+        match written {
+            Some(_) => "WriteCapacityUnits",
+            None => "ReadCapacityUnits",
+        },
+    );
+    let mut collections: BTreeMap<String, Collections> = BTreeMap::new();
+    for (at, (item, table)) in all.into_iter().enumerate() {
+        let one = written.as_ref().and_then(|written| written.get(at));
+        match (used.entry(&table, &item.table_name), one) {
+            (None, _) => {}
+            (Some(sum), Some(one)) => sum.add_write(one, FACTOR),
             // A repeated request is charged as a read of the items that the first was charged for.
-            None => {
+            (Some(sum), None) => {
                 let size = sizes_before.get(at).copied().unwrap_or(item.bytes);
                 sum.units += capacity::read_units(size, true) * FACTOR;
             }
         }
+        if let Some(collection) = item.collection {
+            let of_table = collections.entry(table.name.clone()).or_default();
+            of_table.add(collection, one.map_or(0, |one| one.collection_bytes));
+        }
     }
-    output::object(out, |o| {
-        let direction = match written {
-            Some(_) => "WriteCapacityUnits",
-            None => "ReadCapacityUnits",
-        };
-        lead(o);
-        report_all(o, report, direction, &used);
-        let mut collections: BTreeMap<&str, Vec<(&Collection, u64)>> = BTreeMap::new();
-        for (at, (item, table)) in all.iter().enumerate() {
-            if let Some(collection) = &item.collection {
-                let one = written.as_ref().and_then(|written| written.get(at));
-                let bytes = one.map_or(0, |one| one.collection_bytes);
-                let of_table = collections.entry(&table.name).or_default();
-                of_table.push((collection, bytes));
-            }
-        }
-        if !collections.is_empty() {
-            o.object("ItemCollectionMetrics", |o| {
-                for (table, all) in collections {
-                    o.value_escaped(table, |out| write_collections(all.into_iter(), out));
-                }
-            });
-        }
-    });
-    Ok(())
+    Ok(TransactWriteOutput {
+        consumed: used.consumed,
+        collections,
+    })
 }
 
 /// Runs a transaction whose coordinator may collect the items of `items` failed conditions.
@@ -192,46 +195,37 @@ async fn coordinate(
         .map_err(|error| api::Error::OutcomeUnknown(error.to_string()))?
 }
 
-/// The capacity that a transaction consumed in one table.
-struct Usage<'u> {
-    table: &'u Table,
-    /// The first name or ARN that the request uses for the table. The response repeats it.
-    name: &'u str,
-    units: f64,
-    indexes: Vec<&'u [api::IndexCapacity]>,
+/// The capacity that a transaction consumed. Tables are reported in request order.
+struct Usage {
+    report: Report,
+    direction: &'static str,
+    /// The table of each entry in `consumed`.
+    tables: Vec<TableId>,
+    consumed: Vec<Consumed>,
 }
 
-/// Returns the entry for a table, adding it if needed. Tables are reported in request order.
-fn usage_entry<'s, 'u>(
-    used: &'s mut Vec<Usage<'u>>,
-    table: &'u Table,
-    name: &'u str,
-) -> &'s mut Usage<'u> {
-    let at = used.iter().position(|sum| sum.table.id == table.id);
-    let at = at.unwrap_or_else(|| {
-        used.push(Usage {
-            table,
-            name,
-            units: 0.0,
-            indexes: Vec::new(),
-        });
-        used.len() - 1
-    });
-    &mut used[at]
-}
-
-fn report_all(o: &mut Object<'_>, report: Report, direction: &'static str, used: &[Usage<'_>]) {
-    if report == Report::None {
-        return;
+impl Usage {
+    fn new(report: Report, direction: &'static str) -> Self {
+        Usage {
+            report,
+            direction,
+            tables: Vec::new(),
+            consumed: Vec::new(),
+        }
     }
-    o.array("ConsumedCapacity", used, |used, out| {
-        // Index writes are not charged double (measured on DynamoDB in nubo-db/dynoxide pull
-        // request 188).
-        let indexes = capacity::sum_index_usage(used.indexes.iter().copied());
-        output::object(out, |o| {
-            capacity::describe_transaction(o, report, direction, used.name, used.units, &indexes);
-        });
-    });
+
+    /// Returns the entry for a table, if capacity is reported. The response repeats the first name
+    /// or ARN that the request uses for the table.
+    fn entry(&mut self, table: &Table, name: &str) -> Option<&mut Consumed> {
+        if let Some(at) = self.tables.iter().position(|id| *id == table.id) {
+            return self.consumed.get_mut(at);
+        }
+        let mut consumed = Consumed::new(self.report, name, 0.0)?;
+        consumed.direction = Some(self.direction);
+        self.tables.push(table.id);
+        self.consumed.push(consumed);
+        self.consumed.last_mut()
+    }
 }
 
 /// Rejects a transaction that contains an item twice.
@@ -276,25 +270,31 @@ fn collect_valid<T>(
     }
 }
 
-pub async fn get(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
-    let request: ReadRequest<'_> = read(&TRANSACT_GET_ITEMS, body)?;
-    let report = Report::parse(request.return_consumed_capacity.as_deref());
-    // An item with an empty projection has no `Item` member (DynamoDB's reference, `ItemResponse`;
-    // getmoto/moto pull request 3420).
-    get_all(context, request.transact_items, report, out).await
+pub async fn get(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let request: TransactGetItems<'_> = read(&TRANSACT_GET_ITEMS, body)?;
+    request
+        .execute(context)
+        .await?
+        .write_json(context.memory, out)
 }
 
-/// Runs a read transaction. Only PartiQL returns an item whose projection is empty.
+#[async_trait]
+impl Execute for TransactGetItems<'_> {
+    type Output = TransactGetOutput;
+    const INPUT: &'static Structure = &TRANSACT_GET_ITEMS;
+
+    async fn execute(self, context: &Context<'_>) -> Result<TransactGetOutput, Error> {
+        let report = Report::parse(self.return_consumed_capacity.as_deref());
+        get_all(context, self.transact_items, report).await
+    }
+}
+
+/// Runs a read transaction.
 async fn get_all(
     context: &Context<'_>,
     items: Vec<ReadItem<'_>>,
     report: Report,
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+) -> Result<TransactGetOutput, Error> {
     let mut parsed = Vec::with_capacity(items.len());
     for item in items {
         parsed.push(item.parse(context.operation.limits())?);
@@ -322,35 +322,27 @@ async fn get_all(
         .memory
         .try_grow(items.map(|item| item.len()).sum())?;
     check_response_size(&all, &found)?;
-    let mut used = Vec::new();
-    for ((item, table), got) in all.iter().zip(&found) {
-        let size = got.item.as_ref().map_or(0, |encoded| size(encoded));
-        let sum = usage_entry(&mut used, table, &item.table_name);
-        sum.units += capacity::read_units(size, true) * FACTOR;
-    }
-    let mut items = ItemWriter::new(context.memory);
-    output::object(out, |o| {
-        report_all(o, report, "ReadCapacityUnits", &used);
-        o.array(
-            "Responses",
-            all.iter().zip(&found),
-            |((item, _), got), out| {
-                let start = out.len();
-                output::object(out, |o| {
-                    if let Some(encoded) = &got.item {
-                        o.value("Item", |out| {
-                            items.item(encoded, item.selection.as_ref(), out)
-                        });
-                    }
-                });
-                if out[start..] == *br#"{"Item":{}}"# && !context.operation.is_partiql() {
-                    out.truncate(start);
-                    out.extend_from_slice(b"{}");
-                }
-            },
+    let mut used = Usage::new(report, "ReadCapacityUnits");
+    // Only PartiQL returns an item whose projection is empty (DynamoDB's reference, `ItemResponse`;
+    // getmoto/moto pull request 3420).
+    let hidden = (!context.operation.is_partiql()).then(|| item::encode(&Item::new()));
+    let mut items = Vec::with_capacity(found.len());
+    for ((read, table), got) in all.iter().zip(found) {
+        if let Some(sum) = used.entry(table, &read.table_name) {
+            sum.units += capacity::read_units(got.item.as_deref().map_or(0, size), true) * FACTOR;
+        }
+        let item = got
+            .item
+            .map(|item| Selection::apply(read.selection.as_ref(), item));
+        items.push(
+            item.transpose()?
+                .filter(|item| Some(item) != hidden.as_ref()),
         );
-    });
-    items.finish()
+    }
+    Ok(TransactGetOutput {
+        items,
+        consumed: used.consumed,
+    })
 }
 
 /// Rejects a response above the transaction size limit. Each item counts with its projected size

@@ -4,16 +4,16 @@ use kv_api::Consistency;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::items::{ReadItem, WriteItem};
 use super::{get_all, write_all};
-use crate::capacity::Report;
+use crate::capacity::{self, Report};
 use crate::error::{Error, Reason};
 use crate::input::{EXECUTE_TRANSACTION, Text};
 use crate::operations::statements::{keys, strip_expression_names};
 use crate::operations::{Context, read};
-use crate::output::Object;
+use crate::output;
 use crate::partiql::plan::{self, RequestOptions};
 use crate::partiql::{self, Statement, limits};
+use crate::requests::{ReadAction, ReadItem, WriteItem};
 
 /// The prefix that separates these request tokens from those of `TransactWriteItems`, which are
 /// always shorter.
@@ -94,11 +94,7 @@ fn failed(index: usize, message: &str) -> Error {
     ))
 }
 
-pub async fn execute(
-    context: &Context<'_>,
-    body: &[u8],
-    out: &mut Vec<u8>,
-) -> Result<(), Error> {
+pub async fn execute(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&EXECUTE_TRANSACTION, body)?;
     let mut parsed = Vec::with_capacity(request.transact_statements.len());
     for (index, one) in request.transact_statements.iter().enumerate() {
@@ -112,33 +108,34 @@ pub async fn execute(
         ));
     }
     let report = Report::parse(request.return_consumed_capacity.as_deref());
-    let mut bodies = Vec::with_capacity(parsed.len());
+    let (mut gets, mut writes) = (Vec::new(), Vec::new());
     for (index, (one, statement)) in request.transact_statements.iter().zip(&parsed).enumerate() {
         let options = RequestOptions {
             on_failure: one.return_values_on_condition_check_failure.as_deref(),
             ..RequestOptions::default()
         };
-        bodies.push(item_of(context, index, statement, &options).await?);
+        match item_of(context, index, statement, &options).await? {
+            Planned::Read(get) => gets.push(get),
+            Planned::Write(write) => writes.push(write),
+        }
     }
     if reads > 0 {
-        let items = bodies.iter().map(|body| serde_json::from_str(body));
-        let items: Result<Vec<ReadItem<'_>>, _> = items.collect();
-        let done = get_all(context, items.map_err(internal)?, report, out).await;
-        return done.map_err(strip_expression_names);
+        let found = get_all(context, gets, report).await;
+        return found
+            .map_err(strip_expression_names)?
+            .write_json(context.memory, out);
     }
-    let items = bodies.iter().map(|body| serde_json::from_str(body));
-    let items: Result<Vec<WriteItem<'_>>, _> = items.collect();
     let token = request.client_request_token.as_deref();
     let token = token.map(|token| format!("{TOKEN}{token}"));
-    let items = items.map_err(internal)?;
-    // The `Responses` list of a write transaction is empty.
-    let lead = |o: &mut Object<'_>| o.array("Responses", std::iter::empty::<()>(), |(), _| {});
-    let done = write_all(context, items, token, report, None, lead, out).await;
-    done.map_err(|error| translate_error(strip_expression_names(error), &parsed))
-}
-
-fn internal(error: serde_json::Error) -> Error {
-    Error::Internal(error.to_string())
+    let written = write_all(context, writes, token, report, None).await;
+    let written =
+        written.map_err(|error| translate_error(strip_expression_names(error), &parsed))?;
+    output::object(out, |o| {
+        // The `Responses` list of a write transaction is empty.
+        o.value("Responses", |out| out.extend_from_slice(b"[]"));
+        capacity::write_all(o, &written.consumed);
+    });
+    Ok(())
 }
 
 /// Replaces the failed condition of an `INSERT` with DynamoDB's `DuplicateItem` reason.
@@ -158,13 +155,18 @@ fn translate_error(error: Error, parsed: &[Parsed]) -> Error {
     Error::TransactionCanceled(reasons)
 }
 
-/// Plans a statement and returns the JSON of the equivalent transaction item.
-async fn item_of(
+/// The transaction item that a statement is equivalent to.
+enum Planned<'a> {
+    Read(ReadItem<'a>),
+    Write(WriteItem<'a>),
+}
+
+async fn item_of<'a>(
     context: &Context<'_>,
     index: usize,
     parsed: &Parsed,
-    options: &RequestOptions<'_>,
-) -> Result<String, Error> {
+    options: &RequestOptions<'a>,
+) -> Result<Planned<'a>, Error> {
     let statement = parsed.statement();
     limits::check(statement).map_err(|error| failed(index, &error.to_string()))?;
     let keys = keys(
@@ -186,27 +188,32 @@ async fn item_of(
             return Err(error.clone());
         }
     }
-    let (kind, body) = match parsed {
+    let mut write = WriteItem::default();
+    match parsed {
         Parsed::Exists(Statement::Select(select)) => {
             let condition = select.condition.as_ref();
-            let body = condition
+            let check = condition
                 .and_then(|condition| plan::check(&select.table, condition, &keys, options));
             let message = "EXISTS() must contain a single item read with additional condition";
-            (
-                "ConditionCheck",
-                body.ok_or_else(|| failed(index, message))?,
-            )
+            write.condition_check = Some(check.ok_or_else(|| failed(index, message))?.into());
         }
         Parsed::Exists(_) => {
             return Err(failed(index, "EXISTS must contain a SELECT statement."));
         }
         Parsed::Statement(Statement::Select(select)) => {
-            let body = plan::get(select, &keys, &RequestOptions::default());
+            let get = plan::get(select, &keys, &RequestOptions::default());
             let message = "Select statements within ExecuteTransaction must specify the primary key in the where clause.";
-            ("Get", body.ok_or_else(|| failed(index, message))?)
+            let get = get.ok_or_else(|| failed(index, message))?;
+            let get = ReadAction {
+                table_name: get.table_name,
+                key: get.key,
+                projection_expression: get.projection_expression,
+                expression_attribute_names: get.expression_attribute_names,
+            };
+            return Ok(Planned::Read(ReadItem { get }));
         }
         Parsed::Statement(Statement::Insert { table, item }) => {
-            ("Put", plan::insert(table, item, &keys, options)?)
+            write.put = Some(plan::insert(table, item, &keys, options)?.into());
         }
         Parsed::Statement(Statement::Update {
             table,
@@ -215,8 +222,7 @@ async fn item_of(
             returning,
         }) => {
             reject_returning(index, returning.is_some())?;
-            let body = plan::update(table, changes, condition, None, &keys, options)?;
-            ("Update", body)
+            write.update = Some(plan::update(table, changes, condition, &keys, options)?.into());
         }
         Parsed::Statement(Statement::Delete {
             table,
@@ -224,13 +230,10 @@ async fn item_of(
             returning,
         }) => {
             reject_returning(index, returning.is_some())?;
-            (
-                "Delete",
-                plan::delete_if_exists(table, condition, &keys, options)?,
-            )
+            write.delete = Some(plan::delete_if_exists(table, condition, &keys, options)?.into());
         }
-    };
-    Ok(format!("{{\"{kind}\":{body}}}"))
+    }
+    Ok(Planned::Write(write))
 }
 
 fn reject_returning(index: usize, returning: bool) -> Result<(), Error> {

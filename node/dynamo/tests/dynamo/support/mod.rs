@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-
 /// A signature that is accepted when no keys are configured.
 pub const ANY_SIGNATURE: &str = "AWS4-HMAC-SHA256 Credential=any/20300101/eu-test-1/dynamodb/aws4_request, SignedHeaders=host, Signature=00";
 
