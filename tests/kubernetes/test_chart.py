@@ -22,9 +22,9 @@ METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "rea
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
-    "ringkv_dynamo_": ["node/src/dynamo/metrics.rs"],
-    "ringkv_kv_": ["node/src/dynamo/metrics.rs"],
-    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/node", "node/src/frontend/mod.rs"],
+    "ringkv_dynamo_": ["node/dynamo/src/metrics.rs"],
+    "ringkv_kv_": ["node/dynamo/src/metrics.rs"],
+    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/server", "node/frontend/src/lib.rs"],
 }
 
 
@@ -59,7 +59,7 @@ def test_lint(values):
 
 def test_crds_and_versions_match_the_operator():
     for path in (ROOT / "crds").glob("*.yaml"):
-        assert (CHART / "files" / path.name).read_text() == path.read_text(), "run make crds"
+        assert (CHART / "files" / path.name).read_text() == path.read_text(), "run make generate"
     chart = (CHART / "Chart.yaml").read_text()
     workspace = next(line for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version = "))
     version = workspace.split('"')[1]

@@ -23,6 +23,7 @@ use crate::router::Client;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
+use crate::telemetry::admission;
 use crate::telemetry::{Metrics, NodeMetrics};
 use crate::transport::{self, Hint, Transport};
 use kv_frontend::Limits;
@@ -94,6 +95,7 @@ impl Parts {
         let node_metrics = NodeMetrics::default();
         node_metrics.set_starts(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
+        metrics.register(|registry| admission::register(&runtime.mailboxes.admission, registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
         metrics.register(|registry| {
@@ -201,14 +203,15 @@ impl Parts {
             }
             None => None,
         };
+        let transport = transport.map(|(transport, _)| transport);
         let monitor_task = tokio::spawn(monitor(
             control.clone(),
+            transport.clone(),
             runtime.mailboxes.clone(),
             node_metrics,
             clock,
         ));
         wait_until_ready(&control, transport.is_some()).await;
-        let transport = transport.map(|(transport, _)| transport);
         Ok(Node {
             runtime,
             control,
@@ -243,9 +246,10 @@ async fn wait_until_ready(control: &NodeControl, clustered: bool) {
 }
 
 /// Periodically checks free space and the clock offset, copies the core's counters into the
-/// metrics, and exchanges hints with gossip.
+/// metrics, exchanges hints with gossip, and disconnects peers that have been removed.
 async fn monitor(
     control: Arc<NodeControl>,
+    transport: Option<Arc<Transport>>,
     mailboxes: Arc<Mailboxes>,
     metrics: NodeMetrics,
     clock: Arc<kv_dynamo::WallClock>,
@@ -287,6 +291,9 @@ async fn monitor(
             let suspects: BTreeSet<NodeId> = gossip.suspects().into_iter().collect();
             metrics.set_suspects(suspects.len());
             mailboxes.set_suspects(suspects);
+        }
+        if let Some(transport) = &transport {
+            transport.recheck_peers();
         }
         tokio::time::sleep(MONITOR_INTERVAL).await;
     }

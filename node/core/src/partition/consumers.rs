@@ -35,8 +35,6 @@ use crate::mutants::{Mutant, active};
 use crate::store::{KeyRange, Keyspace};
 use crate::time::{HlcTimestamp, Now};
 
-/// The size of an index's backlog, in bytes, above which writes are throttled.
-pub const BACKLOG_MAX: u64 = 64 << 20;
 /// The ID of the tombstone GC consumer, which trails all indexes.
 pub const TOMBSTONE_GC_ID: u64 = 0;
 /// How long changes are retained for streams, in milliseconds. An iterator at the oldest visible
@@ -327,12 +325,6 @@ impl Partition {
             start: key_at(group, &[]),
             end,
         });
-    }
-
-    /// Returns the greatest applied HLC timestamp, which is in the past for every reader of this
-    /// partition.
-    pub fn applied_timestamp(&self) -> HlcTimestamp {
-        HlcTimestamp(self.state.timestamp)
     }
 }
 

@@ -1,0 +1,59 @@
+//! Compares durable `PutItem` of 1 KB on `kv-node dev` with DynamoDB Local, whose data is on the
+//! same disk.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::{dev, dynamodb_local};
+use crate::Setup;
+use crate::clients::http::{Http, Requests, TABLE, create_table};
+use crate::load::{Measured, drive, median};
+use crate::report::Report;
+
+const KEYS: u64 = 10_000;
+const BYTES: usize = 1000;
+/// The minimum throughput, as a multiple of DynamoDB Local's.
+const TARGET: f64 = 5.0;
+
+pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    let (node, address) = dev(setup).await?;
+    create_table(address, TABLE).await?;
+    let baseline = dynamodb_local(setup).await?;
+    if let Some((_, address)) = &baseline {
+        create_table(*address, TABLE).await?;
+    }
+    let puts = Requests::puts(KEYS, BYTES);
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..setup.runs {
+        ours.push(measure(setup, address, node.pid(), &puts).await?);
+        if let Some((server, address)) = &baseline {
+            theirs.push(measure(setup, *address, server.pid(), &puts).await?);
+        }
+    }
+    let ours = median(ours);
+    report.heading("Durable PutItem 1 KB, one node");
+    report.side("kv-node dev", &ours);
+    if theirs.is_empty() {
+        report.note("skipping DynamoDB Local; pass --dynamodb-local to compare with it");
+        return Ok(());
+    }
+    let theirs = median(theirs);
+    report.side("DynamoDB Local on disk", &theirs);
+    let ratio = ours.per_second / theirs.per_second;
+    report.target(
+        "PutItem 1 KB: throughput, times DynamoDB Local's (at least 5)",
+        format!("{ratio:.1} ({:.0} per second)", ours.per_second),
+        ratio >= TARGET,
+    );
+    Ok(())
+}
+
+async fn measure(
+    setup: &Setup,
+    address: SocketAddr,
+    pid: u32,
+    puts: &Arc<Requests>,
+) -> anyhow::Result<Measured> {
+    let connections = Http::connect(&[address], setup.connections, puts).await?;
+    drive(connections, KEYS, &[pid], setup.time()).await
+}

@@ -1,0 +1,259 @@
+//! Benchmarks for the project's performance targets (`make bench`).
+//!
+//! Every system runs with its default settings, every response is checked, and results are medians
+//! of three runs. The server's CPU time per request is reported next to the throughput, because the
+//! load generator shares the cores.
+//!
+//! - [`cases`]: the benchmarks, including the comparisons with DynamoDB Local and etcd.
+//! - [`process`]: starts servers and measures their CPU time and memory.
+//! - [`cgroup`]: limits the CPU time of servers.
+//! - [`clients`]: clients for the DynamoDB API and for etcd.
+//! - [`load`]: closed and open loops, with 64 connections by default.
+//! - [`report`]: prints the results and whether they meet the targets.
+
+mod cases;
+mod cgroup;
+mod clients;
+mod load;
+mod process;
+mod report;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context;
+use clap::{Parser, Subcommand, ValueEnum};
+
+use report::Report;
+
+/// kv-node uses the same allocator, so the constant handler differs from it only in the work per
+/// request.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+#[derive(Debug, Parser)]
+#[command(name = "bench", about)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run the benchmarks.
+    Run(Setup),
+    /// Run a baseline HTTP server that returns a constant.
+    Constant {
+        #[arg(long)]
+        bytes: usize,
+    },
+}
+
+/// A benchmark that can run on its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Strong GetItem of 1 KB on one node, against the constant handler.
+    Get,
+    /// Durable PutItem of 1 KB on one node, against DynamoDB Local on disk.
+    Put,
+    /// Three nodes: durable puts and linearizable reads of 100 B and 1 KB, against etcd.
+    Cluster,
+    /// Recovery after kill -9 of the node with the most leaders.
+    Kill,
+    /// A thousand idle partitions.
+    Idle,
+    /// The time from startup to Ready.
+    Start,
+    /// A hundred splits under writes.
+    Splits,
+    /// Scaling from three nodes to five and back.
+    Moves,
+    /// The balance of a cluster of five nodes.
+    Balance,
+    /// Planned restarts of all nodes.
+    Restart,
+    /// Leader transfers and splits when one node is overloaded.
+    Heat,
+    /// A snapshot of 1 GiB to a new node, against a plain stream.
+    Snapshot,
+    /// Query of 100 items of 1 KB on one node, against DynamoDB Local on disk.
+    Query,
+    /// The cost that two global indexes add to a put.
+    Indexes,
+    /// The rate of an index build beside a light load, relative to its idle rate.
+    Backfill,
+    /// Transactions of two items on three nodes, against single puts.
+    Transactions,
+    /// The cost of requests over many partitions, against few.
+    Spread,
+    /// The lag of indexes and streams behind writes.
+    Lag,
+    /// Parsing and validating an UpdateItem request.
+    Parse,
+}
+
+/// The benchmark options.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Setup {
+    /// Run only this benchmark. May be repeated.
+    #[arg(long)]
+    only: Vec<Part>,
+    #[arg(long, default_value_t = 64)]
+    connections: usize,
+    /// The duration of each measurement, in seconds.
+    #[arg(long, default_value_t = 5.0)]
+    seconds: f64,
+    /// The number of runs per system. Systems alternate, and medians are reported.
+    #[arg(long, default_value_t = 3)]
+    runs: usize,
+    /// The size of the snapshot, in MiB.
+    #[arg(long, default_value_t = 1024)]
+    snapshot_mib: u64,
+    /// The number of items in the table on which an index is built.
+    #[arg(long, default_value_t = 200_000)]
+    backfill_items: u64,
+    /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
+    #[arg(long, default_value = "")]
+    heat_load: String,
+    /// The directory that contains kv-node and kv-operator.
+    #[arg(long)]
+    bin: PathBuf,
+    /// The directory that contains DynamoDB Local's jars.
+    #[arg(long)]
+    dynamodb_local: Option<PathBuf>,
+    /// The etcd binary.
+    #[arg(long)]
+    etcd: Option<PathBuf>,
+    /// An empty directory on a real disk.
+    #[arg(long)]
+    data: PathBuf,
+}
+
+impl Setup {
+    fn wants(&self, part: Part) -> bool {
+        self.only.is_empty() || self.only.contains(&part)
+    }
+
+    fn time(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds)
+    }
+
+    fn kv_node(&self) -> PathBuf {
+        self.bin.join("kv-node")
+    }
+
+    fn kv_operator(&self) -> PathBuf {
+        self.bin.join("kv-operator")
+    }
+
+    /// Creates a new directory whose name starts with `name`.
+    fn dir(&self, name: &str) -> anyhow::Result<PathBuf> {
+        for n in 0.. {
+            let dir = self.data.join(format!("{name}-{n}"));
+            if !dir.exists() {
+                std::fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+                return Ok(dir);
+            }
+        }
+        unreachable!("the range is unbounded")
+    }
+}
+
+fn main() -> anyhow::Result<()> {
+    let cli = Cli::parse();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()?;
+    match cli.command {
+        Command::Constant { bytes } => runtime.block_on(clients::constant::serve(bytes)),
+        Command::Run(setup) => runtime.block_on(run(&setup)),
+    }
+}
+
+async fn run(setup: &Setup) -> anyhow::Result<()> {
+    let mut report = Report::new();
+    report.environment();
+    if setup.wants(Part::Get) {
+        cases::get::run(setup, &mut report).await.context("get")?;
+    }
+    if setup.wants(Part::Put) {
+        cases::put::run(setup, &mut report).await.context("put")?;
+    }
+    if setup.wants(Part::Cluster) {
+        cases::cluster::run(setup, &mut report)
+            .await
+            .context("cluster")?;
+    }
+    if setup.wants(Part::Kill) {
+        cases::kill::run(setup, &mut report).await.context("kill")?;
+    }
+    if setup.wants(Part::Idle) {
+        cases::idle::run(setup, &mut report).await.context("idle")?;
+    }
+    if setup.wants(Part::Start) {
+        cases::start::run(setup, &mut report)
+            .await
+            .context("start")?;
+    }
+    if setup.wants(Part::Splits) {
+        cases::splits::run(setup, &mut report)
+            .await
+            .context("splits")?;
+    }
+    if setup.wants(Part::Moves) {
+        cases::moves::run(setup, &mut report)
+            .await
+            .context("moves")?;
+    }
+    if setup.wants(Part::Balance) {
+        cases::balance::run(setup, &mut report)
+            .await
+            .context("balance")?;
+    }
+    if setup.wants(Part::Restart) {
+        cases::restart::run(setup, &mut report)
+            .await
+            .context("restart")?;
+    }
+    if setup.wants(Part::Heat) {
+        cases::heat::run(setup, &mut report).await.context("heat")?;
+    }
+    if setup.wants(Part::Snapshot) {
+        cases::snapshot::run(setup, &mut report)
+            .await
+            .context("snapshot")?;
+    }
+    if setup.wants(Part::Query) {
+        cases::query::run(setup, &mut report)
+            .await
+            .context("query")?;
+    }
+    if setup.wants(Part::Indexes) {
+        cases::indexes::run(setup, &mut report)
+            .await
+            .context("indexes")?;
+    }
+    if setup.wants(Part::Backfill) {
+        cases::backfill::run(setup, &mut report)
+            .await
+            .context("backfill")?;
+    }
+    if setup.wants(Part::Transactions) {
+        cases::transactions::run(setup, &mut report)
+            .await
+            .context("transactions")?;
+    }
+    if setup.wants(Part::Spread) {
+        cases::spread::run(setup, &mut report)
+            .await
+            .context("spread")?;
+    }
+    if setup.wants(Part::Lag) {
+        cases::lag::run(setup, &mut report).await.context("lag")?;
+    }
+    if setup.wants(Part::Parse) {
+        cases::parse::run(setup, &mut report).context("parse")?;
+    }
+    report.end();
+    Ok(())
+}

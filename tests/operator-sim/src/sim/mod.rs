@@ -1,0 +1,71 @@
+//! The simulator of the operator.
+//!
+//! - `run`: the phases of a run, the operator processes and the final check.
+//! - `scenario`: spec changes and failures that happen during a run.
+//! - `interceptor`: faults in API requests, and the invariants that every write must keep.
+//! - `nodes`: the simulated admin API of the nodes.
+//! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
+//! - `panics`: detects the panics that the operator catches.
+//! - `state`, `counts` and `trace`: the shared state, coverage counters and the event trace.
+
+mod counts;
+mod interceptor;
+mod nodes;
+mod panics;
+mod run;
+mod scenario;
+mod state;
+mod trace;
+mod world;
+
+pub use counts::Counts;
+
+/// The parameters of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    pub seed: u64,
+    /// Whether to keep the text of the trace.
+    pub with_text: bool,
+}
+
+/// The result of a run.
+#[derive(Debug)]
+pub struct Outcome {
+    pub counts: Counts,
+    /// A hash of the trace. The same seed gives the same hash.
+    pub digest: u64,
+    pub text: Option<String>,
+    /// The first violated invariant, if any.
+    pub failure: Option<String>,
+    /// The simulated duration, in milliseconds.
+    pub elapsed_ms: u64,
+}
+
+/// Runs one seed.
+///
+/// # Panics
+/// The `tokio` runtime cannot be created.
+#[must_use]
+pub fn run(options: Options) -> Outcome {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
+    // `kube` uses `fastrand` for the jitter with which it restarts watches.
+    fastrand::seed(options.seed);
+    panics::watch();
+    runtime.block_on(async {
+        crate::clock::start();
+        let shared = state::Shared::new(options.seed, options.with_text);
+        run::Run::execute(shared.clone()).await;
+        let mut state = shared.get();
+        Outcome {
+            counts: state.counts,
+            digest: state.trace.digest(),
+            text: state.trace.text(),
+            failure: state.failure.clone(),
+            elapsed_ms: crate::clock::elapsed_ms(),
+        }
+    })
+}

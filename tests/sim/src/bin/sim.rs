@@ -1,0 +1,121 @@
+//! The simulator's command line. `sim --seed N [--trace]` runs one seed. `sim --soak` runs seeds
+//! until it is stopped or a seed fails.
+
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+use clap::Parser;
+use kv_sim::{
+    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+    run_with_lying_gossip, run_with_scale_out,
+};
+
+/// Runs deterministic simulations of a cluster.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The number of consecutive seeds to run.
+    #[arg(long, default_value_t = 1)]
+    count: u64,
+    /// Print a trace of all events.
+    #[arg(long)]
+    trace: bool,
+    /// Make gossip report wrong node liveness.
+    #[arg(long)]
+    lying_gossip: bool,
+    /// Raise the replication factor under constant writes to one partition, without faults.
+    #[arg(long, conflicts_with = "lying_gossip")]
+    growth: bool,
+    /// Create and delete global indexes on a table that receives writes.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth"])]
+    backfill: bool,
+    /// Clients compete with background work, whose speed is measured.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill"])]
+    contention: bool,
+    /// Scale out from three nodes to six.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention"])]
+    scale_out: bool,
+    /// Run seeds until one fails.
+    #[arg(long)]
+    soak: bool,
+}
+
+fn main() -> ExitCode {
+    // Output fails if the reader closes the pipe early, as `head` does.
+    simulate_all(Arguments::parse()).unwrap_or(ExitCode::FAILURE)
+}
+
+fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
+    let mut out = io::stdout();
+    let Arguments {
+        seed,
+        count,
+        trace,
+        lying_gossip,
+        growth,
+        backfill,
+        contention,
+        scale_out,
+        soak,
+    } = arguments;
+    let end = if soak {
+        u64::MAX
+    } else {
+        seed.saturating_add(count)
+    };
+    let (simulate, world): (fn(Options) -> Outcome, _) = match (lying_gossip, growth, backfill) {
+        (true, _, _) => (run_with_lying_gossip, " WORLD=lying-gossip"),
+        (_, true, _) => (run_with_growth, " WORLD=growth"),
+        (_, _, true) => (run_with_backfill, " WORLD=backfill"),
+        _ if contention => (run_with_contention, " WORLD=contention"),
+        _ if scale_out => (run_with_scale_out, " WORLD=scale-out"),
+        _ => (run, ""),
+    };
+    let mut total = Counts::default();
+    let mut failed = false;
+    for (done, seed) in (1..).zip(seed..end) {
+        let Outcome {
+            counts,
+            digest,
+            text,
+            failure,
+            ..
+        } = simulate(Options {
+            seed,
+            with_text: trace,
+        });
+        total.add(&counts);
+        if let Some(text) = text {
+            out.write_all(text.as_bytes())?;
+        }
+        if let Some(why) = failure {
+            writeln!(
+                out,
+                "seed {seed}: {why}\nreplay it with: make sim SEED={seed}{world}"
+            )?;
+            failed = true;
+            if soak {
+                break;
+            }
+        }
+        if !soak && count == 1 {
+            writeln!(
+                out,
+                "seed {seed}: {} events, trace {:016x}",
+                counts.events, digest.0
+            )?;
+        } else if done % 100 == 0 {
+            writeln!(out, "{done} seeds")?;
+        }
+    }
+    for (name, number) in total.list() {
+        writeln!(out, "{number:>12} {}", name.replace('_', " "))?;
+    }
+    Ok(if failed {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
+}

@@ -1,0 +1,133 @@
+//! A deterministic simulator. It runs whole clusters of the real `kv-core` on one thread, with a
+//! network, clocks, disks and crashes that are derived from a seed.
+//!
+//! ```text
+//! schedule ── faults ───┐
+//! workload ── requests ─┼─► event queue ─► Reactor::step ─► outputs ─► disk, network, clients
+//! network, clock, disk ─┘        │              │                                      │
+//!                              trace        invariants                               checkers
+//! ```
+//! A run is a function of its seed, and returns an [`Outcome`].
+//!
+//! - Event loop: [`World`], [`random`], [`trace`] and [`counts`].
+//! - Environment: [`node`], [`clock`], [`disk`], [`network`] and `bootstrap`.
+//! - Faults: [`schedule`] plans them, and `faults` injects them.
+//! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
+//!   metadata reads.
+//! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
+//! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
+//!   the [`history`] at its end.
+//! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
+
+mod backfill;
+mod barriers;
+mod bootstrap;
+pub mod clock;
+mod contention;
+pub mod counts;
+pub mod disk;
+mod faults;
+mod growth;
+pub mod history;
+pub mod invariants;
+pub mod ledger;
+pub mod linearizability;
+pub mod network;
+pub mod node;
+mod operator;
+pub mod random;
+mod restart_locks;
+mod scale_out;
+pub mod schedule;
+pub mod serializability;
+mod splits;
+mod topology;
+pub mod trace;
+pub mod workload;
+mod world;
+
+use std::panic::{UnwindSafe, catch_unwind};
+
+pub use counts::Counts;
+pub use world::World;
+
+/// With the system's allocator, the simulator spends a fifth of its time allocating.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// The length of a run, in simulated µs.
+pub const RUN_US: u64 = 60_000_000;
+
+/// The parameters of a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    pub seed: u64,
+    /// Whether to keep the text of the trace.
+    pub with_text: bool,
+}
+
+/// The result of a run.
+#[derive(Debug)]
+pub struct Outcome {
+    pub seed: u64,
+    pub counts: Counts,
+    /// The number of verified entries, at the end of the run, in indexes that were added to a live
+    /// table.
+    pub entries_built: u64,
+    /// The checksum of the trace and its number of lines.
+    pub digest: (u64, u64),
+    pub text: Option<String>,
+    /// The first failure, if any.
+    pub failure: Option<String>,
+}
+
+/// Runs one seed. A panic counts as a failure.
+pub fn run(options: Options) -> Outcome {
+    run_world(options, || World::new(options).run())
+}
+
+/// Runs one seed in which gossip suspects random nodes, so that first attempts go to the wrong
+/// replica.
+pub fn run_with_lying_gossip(options: Options) -> Outcome {
+    run_world(options, || World::new(options).with_lying_gossip().run())
+}
+
+/// Runs one seed without faults that raises the replication factor under constant writes to one
+/// partition.
+pub fn run_with_growth(options: Options) -> Outcome {
+    run_world(options, || World::growing(options).run())
+}
+
+/// Runs one seed in which three nodes become six, and checks their balance.
+pub fn run_with_scale_out(options: Options) -> Outcome {
+    run_world(options, || World::scaling_out(options).run())
+}
+
+/// Runs one seed with the usual faults that also creates and deletes global indexes on a table that
+/// receives writes.
+pub fn run_with_backfill(options: Options) -> Outcome {
+    run_world(options, || World::backfilling(options).run())
+}
+
+/// Runs one seed that measures the speed of background work while clients compete with it.
+pub fn run_with_contention(options: Options) -> Outcome {
+    run_world(options, || contention::run(options))
+}
+
+fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {
+    catch_unwind(run).unwrap_or_else(|panic| {
+        let message = panic
+            .downcast_ref::<String>()
+            .cloned()
+            .or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
+        let failure = Some(format!("panic: {}", message.unwrap_or_default()));
+        Outcome {
+            seed: options.seed,
+            counts: Counts::default(),
+            entries_built: 0,
+            digest: (0, 0),
+            text: None,
+            failure,
+        }
+    })
+}

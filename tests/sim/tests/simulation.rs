@@ -1,0 +1,140 @@
+//! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
+//!
+//! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS`, `SCALE_OUT_SEEDS` and
+//! `REPLAY_SEEDS`.
+//! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
+//! the prefix `simulation_`.
+
+use kv_sim::{
+    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
+    run_with_lying_gossip, run_with_scale_out,
+};
+use rayon::prelude::*;
+
+/// From this many seeds on, every counted event must have happened at least once.
+const SEEDS_FOR_COVERAGE: u64 = 200;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
+}
+
+fn untraced(seed: u64) -> Options {
+    Options {
+        seed,
+        with_text: false,
+    }
+}
+
+/// Runs `count` seeds from `first` on all cores. `world` is the scenario's name for `make sim`.
+///
+/// # Panics
+/// If a seed fails. The message contains the command that replays the seed with a trace.
+fn run_seeds(
+    scenario: fn(Options) -> Outcome,
+    world: Option<&str>,
+    first: u64,
+    count: u64,
+) -> Vec<Outcome> {
+    let world = world.map_or(String::new(), |name| format!(" WORLD={name}"));
+    let outcomes: Result<_, String> = (first..first + count)
+        .par_bridge()
+        .map(|seed| {
+            let outcome = scenario(untraced(seed));
+            match &outcome.failure {
+                None => Ok(outcome),
+                Some(reason) => Err(format!(
+                    "seed {seed}: {reason}\nreplay it with: make sim SEED={seed}{world}"
+                )),
+            }
+        })
+        .collect();
+    outcomes.unwrap_or_else(|failure| panic!("{failure}"))
+}
+
+#[test]
+fn simulation_with_faults_keeps_all_invariants() {
+    let seeds = setting("SEEDS", 4);
+    let mut total = Counts::default();
+    for outcome in run_seeds(run, None, setting("FIRST_SEED", 1), seeds) {
+        total.add(&outcome.counts);
+    }
+
+    println!("Events in {seeds} seeds of the node simulator:");
+    let mut events = total.list();
+    for (name, count) in &events {
+        println!("{count:>12} {}", name.replace('_', " "));
+    }
+    if seeds >= SEEDS_FOR_COVERAGE {
+        events.retain(|(_, count)| *count == 0);
+        assert!(events.is_empty(), "no seed covered {events:?}");
+    }
+}
+
+/// Gossip is silent in all other scenarios.
+#[test]
+fn simulation_with_wrong_gossip_keeps_all_invariants() {
+    let seeds = setting("LYING_SEEDS", 1);
+    let outcomes = run_seeds(run_with_lying_gossip, Some("lying-gossip"), 1, seeds);
+    outcomes.par_iter().for_each(|outcome| {
+        let seed = outcome.seed;
+        assert_ne!(
+            outcome.digest,
+            run(untraced(seed)).digest,
+            "seed {seed}: the wrong gossip had no effect"
+        );
+    });
+}
+
+/// With the mutant `KeepsNoCatchUpLog`, no new replica of such a partition ever catches up.
+#[test]
+fn simulation_adds_replicas_under_constant_writes() {
+    let seeds = setting("GROWTH_SEEDS", 1);
+    for Outcome { seed, counts, .. } in run_seeds(run_with_growth, Some("growth"), 1, seeds) {
+        let copied = counts.replication_factor_changes > 0 && counts.catch_up_pages_sent > 0;
+        assert!(copied, "seed {seed}: nothing was copied");
+    }
+}
+
+#[test]
+fn simulation_gives_new_nodes_their_share() {
+    let seeds = setting("SCALE_OUT_SEEDS", 1);
+    run_seeds(run_with_scale_out, Some("scale-out"), 1, seeds);
+}
+
+#[test]
+fn simulation_builds_correct_indexes_on_a_live_table() {
+    let seeds = setting("BACKFILL_SEEDS", 2);
+    let outcomes = run_seeds(run_with_backfill, Some("backfill"), 1, seeds);
+    let built = outcomes.iter().any(|outcome| outcome.entries_built > 0);
+    assert!(built, "no index was built");
+}
+
+#[test]
+fn simulation_gives_background_work_its_guaranteed_share() {
+    let seeds = setting("CONTENTION_SEEDS", 1);
+    run_seeds(run_with_contention, Some("contention"), 0, seeds);
+}
+
+#[test]
+fn simulation_replays_a_seed_byte_for_byte() {
+    let seeds = [2, 3, 5, 8].into_iter();
+    for seed in seeds.take(setting("REPLAY_SEEDS", 1) as usize) {
+        let traced = || {
+            run(Options {
+                seed,
+                with_text: true,
+            })
+        };
+        let (first, second) = rayon::join(traced, traced);
+        assert_eq!(first.digest, second.digest, "seed {seed}");
+        assert!(
+            first.text == second.text,
+            "the traces of seed {seed} differ"
+        );
+        assert!(
+            first.text.is_some_and(|text| text.len() > 100_000),
+            "the trace of seed {seed} is nearly empty"
+        );
+    }
+}

@@ -1,0 +1,279 @@
+//! Checks the workspace: dependency boundaries between crates, licenses, and features that shipped
+//! binaries must not have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::Value;
+
+/// Returns the workspace root. It is read at run time, because clones can share compiled tests.
+fn root() -> PathBuf {
+    PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("the test runs under Cargo"))
+        .join("../..")
+}
+
+/// Runs Cargo in the workspace and returns its standard output.
+fn cargo(arguments: &[&str]) -> String {
+    let output = Command::new(env!("CARGO"))
+        .args(arguments)
+        .current_dir(root())
+        .output()
+        .expect("cargo runs");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    String::from_utf8(output.stdout).expect("cargo prints UTF-8")
+}
+
+/// Runs `cargo metadata`. It cannot run offline, because it lists the dependencies of all
+/// platforms, and a build downloads only those of this one.
+fn metadata() -> Value {
+    let json = cargo(&["metadata", "--format-version", "1", "--locked"]);
+    serde_json::from_str(&json).expect("cargo metadata is JSON")
+}
+
+/// Returns the IDs of each package's normal and build dependencies, by package ID.
+fn edges(metadata: &Value) -> BTreeMap<String, Vec<String>> {
+    let nodes = metadata["resolve"]["nodes"]
+        .as_array()
+        .expect("a resolved graph");
+    let mut edges = BTreeMap::new();
+    for node in nodes {
+        let shipped = node["deps"].as_array().expect("deps").iter().filter(|dep| {
+            let kinds = dep["dep_kinds"].as_array().expect("dep_kinds");
+            kinds.iter().any(|kind| kind["kind"] != "dev")
+        });
+        let ids = shipped
+            .filter_map(|dep| dep["pkg"].as_str().map(str::to_owned))
+            .collect();
+        edges.insert(node["id"].as_str().expect("id").to_owned(), ids);
+    }
+    edges
+}
+
+fn names(metadata: &Value) -> BTreeMap<String, String> {
+    let packages = metadata["packages"].as_array().expect("packages");
+    let text = |value: &Value| value.as_str().expect("text").to_owned();
+    packages
+        .iter()
+        .map(|p| (text(&p["id"]), text(&p["name"])))
+        .collect()
+}
+
+/// Returns the names of a workspace crate and all its transitive dependencies.
+fn closure(metadata: &Value, name: &str) -> BTreeSet<String> {
+    let (edges, names) = (edges(metadata), names(metadata));
+    let start = names
+        .iter()
+        .find(|(_, n)| *n == name)
+        .map(|(id, _)| id.clone());
+    let mut left = vec![start.unwrap_or_else(|| panic!("no crate {name}"))];
+    let mut seen = BTreeSet::new();
+    while let Some(id) = left.pop() {
+        if seen.insert(id.clone()) {
+            left.extend(edges.get(&id).cloned().unwrap_or_default());
+        }
+    }
+    seen.iter().map(|id| names[id].clone()).collect()
+}
+
+#[test]
+fn crates_have_no_forbidden_dependencies() {
+    let metadata = metadata();
+    let forbidden: &[(&str, &[&str])] = &[
+        ("kv-ring", &["kv-core", "tokio", "tonic", "rocksdb", "kube"]),
+        (
+            "kv-model",
+            &["kv-core", "tokio", "tonic", "rocksdb", "kube"],
+        ),
+        (
+            "kv-core",
+            &[
+                "kv-proto",
+                "tokio",
+                "tonic",
+                "hyper",
+                "rocksdb",
+                "raft-engine",
+                "kube",
+            ],
+        ),
+        ("kv-api", &["kv-core", "raft", "tokio", "tonic", "rocksdb"]),
+        // An edit of the core must not rebuild the front ends.
+        ("kv-frontend", &["kv-core", "rocksdb", "kube"]),
+        ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),
+        ("kv-grpc", &["kv-core", "rocksdb", "kube"]),
+        ("kv-disk", &["tokio", "rocksdb", "raft-engine"]),
+        (
+            "kv-fuzz-targets",
+            &[
+                "kv-node",
+                "librocksdb-sys",
+                "rocksdb",
+                "raft-engine",
+                "kube",
+            ],
+        ),
+        ("kv-node", &["kube", "kv-operator", "kv-sim", "kv-fake"]),
+        (
+            "kv-operator",
+            &[
+                "rocksdb",
+                "librocksdb-sys",
+                "raft-engine",
+                "kv-core",
+                "kv-node",
+            ],
+        ),
+    ];
+    for (name, dependencies) in forbidden {
+        let built_from = closure(&metadata, name);
+        for dependency in *dependencies {
+            assert!(
+                !built_from.contains(*dependency),
+                "{name} must not depend on {dependency}"
+            );
+        }
+    }
+}
+
+#[test]
+fn licenses_are_compatible() {
+    let metadata = metadata();
+    let mut shipped = closure(&metadata, "kv-node");
+    shipped.extend(closure(&metadata, "kv-operator"));
+    let known = [
+        "MIT",
+        "MIT-0",
+        "Apache-2.0",
+        "Apache-2.0 WITH LLVM-exception",
+        "BSD-2-Clause",
+        "BSD-3-Clause",
+        "ISC",
+        "Zlib",
+        "0BSD",
+        "Unicode-3.0",
+        "Unicode-DFS-2016",
+        "CC0-1.0",
+        "Unlicense",
+        "BSL-1.0",
+        "CDLA-Permissive-2.0",
+    ];
+    let allowed = |expression: &str| {
+        // Require every operand of an AND and one operand of each OR. This ignores nesting, which
+        // can only make the check stricter.
+        expression.replace('/', " OR ").split(" AND ").all(|all| {
+            all.split(" OR ")
+                .any(|one| known.contains(&one.trim().trim_matches(['(', ')'])))
+        })
+    };
+    let mut bad = Vec::new();
+    for package in metadata["packages"].as_array().expect("packages") {
+        let name = package["name"].as_str().expect("name");
+        let license = package["license"].as_str().unwrap_or("none");
+        if shipped.contains(name) && !allowed(license) {
+            bad.push(format!("{name}: {license}"));
+        }
+    }
+    assert!(bad.is_empty(), "unapproved licenses: {bad:#?}");
+}
+
+#[test]
+fn mutants_are_not_in_default_builds() {
+    for manifest in [
+        "node/Cargo.toml",
+        "operator/Cargo.toml",
+        "node/core/Cargo.toml",
+    ] {
+        let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
+        let enabled = text
+            .lines()
+            .any(|line| line.contains("\"mutants\"") || line.contains("kv-core/mutants"));
+        assert!(!enabled, "{manifest} enables the mutants");
+    }
+    // A constant assertion would fail the Clippy run, which enables the mutants.
+    assert!(!std::hint::black_box(kv_core::mutants::COMPILED_IN));
+}
+
+#[test]
+fn shipped_programs_have_no_test_only_features() {
+    let test_only = [
+        ("tokio", "test-util"),
+        ("kube", "cel"),
+        ("kv-core", "suite"),
+        ("kv-core", "mutants"),
+        ("kv-core", "next"),
+        ("kv-operator", "mutants"),
+    ];
+    // The selections of `scripts/build` and of a plain `cargo build`.
+    let selections: [&[&str]; 2] = [&["-p", "kv-node", "-p", "kv-operator"], &[]];
+    for selection in selections {
+        let options = ["tree", "--locked", "--edges=normal", "--prefix=none"];
+        let tree = cargo(&[&options[..], &["--format={f} {p}"], selection].concat());
+        for (package, feature) in test_only {
+            let mut enabled = tree.lines().filter_map(|line| {
+                let (features, rest) = line.split_once(' ')?;
+                (rest.split(' ').next() == Some(package)).then_some(features)
+            });
+            let enabled = enabled.next().expect("the package is a dependency");
+            assert!(
+                !enabled.split(',').any(|name| name == feature),
+                "`cargo build {}` enables {package}/{feature}",
+                selection.join(" ")
+            );
+        }
+    }
+}
+
+#[test]
+fn the_next_version_is_not_in_default_builds() {
+    for manifest in [
+        "node/Cargo.toml",
+        "operator/Cargo.toml",
+        "tests/sim/Cargo.toml",
+        "tests/bench/Cargo.toml",
+    ] {
+        let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
+        let enabled = text.lines().any(|line| {
+            line.starts_with("default") || line.contains("\"next\"") && line.contains("kv-")
+        });
+        assert!(!enabled, "{manifest} enables the next version");
+    }
+    assert_eq!(kv_core::version::NEWEST, 1);
+}
+
+#[test]
+fn documents_name_files_that_exist() {
+    let documents = [
+        "README.md",
+        "docs/testing.md",
+        "docs/reference/formats.md",
+        "tests/README.md",
+        "node/DESIGN.md",
+        "operator/DESIGN.md",
+        "node/ring/DESIGN.md",
+        "node/src/storage/DESIGN.md",
+    ];
+    let mut missing = Vec::new();
+    for document in documents {
+        let path = root().join(document);
+        let text = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{document}: {e}"));
+        let folder = path.parent().expect("a folder").to_path_buf();
+        for name in text.split('`').skip(1).step_by(2) {
+            let file = name.contains('/')
+                && [".rs", ".md", ".proto", ".yaml"]
+                    .iter()
+                    .any(|end| name.ends_with(end));
+            let plain = name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+            if file && plain && !folder.join(name).exists() && !root().join(name).exists() {
+                missing.push(format!("{document}: {name}"));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
+}
