@@ -12,7 +12,7 @@ from pathlib import Path
 
 import botocore
 
-OUTPUT = Path(__file__).resolve().parents[1] / "node/src/dynamo/input/generated.rs"
+OUTPUT = Path(__file__).resolve().parents[1] / "node/dynamo/src/input/generated.rs"
 
 #: Operations with handwritten tables, which list members in the order of DynamoDB's violations.
 HANDWRITTEN = set(

@@ -2,10 +2,8 @@
 //! overview.
 //!
 //! Client requests:
-//! - [`dynamo`] and [`grpc`]: the DynamoDB API and the gRPC API.
-//! - [`frontend`]: the connections and memory limits that both APIs share.
-//! - [`database`]: the interface through which the APIs use the cluster.
-//! - [`router`]: its implementation, which serves local reads and routes other requests.
+//! - The crates [`kv_dynamo`] and [`kv_grpc`] serve the DynamoDB API and the gRPC API.
+//! - [`router`]: implements [`kv_api::Database`]. It serves local reads and routes other requests.
 //!
 //! Running the core:
 //! - [`runtime`]: the tasks and threads that drive the reactors.
@@ -21,11 +19,7 @@
 
 pub mod admin;
 pub mod config;
-pub mod database;
-pub mod dynamo;
 pub mod exit;
-pub mod frontend;
-pub mod grpc;
 pub mod machine;
 pub mod router;
 pub mod runtime;

@@ -22,9 +22,9 @@ METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "rea
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
-    "ringkv_dynamo_": ["node/src/dynamo/metrics.rs"],
-    "ringkv_kv_": ["node/src/dynamo/metrics.rs"],
-    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/node", "node/src/frontend/mod.rs"],
+    "ringkv_dynamo_": ["node/dynamo/src/metrics.rs"],
+    "ringkv_kv_": ["node/dynamo/src/metrics.rs"],
+    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/server", "node/frontend/src/lib.rs"],
 }
 
 

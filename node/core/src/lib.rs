@@ -22,10 +22,10 @@
 //! | [`admission`] | Admission control. |
 //! | [`consensus`] | Raft groups, their logs and their leases. |
 //! | [`wire`] | Messages between nodes and their encoding. |
-//! | [`api`], [`tables`] | The requests, responses and table descriptions that front ends use. |
 //! | [`meta`] | The records of the cluster metadata, and the commands that change them. |
 //! | [`lease_read`] | Checks the lease of a strong read that bypasses the reactor. |
 //! | [`heat`] | Load measurement per partition. |
+//! | [`api`], [`tables`] | Re-exports of `kv-api`: requests, responses and table descriptions. |
 //! | [`store`] | The storage interfaces. |
 //! | [`ids`], [`time`], [`version`] | Identifiers, clocks and cluster versions. |
 //! | [`mutants`] | Deliberate bugs that test the simulator. |
@@ -33,7 +33,6 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
-pub mod api;
 mod changefeed;
 pub mod consensus;
 mod context;
@@ -52,8 +51,10 @@ mod replica;
 mod reporting;
 pub mod scheduler;
 pub mod store;
-pub mod tables;
 pub mod time;
 pub mod transactions;
 pub mod version;
 pub mod wire;
+
+pub use kv_api as api;
+pub use kv_api::tables;

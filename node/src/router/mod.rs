@@ -27,12 +27,12 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
-use crate::database::Database;
-use crate::dynamo::WallClock;
 use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;
+use kv_api::Database;
+use kv_dynamo::WallClock;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
 /// they reject deadlines that are two minutes away. The difference allows for clock skew.
@@ -331,6 +331,7 @@ impl Client {
     }
 }
 
+#[async_trait::async_trait]
 impl Database for Client {
     async fn table(
         &self,

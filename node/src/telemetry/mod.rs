@@ -5,18 +5,19 @@
 //! - `metrics`: the metric registry.
 //! - `node`, [`admission`] and `background`: the metrics of the core, of admission control and of
 //!   background work.
-//! - `trace`: exports traces to OpenTelemetry.
+//! - `forwards`: traces forwarded requests. [`kv_frontend::trace`] exports the spans.
 
 pub mod admission;
 mod background;
 mod drops;
+mod forwards;
 mod logging;
 mod metrics;
 mod node;
-pub(crate) mod trace;
 
 pub use drops::DropLog;
+pub(crate) use forwards::trace_forward;
+pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};
 pub use logging::{Format, LoggingError, init};
 pub use metrics::{Metrics, latency_seconds};
 pub use node::{NodeMetrics, Report};
-pub use trace::{TraceError, export_traces, flush_traces};

@@ -101,8 +101,14 @@ fn crates_have_no_forbidden_dependencies() {
                 "kube",
             ],
         ),
+        ("kv-api", &["kv-core", "raft", "tokio", "tonic", "rocksdb"]),
+        // An edit of the core must not rebuild the front ends.
+        ("kv-frontend", &["kv-core", "rocksdb", "kube"]),
+        ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),
+        ("kv-grpc", &["kv-core", "rocksdb", "kube"]),
+        ("kv-disk", &["tokio", "rocksdb", "raft-engine"]),
         (
-            "kv-parsers",
+            "kv-fuzz-targets",
             &[
                 "kv-node",
                 "librocksdb-sys",
@@ -111,7 +117,7 @@ fn crates_have_no_forbidden_dependencies() {
                 "kube",
             ],
         ),
-        ("kv-node", &["kube", "kv-operator", "kv-sim"]),
+        ("kv-node", &["kube", "kv-operator", "kv-sim", "kv-fake"]),
         (
             "kv-operator",
             &[

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::records::{Index, KeyAttribute, Stream, TtlSettings};
-use super::table_settings::TableSettingsChange;
 use crate::ids::RequestId;
+use crate::tables::TableSettingsChange;
 
 /// A command for the metadata group.
 #[derive(Clone, PartialEq, prost::Oneof)]

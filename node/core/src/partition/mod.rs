@@ -45,6 +45,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use kv_api::counts;
 use kv_model::encoding::record;
 
 use self::collections::Collections;
@@ -68,7 +69,6 @@ mod apply;
 pub mod collections;
 pub mod command;
 pub mod consumers;
-pub mod counts;
 pub mod dedup;
 mod definition;
 mod deletes;

@@ -27,7 +27,6 @@
 //! therefore use no files, and large installs flush their range deletes before ingesting.
 
 mod headroom;
-mod job;
 mod options;
 mod pace;
 mod read;
@@ -42,6 +41,7 @@ use bytes::Bytes;
 use kv_core::store::{
     Batch, Error, KeyRange, Keyspace, Op, Reader, Result, Snapshot, Space, Store, Visitor,
 };
+use kv_disk::job::Job;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
@@ -50,7 +50,6 @@ use rocksdb::{
 };
 
 use self::headroom::Headroom;
-use self::job::Job;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
 use self::read::{LiveReader, OwnedSnapshot};

@@ -3,8 +3,8 @@ use prost::Message as _;
 use super::*;
 use crate::ids::RequestId;
 use crate::meta::fixtures::{attribute, single_node_cluster};
-use crate::meta::table_settings::{TableSettingsChange, Tag};
 use crate::meta::wire::{Change, CreateTable, MetaRequest, TableName};
+use crate::tables::{TableSettingsChange, Tag};
 
 const PAGE: usize = 2_000;
 const TAG_BYTES: usize = 500;

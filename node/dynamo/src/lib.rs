@@ -1,0 +1,218 @@
+//! The DynamoDB HTTP API.
+//!
+//! ```text
+//!  connection ─► http ─► auth ─► input ─► operations ─► policy ─► Database
+//!                                             │
+//!    response ◄─ http ◄─────── output ◄───────┘
+//! ```
+//!
+//! - `http`, `cors`, `gzip`, `request_id`: HTTP framing, headers and compression.
+//! - `auth`, `clock`, `policy`: SigV4 signatures, their clock, and resource-based policies.
+//! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See [`Context::call`].
+//! - `input`, `values`, `keys`: decoding and validation of request bodies.
+//! - `expressions`, `legacy`, `partiql`: expressions, the legacy parameters, and PartiQL.
+//! - `operations`: the implementation of each operation.
+//! - `output`, `describe`, `capacity`: JSON responses, table descriptions and consumed capacity.
+//! - `error`, `throttle`: error responses.
+//! - `memory`, `metrics`: memory estimates and metrics per request.
+//!
+//! Error types, error messages and the order of checks match DynamoDB, so that clients and their
+//! tests cannot tell the difference. Comments cite where a behaviour was observed. `ack-api-quirks`
+//! is a catalogue of DynamoDB responses recorded in October 2026 (`docs/api-quirks` in
+//! aws-controllers-k8s/dynamodb-controller).
+//!
+//! [`kv_frontend`] limits the connections and the memory that clients may use.
+
+mod auth;
+mod capacity;
+mod clock;
+mod cors;
+mod describe;
+mod error;
+mod expressions;
+mod gzip;
+mod http;
+pub mod input;
+mod keys;
+mod legacy;
+mod memory;
+mod metrics;
+mod operations;
+mod output;
+pub mod partiql;
+pub mod policy;
+mod request_id;
+pub mod requests;
+mod throttle;
+mod values;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use kv_api::Caller;
+use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+pub use auth::{AccessKey, Principal, Verifier, account_of};
+pub use capacity::Consumed;
+pub use clock::WallClock;
+pub use error::{Error, Reason, shortened};
+use kv_api::Database;
+use kv_frontend::{Limits, Listener, Reservation, Timeouts};
+pub use memory::ItemWriter;
+pub use metrics::Metrics;
+pub use operations::{
+    BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
+    TransactGetOutput, TransactWriteOutput, WriteOutput,
+};
+pub use request_id::{Ids, RequestId};
+
+/// The account ID of requests and access keys that do not specify one.
+pub const DEFAULT_ACCOUNT: &str = "000000000000";
+/// The region in ARNs if a request does not specify one.
+pub const DEFAULT_REGION: &str = "us-east-1";
+
+/// The configuration of the DynamoDB API server.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The access keys that may sign requests. If the list is empty, any signature is accepted.
+    pub keys: Vec<AccessKey>,
+    /// Web origins that may send requests, such as `http://localhost:3000`, or `*` for all. If the
+    /// list is empty, all origins are allowed with access keys, and none without.
+    pub cors_origins: Vec<String>,
+    /// The 12-digit account ID of requests when no keys are configured.
+    pub default_account: String,
+    /// The region in ARNs if a request's signature does not specify one.
+    pub region: String,
+    /// Whether each pair of access key and region has its own tables. Applies only without keys.
+    pub isolate_by_key: bool,
+    /// The maximum time that the cluster may spend on a request.
+    pub deadline: Duration,
+    /// The maximum wait for the headers of the first or the next request on a connection.
+    pub idle_timeout: Duration,
+    /// The maximum time to receive a request body.
+    pub body_timeout: Duration,
+    /// How long a client may leave pending responses unread. Detection can take twice as long.
+    pub unread_timeout: Duration,
+    /// After one to two times this age, an HTTP/1 connection is closed following its next response.
+    /// Clients keep connections open indefinitely, and load balancers such as a Kubernetes Service
+    /// distribute only new connections. Without this limit, new and restarted nodes would get no
+    /// traffic.
+    pub connection_age: Duration,
+    /// How long in-flight requests may continue after shutdown has started.
+    pub drain_timeout: Duration,
+    /// The maximum number of concurrent requests. Further ones get a `ThrottlingException`.
+    pub in_flight_max: usize,
+    pub limits: Arc<Limits>,
+    /// Set when the node is about to stop. Responses then ask clients to reconnect.
+    pub is_stopping: Arc<AtomicBool>,
+    /// The clock against which signature dates are checked.
+    pub clock: Arc<WallClock>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Config {
+            keys: Vec::new(),
+            cors_origins: Vec::new(),
+            default_account: DEFAULT_ACCOUNT.into(),
+            region: DEFAULT_REGION.into(),
+            isolate_by_key: false,
+            deadline: Duration::from_secs(10),
+            idle_timeout: Duration::from_secs(75),
+            body_timeout: Duration::from_secs(60),
+            unread_timeout: Duration::from_secs(60),
+            connection_age: Duration::from_secs(300),
+            drain_timeout: Duration::from_secs(10),
+            in_flight_max: 4096,
+            limits: Arc::default(),
+            is_stopping: Arc::default(),
+            clock: Arc::default(),
+        }
+    }
+}
+
+/// Runs an operation as the root of the caller's account, and returns the status and the body that
+/// HTTP would. It resizes `memory` to what it needs.
+pub async fn run_as_root(
+    database: &Arc<dyn Database>,
+    operation: Operation,
+    caller: Caller,
+    deadline: Instant,
+    memory: &Arc<Reservation>,
+    body: &[u8],
+) -> (u16, Vec<u8>) {
+    let context = operations::Context {
+        database,
+        operation,
+        caller,
+        is_root: true,
+        region: DEFAULT_REGION,
+        endpoint: None,
+        deadline,
+        memory,
+    };
+    let mut out = Vec::with_capacity(512);
+    let running = async {
+        context.admit(body).await?;
+        operation.run(&context, body, &mut out).await
+    };
+    match running.await {
+        Ok(()) => (200, out),
+        Err(error) => {
+            out.clear();
+            error.write(&mut out);
+            (error.status().as_u16(), out)
+        }
+    }
+}
+
+/// The state shared by all connections.
+struct Server {
+    database: Arc<dyn Database>,
+    config: Config,
+    authority: Verifier,
+    metrics: Arc<Metrics>,
+    in_flight: Semaphore,
+    ids: request_id::Ids,
+}
+
+/// Serves the API on `listener` until `shutdown` is cancelled. Then waits up to
+/// [`Config::drain_timeout`] for in-flight requests.
+pub async fn serve(
+    listener: TcpListener,
+    database: Arc<dyn Database>,
+    config: Config,
+    metrics: Arc<Metrics>,
+    shutdown: CancellationToken,
+) {
+    let listener = Listener {
+        socket: listener,
+        limits: config.limits.clone(),
+        timeouts: Timeouts {
+            opening: config.idle_timeout,
+            unread: config.unread_timeout,
+        },
+        ping_interval: config.idle_timeout / 2,
+        drain_timeout: config.drain_timeout,
+        open_connections: metrics.connections.clone(),
+    };
+    let server = Arc::new(Server {
+        authority: Verifier::new(
+            config.keys.clone(),
+            config.default_account.clone(),
+            config.region.clone(),
+            config.isolate_by_key,
+        ),
+        in_flight: Semaphore::new(config.in_flight_max),
+        ids: request_id::Ids::new(),
+        database,
+        metrics,
+        config,
+    });
+    let handle = move |client, request| http::handle(server.clone(), client, request).map(Ok);
+    listener.serve(shutdown, handle).await;
+}

@@ -1,0 +1,59 @@
+//! `DeleteTable`.
+
+use kv_api::tables::{Index, TableStatus};
+
+use super::describe_table::Request;
+use super::{Context, read, table_error};
+use crate::error::Error;
+use crate::input::TABLE_NAME_ONLY;
+use crate::{describe, output};
+
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
+    context.catch_up().await?;
+    let table = context.table(&request.table_name).await?;
+    let in_use = |what: &str| {
+        Error::ResourceInUse(format!(
+            "Attempt to change a resource which is still in use: Table is being {what}: {}",
+            table.name
+        ))
+    };
+    if table.indexes.iter().any(Index::is_changing)
+        && matches!(table.status, TableStatus::Active | TableStatus::Updating)
+    {
+        return Err(Error::ResourceInUse(
+            "Attempt to change a resource which is still in use: Cannot delete table while indexes are being created, updated, or deleted."
+                .into(),
+        ));
+    }
+    match table.status {
+        TableStatus::Creating => return Err(in_use("created")),
+        TableStatus::Updating => return Err(in_use("updated")),
+        TableStatus::Deleting => return Err(in_use("deleted")),
+        TableStatus::Active => {}
+    }
+    if table.deletion_protection {
+        return Err(Error::validation(
+            "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.",
+        ));
+    }
+    let deleting = context
+        .database
+        .delete_table(
+            &context.caller_as_owner(&table),
+            &table.name,
+            context.deadline,
+        )
+        .await
+        .map_err(|error| table_error(error, &table.name))?;
+    let view = describe::View {
+        warm: describe::WarmStatus::Nothing,
+        ..context.view()
+    };
+    output::object(out, |o| {
+        o.object("TableDescription", |o| {
+            describe::deleted(o, &deleting, &view)
+        });
+    });
+    Ok(())
+}

@@ -1,0 +1,621 @@
+//! The DynamoDB operations, their dispatch, and the [`Context`] that they share.
+//!
+//! - Items: `get_item`, `put_item`, `update_item` and `delete_item`; the writes share `write`.
+//! - Ranges: `query` and `scan`, which share `pages` and `target`; `search_vectors`.
+//! - Several items: `batch_get_item` and `batch_write_item`, which share `batch`; `transactions`.
+//! - PartiQL: `statements`.
+//! - Tables: `create_table`, `describe_table`, `update_table`, `delete_table` and `list_tables`.
+//!   They use `indexes`, `vectors`, `table_checks`, `throughput_history`, `encryption` and `counts`.
+//! - Table settings: `ttl`, `tags`, `policies` and `insights`.
+//! - DynamoDB Streams: `streams`.
+//! - Account limits and endpoints: `account`.
+//! - Unsupported features: `unsupported`, with `recovery`, `export_import`, `global_tables` and `arns`.
+
+mod account;
+mod arns;
+mod batch;
+mod batch_get_item;
+mod batch_write_item;
+mod counts;
+mod create_table;
+mod delete_item;
+mod delete_table;
+mod describe_table;
+mod encryption;
+mod export_import;
+mod get_item;
+mod global_tables;
+mod indexes;
+mod insights;
+mod list_tables;
+mod pages;
+mod policies;
+mod put_item;
+mod query;
+mod recovery;
+mod scan;
+mod search_vectors;
+mod statements;
+mod streams;
+mod table_checks;
+mod tags;
+mod target;
+mod throughput_history;
+mod transactions;
+mod ttl;
+mod unsupported;
+mod update_item;
+mod update_table;
+mod vectors;
+mod write;
+
+use std::future::ready;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use kv_api::tables::{Table, TableStatus};
+use kv_api::{self as api, Caller};
+use kv_model::expression::Limits;
+use serde::{Deserialize, Serialize};
+
+pub use batch_get_item::BatchGetOutput;
+pub use batch_write_item::{BatchWriteOutput, Change};
+pub use get_item::GetOutput;
+pub use pages::PageOutput;
+pub use transactions::{TransactGetOutput, TransactWriteOutput};
+pub use write::WriteOutput;
+
+use super::auth::digits_of;
+use super::describe;
+use super::error::Error;
+use super::input::{self, Structure, account_of_arn, table_name_of};
+use super::memory;
+use super::policy::{self, Part};
+use kv_api::Database;
+use kv_frontend::Reservation;
+
+/// Defines [`Operation`] and the conversions between operations and their names.
+macro_rules! operations {
+    ($($operation:ident),* $(,)?) => {
+        /// A DynamoDB API operation.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Operation {
+            $($operation),*
+        }
+
+        impl Operation {
+            pub const ALL: &[Operation] = &[$(Operation::$operation),*];
+
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Operation::$operation => stringify!($operation)),*
+                }
+            }
+
+            fn of_name(name: &[u8]) -> Option<Self> {
+                $(if name == stringify!($operation).as_bytes() {
+                    return Some(Operation::$operation);
+                })*
+                None
+            }
+        }
+    };
+}
+
+// Names are compared in this order, so the most frequent operations come first.
+operations! {
+    GetItem,
+    PutItem,
+    UpdateItem,
+    DeleteItem,
+    Query,
+    Scan,
+    SearchVectors,
+    BatchGetItem,
+    BatchWriteItem,
+    ExecuteStatement,
+    BatchExecuteStatement,
+    TransactWriteItems,
+    TransactGetItems,
+    ExecuteTransaction,
+    CreateTable,
+    DescribeTable,
+    ListTables,
+    DeleteTable,
+    UpdateTable,
+    DescribeTimeToLive,
+    UpdateTimeToLive,
+    DescribeContinuousBackups,
+    ListTagsOfResource,
+    ListStreams,
+    DescribeStream,
+    GetShardIterator,
+    GetRecords,
+    DescribeLimits,
+    DescribeEndpoints,
+    CancelBulkOperation,
+    CreateBackup,
+    CreateGlobalTable,
+    DeleteBackup,
+    DeleteResourcePolicy,
+    DescribeBackup,
+    DescribeBulkOperation,
+    DescribeContributorInsights,
+    DescribeExport,
+    DescribeGlobalTable,
+    DescribeGlobalTableSettings,
+    DescribeImport,
+    DescribeKinesisStreamingDestination,
+    DescribeTableReplicaAutoScaling,
+    DisableKinesisStreamingDestination,
+    EnableKinesisStreamingDestination,
+    ExportTableToPointInTime,
+    GetResourcePolicy,
+    ImportTable,
+    ListBackups,
+    ListBulkOperations,
+    ListContributorInsights,
+    ListExports,
+    ListGlobalTables,
+    ListImports,
+    PutResourcePolicy,
+    RestoreTableFromBackup,
+    RestoreTableToPointInTime,
+    StartBulkPutItems,
+    TagResource,
+    UntagResource,
+    UpdateContinuousBackups,
+    UpdateContributorInsights,
+    UpdateGlobalTable,
+    UpdateGlobalTableSettings,
+    UpdateKinesisStreamingDestination,
+    UpdateTableReplicaAutoScaling,
+}
+
+/// How long a description waits for the metadata leader. This outlasts an election.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The `X-Amz-Target` prefix of DynamoDB Streams operations.
+const STREAMS: &[u8] = b"DynamoDBStreams_20120810.";
+
+impl Operation {
+    /// Returns whether the operation belongs to DynamoDB Streams.
+    fn is_streams_api(self) -> bool {
+        matches!(
+            self,
+            Operation::ListStreams
+                | Operation::DescribeStream
+                | Operation::GetShardIterator
+                | Operation::GetRecords
+        )
+    }
+
+    /// Whether the response reports the settings or the status of existing tables.
+    fn describes_tables(self) -> bool {
+        matches!(
+            self,
+            Operation::DescribeTable
+                | Operation::DescribeTimeToLive
+                | Operation::DescribeContinuousBackups
+                | Operation::DescribeContributorInsights
+                | Operation::DescribeKinesisStreamingDestination
+                | Operation::DescribeStream
+                | Operation::GetResourcePolicy
+                | Operation::ListContributorInsights
+                | Operation::ListStreams
+                | Operation::ListTagsOfResource
+        )
+    }
+
+    /// Returns whether the operation reads items and changes nothing.
+    pub fn only_reads_items(self) -> bool {
+        matches!(
+            self,
+            Operation::GetItem
+                | Operation::Query
+                | Operation::Scan
+                | Operation::SearchVectors
+                | Operation::BatchGetItem
+                | Operation::TransactGetItems
+                | Operation::GetRecords
+        )
+    }
+
+    /// Returns whether the operation runs PartiQL, which is executed by other operations.
+    pub(super) fn is_partiql(self) -> bool {
+        matches!(
+            self,
+            Operation::ExecuteStatement
+                | Operation::BatchExecuteStatement
+                | Operation::ExecuteTransaction
+        )
+    }
+
+    /// Returns the limits for expressions. Expressions generated from PartiQL have none.
+    fn limits(self) -> Limits {
+        match self.is_partiql() {
+            true => Limits::None,
+            false => Limits::DynamoDb,
+        }
+    }
+
+    /// Parses an `X-Amz-Target` header.
+    ///
+    /// # Errors
+    /// [`Error::UnknownOperation`].
+    pub fn of_target(target: &[u8]) -> Result<Self, Error> {
+        let (name, of_streams) = match target.strip_prefix(STREAMS) {
+            Some(name) => (name, true),
+            None => match target.strip_prefix(b"DynamoDB_20120810.") {
+                Some(name) => (name, false),
+                None => return Err(Error::UnknownOperation),
+            },
+        };
+        let found = Operation::of_name(name).filter(|found| found.is_streams_api() == of_streams);
+        found.ok_or(Error::UnknownOperation)
+    }
+
+    /// Runs the operation and writes its response to `out`.
+    ///
+    /// # Errors
+    /// The error to return to the client.
+    pub(super) fn run<'a>(
+        self,
+        context: &'a Context<'_>,
+        body: &'a [u8],
+        out: &'a mut Vec<u8>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        if !self.describes_tables() {
+            return self.dispatch(context, body, out);
+        }
+        Box::pin(async move {
+            context.refresh().await?;
+            self.dispatch(context, body, out).await
+        })
+    }
+
+    fn dispatch<'a>(
+        self,
+        context: &'a Context<'_>,
+        body: &'a [u8],
+        out: &'a mut Vec<u8>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        // Each future is boxed separately. A combined future would be as large as the largest one,
+        // and would compile to a 150 KB function for each caller.
+        match self {
+            Operation::GetItem => get_item::run(context, body, out).boxed(),
+            Operation::PutItem => put_item::run(context, body, out).boxed(),
+            Operation::UpdateItem => update_item::run(context, body, out).boxed(),
+            Operation::DeleteItem => delete_item::run(context, body, out).boxed(),
+            Operation::Query => query::run(context, body, out).boxed(),
+            Operation::Scan => scan::run(context, body, out).boxed(),
+            Operation::SearchVectors => search_vectors::run(context, body, out).boxed(),
+            Operation::BatchGetItem => batch_get_item::run(context, body, out).boxed(),
+            Operation::BatchWriteItem => batch_write_item::run(context, body, out).boxed(),
+            Operation::ExecuteStatement => statements::execute(context, body, out).boxed(),
+            Operation::BatchExecuteStatement => statements::batch(context, body, out).boxed(),
+            Operation::TransactWriteItems => transactions::write(context, body, out).boxed(),
+            Operation::TransactGetItems => transactions::get(context, body, out).boxed(),
+            Operation::ExecuteTransaction => transactions::execute(context, body, out).boxed(),
+            Operation::CreateTable => create_table::run(context, body, out).boxed(),
+            Operation::DescribeTable => describe_table::run(context, body, out).boxed(),
+            Operation::ListTables => list_tables::run(context, body, out).boxed(),
+            Operation::DeleteTable => delete_table::run(context, body, out).boxed(),
+            Operation::UpdateTable => update_table::run(context, body, out).boxed(),
+            Operation::DescribeTimeToLive => ttl::describe(context, body, out).boxed(),
+            Operation::UpdateTimeToLive => ttl::update(context, body, out).boxed(),
+            Operation::DescribeContinuousBackups => {
+                recovery::continuous_backups(context, body, out).boxed()
+            }
+            Operation::GetResourcePolicy => policies::get(context, body, out).boxed(),
+            Operation::PutResourcePolicy => policies::put(context, body, out).boxed(),
+            Operation::DeleteResourcePolicy => policies::delete(context, body, out).boxed(),
+            Operation::ListTagsOfResource => tags::list(context, body, out).boxed(),
+            Operation::TagResource => tags::tag(context, body).boxed(),
+            Operation::UntagResource => tags::untag(context, body).boxed(),
+            Operation::ListStreams => streams::list(context, body, out).boxed(),
+            Operation::DescribeStream => streams::describe(context, body, out).boxed(),
+            Operation::GetShardIterator => streams::iterator(context, body, out).boxed(),
+            Operation::GetRecords => streams::records(context, body, out).boxed(),
+            Operation::DescribeContributorInsights => {
+                insights::describe(context, body, out).boxed()
+            }
+            Operation::UpdateContributorInsights => insights::update(context, body, out).boxed(),
+            Operation::ListContributorInsights => insights::list(context, body, out).boxed(),
+            Operation::DescribeLimits => ready(account::limits(body, out)).boxed(),
+            Operation::DescribeEndpoints => ready(account::endpoints(context, body, out)).boxed(),
+            other => unsupported::run(other, context, body, out).boxed(),
+        }
+    }
+}
+
+/// A [typed request](crate::requests), which [`Context::call`] can run.
+#[async_trait]
+pub trait Execute: Serialize + Send + Sync + Sized {
+    /// The operation's result. Its items are encoded (`kv_model::encoding::item`).
+    type Output: Send;
+    /// The input schema of the operation.
+    const INPUT: &'static Structure;
+
+    /// Runs a request that satisfies [`Execute::INPUT`] and whose memory is reserved.
+    async fn execute(self, context: &Context<'_>) -> Result<Self::Output, Error>;
+}
+
+/// The state of the request that an operation serves.
+pub struct Context<'c> {
+    pub database: &'c Arc<dyn Database>,
+    /// The operation that the client requested, even while other operations execute it.
+    pub operation: Operation,
+    pub caller: Caller,
+    /// Whether the caller is the root user of its account (see [`policy`]).
+    pub is_root: bool,
+    pub region: &'c str,
+    /// The `Host` of the request.
+    pub endpoint: Option<&'c str>,
+    pub deadline: Instant,
+    /// The memory of the request. An operation adds what it reads.
+    pub memory: &'c Arc<Reservation>,
+}
+
+impl Context<'_> {
+    /// Sets the reservation to the memory that `body` needs, itself and decoded.
+    ///
+    /// # Errors
+    /// A throttling error, or a validation error if the request is too large for an idle node.
+    pub async fn admit(&self, body: &[u8]) -> Result<(), Error> {
+        let bytes = memory::estimate(self.operation, body);
+        Ok(self.memory.resize(bytes).await?)
+    }
+
+    /// Validates and runs a typed request, with the same checks and errors as for its JSON body.
+    /// Sets the reservation to the memory that the request needs. The caller must reserve the
+    /// memory of its response (see [`ItemWriter`](crate::ItemWriter)).
+    ///
+    /// # Errors
+    /// The error to return to the client.
+    pub async fn call<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
+        let inspection = input::inspect(R::INPUT, &request);
+        self.memory.resize(inspection.bytes).await?;
+        if !inspection.is_valid {
+            let body = input::to_json(&request)?;
+            input::check(R::INPUT, &body)?;
+            // The request has members in JSON, which only the estimate of a body covers.
+            self.admit(&body).await?;
+        }
+        request.execute(self).await
+    }
+
+    /// Like [`Context::call`], for a request that a PartiQL statement was planned into. The
+    /// statement's reservation already covers it.
+    async fn call_planned<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
+        input::check_typed(R::INPUT, &request)?;
+        request.execute(self).await
+    }
+
+    /// Reads a page, or as much of it as one database call returns.
+    async fn page(&self, page: api::Page) -> Result<api::PageResponse, Error> {
+        page.filter
+            .iter()
+            .chain(&page.projection)
+            .try_for_each(api::Expression::check_size)?;
+        if Instant::now() >= self.deadline {
+            return Err(api::Error::Unavailable("the deadline has passed".into()).into());
+        }
+        Ok(self
+            .database
+            .page(&self.caller, page, self.deadline)
+            .await?)
+    }
+
+    /// Returns the default options for a complete, current table description.
+    fn view(&self) -> describe::View<'_> {
+        describe::View {
+            region: self.region,
+            now_ms: self.database.now_ms(),
+            is_billing_new: false,
+            warm: describe::WarmStatus::All,
+        }
+    }
+
+    /// Looks up a table whose items can be accessed, and authorizes `action` on it.
+    async fn active_table(&self, name: &str, action: &'static str) -> Result<Arc<Table>, Error> {
+        self.active_table_or_index(name, None, action).await
+    }
+
+    /// Like [`Context::active_table`], but authorizes the action on `index` if one is given.
+    async fn active_table_or_index(
+        &self,
+        name: &str,
+        index: Option<&str>,
+        action: &'static str,
+    ) -> Result<Arc<Table>, Error> {
+        let action = self.action(action);
+        let part = index.map_or(Part::Table, Part::Index);
+        let absent = |_: &str| Error::table_not_found();
+        let table = self.find_table(name, part, action, absent).await?;
+        self.authorize(&table, part, action)?;
+        match table.status {
+            TableStatus::Active | TableStatus::Updating => Ok(table),
+            TableStatus::Deleting | TableStatus::Creating => Err(Error::table_not_found()),
+        }
+    }
+
+    /// Waits for the latest metadata. Call this before validating a table change, so that stale
+    /// metadata cannot cause a rejection.
+    async fn catch_up(&self) -> Result<(), Error> {
+        Ok(self.database.catch_up(self.deadline).await?)
+    }
+
+    /// Fetches the metadata changes that other nodes have acknowledged, so that a description
+    /// reflects them.
+    ///
+    /// If the metadata leader cannot be reached, the description uses this node's copy. Many
+    /// clients describe a table before they use it, and its items may still be available.
+    async fn refresh(&self) -> Result<(), Error> {
+        let now = Instant::now();
+        let timeout = REFRESH_TIMEOUT.min(self.deadline.saturating_duration_since(now) / 2);
+        match self.database.latest_revision(now + timeout).await {
+            Ok(revision) => Ok(self
+                .database
+                .await_revision(revision, self.deadline)
+                .await?),
+            Err(api::Error::Unavailable(_) | api::Error::OutcomeUnknown(_)) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Looks up a table in any status, and authorizes the operation on it.
+    async fn table(&self, name: &str) -> Result<Arc<Table>, Error> {
+        let action = self.operation.name();
+        let (part, absent) = (Part::Table, Error::named_table_not_found);
+        let table = self.find_table(name, part, action, absent).await?;
+        self.authorize(&table, part, action)?;
+        Ok(table)
+    }
+
+    /// Looks up a table by name or ARN, possibly in another account, for `action` on `part`.
+    /// `absent` builds the error for a missing table. The caller must call [`Context::authorize`]
+    /// next.
+    async fn find_table(
+        &self,
+        name: &str,
+        part: Part<'_>,
+        action: &'static str,
+        absent: fn(&str) -> Error,
+    ) -> Result<Arc<Table>, Error> {
+        let other = self.other_owner(name, action)?;
+        let name = table_name_of(name);
+        let account = other.unwrap_or(&self.caller.account);
+        let found = self.database.table(account, name, self.deadline).await;
+        found.map_err(|error| match (error, other) {
+            (api::Error::TableNotFound(_), Some(owner)) => self
+                .policy_request(action)
+                .not_allowed(owner, &policy::relative_id(name, part)),
+            (api::Error::TableNotFound(_), None) => absent(name),
+            (error, _) => error.into(),
+        })
+    }
+
+    /// Like [`Context::other_account`], but also checks the region, and that `action` may be used
+    /// across accounts.
+    fn other_owner<'n>(&self, name: &'n str, action: &str) -> Result<Option<&'n str>, Error> {
+        self.check_region(name)?;
+        let other = self.other_account(name);
+        if other.is_some() {
+            self.policy_request(action).check_across_accounts()?;
+        }
+        Ok(other)
+    }
+
+    /// Rejects an ARN of another region (ack-api-quirks, DDB-TABLE-011).
+    fn check_region(&self, name: &str) -> Result<(), Error> {
+        let region = name
+            .strip_prefix("arn:")
+            .and_then(|arn| arn.split(':').nth(2));
+        match region {
+            Some(region) if !self.region.is_empty() && region != self.region => Err(
+                Error::one_violation(format_args!("Invalid AWS region in '{name}'")),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the account in an ARN, unless it is the caller's own.
+    fn other_account<'n>(&self, name: &'n str) -> Option<&'n str> {
+        account_of_arn(name).filter(|account| *account != digits_of(&self.caller.account))
+    }
+
+    /// Rejects another account's ARN in an operation that only a table's owner may use.
+    fn check_own(&self, name: &str) -> Result<(), Error> {
+        match self.other_account(name) {
+            Some(_) => self
+                .policy_request(self.operation.name())
+                .check_across_accounts(),
+            None => Ok(()),
+        }
+    }
+
+    /// Evaluates the resource policy, unless the table is the caller's own and has none.
+    fn authorize(&self, table: &Table, part: Part<'_>, action: &'static str) -> Result<(), Error> {
+        if table.settings.policies.is_empty() && table.account == self.caller.account {
+            return Ok(());
+        }
+        self.policy_request(action).check(table, part)
+    }
+
+    fn policy_request<'a>(&'a self, action: &'a str) -> policy::Request<'a> {
+        policy::Request {
+            caller: &self.caller,
+            root: self.is_root,
+            action,
+            region: self.region,
+        }
+    }
+
+    /// Returns the name of an action in policies. PartiQL statements have their own action names.
+    fn action(&self, action: &'static str) -> &'static str {
+        match action {
+            _ if !self.operation.is_partiql() => action,
+            "PutItem" => "PartiQLInsert",
+            "UpdateItem" => "PartiQLUpdate",
+            "DeleteItem" => "PartiQLDelete",
+            _ => "PartiQLSelect",
+        }
+    }
+
+    /// Returns the caller with the account of the table's owner, for a cross-account change.
+    fn caller_as_owner(&self, table: &Table) -> Caller {
+        Caller {
+            account: table.account.clone(),
+            ..self.caller.clone()
+        }
+    }
+}
+
+/// Converts the error of a table operation, adding the table's name if it was not found.
+fn table_error(error: api::Error, name: &str) -> Error {
+    match error {
+        api::Error::TableNotFound(_) => Error::named_table_not_found(name),
+        other => other.into(),
+    }
+}
+
+/// Validates a body against the operation's input schema and deserializes it.
+fn read<'b, T: Deserialize<'b>>(input: &'static Structure, body: &'b [u8]) -> Result<T, Error> {
+    input::check(input, body)?;
+    // The body has the right shape, so only duplicate members can still cause an error.
+    serde_json::from_slice(body)
+        .or_else(|_| input::read_last(body))
+        .map_err(|_| Error::Serialization(None))
+}
+
+/// Like [`read`], for a request whose attribute values are deserialized with it. `parse` must take
+/// all of those values and run the remaining checks that do not need the table.
+///
+/// A simple, valid body is read in one pass ([`input::read_once`]). Any other body is validated
+/// first and then read again, so that errors are reported in DynamoDB's order.
+fn read_and<'b, T: Deserialize<'b>, P>(
+    input: &'static Structure,
+    body: &'b [u8],
+    parse: impl Fn(&mut T) -> Result<P, Error>,
+) -> Result<(T, P), Error> {
+    if let Some(mut request) = input::read_once(input, body)
+        && let Ok(parsed) = parse(&mut request)
+    {
+        return Ok((request, parsed));
+    }
+    let mut request = read(input, body)?;
+    let parsed = parse(&mut request)?;
+    Ok((request, parsed))
+}
+
+/// Converts `ConsistentRead` to a consistency level.
+fn consistency(consistent: Option<input::Bool>) -> api::Consistency {
+    match consistent {
+        Some(input::Bool(true)) => api::Consistency::Strong,
+        _ => api::Consistency::Eventual,
+    }
+}

@@ -1,0 +1,117 @@
+//! `PutItem`: creates or replaces an item.
+
+use async_trait::async_trait;
+use kv_api::{Action, Write};
+use kv_model::encoding::item;
+use kv_model::value::{Item, check_item};
+
+use super::write::{
+    Collection, Surface, WriteOutput, check_returns_old, counts_indexes, read_write, returns, send,
+};
+use super::{Context, Execute};
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
+use crate::input::{PUT_ITEM, Structure};
+use crate::requests::PutItem;
+use crate::{keys, legacy, values};
+
+/// The parts of a request that can be validated without the table.
+struct Parsed {
+    new: Item,
+    expressions: WriteExpressions,
+}
+
+impl Parsed {
+    fn of(request: &mut PutItem<'_>, surface: Surface) -> Result<Self, Error> {
+        let layer = surface.layer();
+        let legacy_parameters = [
+            ("Expected", request.expected.is_some()),
+            (
+                "ConditionalOperator",
+                request.conditional_operator.is_some(),
+            ),
+        ];
+        check_write_parameters(
+            &[(
+                "ConditionExpression",
+                request.condition_expression.is_some(),
+            )],
+            &legacy_parameters,
+            request.expression_attribute_names.is_some(),
+            request.expression_attribute_values.is_some(),
+        )?;
+        let new = values::take_item(request.item.as_mut(), layer)?;
+        check_returns_old(request.return_values.as_deref())?;
+        check_item(&new).map_err(|error| Error::Validation(error.to_string()))?;
+        let expected = legacy::expected(
+            request.expected,
+            request.conditional_operator.as_deref(),
+            layer,
+        )?;
+        let sent = RawExpressions {
+            update: None,
+            condition: request.condition_expression.as_deref(),
+            names: request.expression_attribute_names.take(),
+            values: request.expression_attribute_values.take(),
+        };
+        let expressions = WriteExpressions::new(sent, (None, expected), layer, surface.limits())?;
+        Ok(Parsed { new, expressions })
+    }
+}
+
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let (request, parsed) = read_write(&PUT_ITEM, body, Parsed::of)?;
+    apply(context, &request, parsed).await?.write_json(out);
+    Ok(())
+}
+
+#[async_trait]
+impl Execute for PutItem<'_> {
+    type Output = WriteOutput;
+    const INPUT: &'static Structure = &PUT_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+        let surface = Surface::of(context);
+        let parsed =
+            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+        apply(context, &self, parsed).await
+    }
+}
+
+async fn apply(
+    context: &Context<'_>,
+    request: &PutItem<'_>,
+    Parsed { new, expressions }: Parsed,
+) -> Result<WriteOutput, Error> {
+    let table = context.active_table(&request.table_name, "PutItem").await?;
+    let keyed = keys::key_of_item(&table, &new)?;
+    let encoded = item::encode(&new);
+    keys::check_indexes(&table, &encoded)?;
+    expressions.check_keys(&table)?;
+    let report = Report::parse(request.return_consumed_capacity.as_deref());
+    let collection = Collection::of(
+        &table,
+        &keyed.key,
+        request.return_item_collection_metrics.as_deref(),
+    );
+    let write = Write {
+        table: table.id.0,
+        row: keyed.row,
+        key: keyed.key,
+        condition: expressions.condition,
+        returns: returns(request.return_values.as_deref()).into(),
+        return_on_failure: request.return_values_on_condition_check_failure.as_deref()
+            == Some("ALL_OLD"),
+        action: Some(Action::Put(encoded)),
+        return_index_capacity: counts_indexes(&table, report),
+        ..Default::default()
+    };
+    let written = send(context, &table, write).await?;
+    Ok(WriteOutput::new(
+        written,
+        report,
+        &request.table_name,
+        collection,
+    ))
+}

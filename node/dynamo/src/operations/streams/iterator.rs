@@ -1,0 +1,293 @@
+//! `GetShardIterator` and shard iterators: opaque positions in a shard, valid for 15 minutes.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use kv_api::change_log::ChangeRecord;
+use kv_api::change_log::{ITERATOR_MS, STREAM_VISIBLE_MS, key_at};
+use kv_api::ids::GroupId;
+use kv_api::time::HlcTimestamp;
+use kv_api::{ChangeLogState, Consistency, RowSource, Rows};
+use prost::Message as _;
+use serde::Deserialize;
+
+use super::super::{Context, read};
+use super::{
+    Found, POSITION_AT, Shard, ShardId, find, has_partition, log_of, number_of, position_of,
+    shards_of,
+};
+use crate::error::Error;
+use crate::input::{GET_SHARD_ITERATOR, Text};
+use crate::output;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Request<'a> {
+    #[serde(borrow)]
+    stream_arn: Text<'a>,
+    #[serde(borrow)]
+    shard_id: Text<'a>,
+    #[serde(borrow)]
+    shard_iterator_type: Text<'a>,
+    #[serde(borrow)]
+    sequence_number: Option<Text<'a>>,
+    /// Seconds since 1970.
+    timestamp: Option<f64>,
+}
+
+/// A decoded shard iterator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Iterator {
+    pub arn: String,
+    pub shard: ShardId,
+    /// The position after which to read. If empty, reading starts at the oldest available record.
+    pub after: Bytes,
+    pub created_ms: u64,
+}
+
+impl Iterator {
+    pub fn encode(&self) -> String {
+        let Iterator {
+            arn,
+            shard,
+            after,
+            created_ms,
+        } = self;
+        let after = number_of(after).map_or_else(String::new, |number| number.to_string());
+        let inner = format!("{shard}|{after}|{created_ms}");
+        format!("{arn}|1|{}", STANDARD.encode(inner))
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        let (arn, inner) = text.split_once("|1|")?;
+        let inner = String::from_utf8(STANDARD.decode(inner).ok()?).ok()?;
+        let mut parts = inner.split('|');
+        let shard = ShardId::parse(parts.next()?)?;
+        let after = match parts.next()? {
+            "" => Bytes::new(),
+            number => position_of(number.parse().ok()?),
+        };
+        let created_ms = parts.next()?.parse().ok()?;
+        Some(Iterator {
+            arn: arn.to_owned(),
+            shard,
+            after,
+            created_ms,
+        })
+    }
+
+    /// Parses an iterator from a request.
+    ///
+    /// # Errors
+    /// Fails if the iterator is malformed or has expired.
+    pub fn parse(text: &str, now_ms: u64) -> Result<Self, Error> {
+        // A forged date in the future would make an iterator valid forever.
+        let found = Iterator::decode(text)
+            .filter(|found| found.created_ms.saturating_sub(now_ms) <= ITERATOR_MS)
+            .ok_or_else(invalid)?;
+        if now_ms.saturating_sub(found.created_ms) > ITERATOR_MS {
+            return Err(Error::ExpiredIterator(
+                "Iterator expired. The iterator was created more than 15 minutes ago.".into(),
+            ));
+        }
+        Ok(found)
+    }
+}
+
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let request: Request<'_> = read(&GET_SHARD_ITERATOR, body)?;
+    let found = find(context, &request.stream_arn).await?;
+    let after = start(context, &request, &found).await?;
+    let iterator = Iterator {
+        arn: found.arn,
+        shard: ShardId::parse(&request.shard_id).ok_or_else(no_shard)?,
+        after,
+        created_ms: context.database.now_ms(),
+    };
+    output::object(out, |o| o.string("ShardIterator", &iterator.encode()));
+    Ok(())
+}
+
+/// The error for an iterator that `GetShardIterator` or `GetRecords` cannot have returned.
+pub fn invalid() -> Error {
+    Error::validation("Invalid ShardIterator")
+}
+
+/// The error for a position whose following records have been deleted.
+pub fn trimmed() -> Error {
+    let message = "The operation attempted to read past the oldest stream record in a shard";
+    Error::TrimmedDataAccess(message.into())
+}
+
+/// Returns DynamoDB's error for an unknown shard (opensearch-project/data-prepper issue 4401).
+fn no_shard() -> Error {
+    Error::ResourceNotFound("Requested resource not found: Shard does not exist".into())
+}
+
+/// Returns the position after which the requested iterator starts.
+async fn start(
+    context: &Context<'_>,
+    request: &Request<'_>,
+    found: &Found,
+) -> Result<Bytes, Error> {
+    let id = ShardId::parse(&request.shard_id).ok_or_else(no_shard)?;
+    if !has_partition(context, &found.table, id.group).await? {
+        return Err(no_shard());
+    }
+    let log = log_of(
+        &**context.database,
+        &context.caller,
+        id.group,
+        context.deadline,
+    )
+    .await?;
+    let shards = shards_of(id.group, &log, &found.stream);
+    let shard = shards
+        .into_iter()
+        .find(|shard| shard.id == id)
+        .ok_or_else(no_shard)?;
+    let sequence = request.sequence_number.as_deref();
+    match (&*request.shard_iterator_type, sequence) {
+        ("AT_TIMESTAMP", Some(_)) => Err(Error::validation(
+            "SequenceNumber must not be specified when ShardIteratorType is AT_TIMESTAMP",
+        )),
+        ("AT_TIMESTAMP", None) => {
+            let from_ms = timestamp_ms(request, context.database.now_ms())?;
+            at_time(context, found, shard, &log, from_ms).await
+        }
+        ("TRIM_HORIZON", None) => at_time(context, found, shard, &log, 0).await,
+        ("AT_SEQUENCE_NUMBER" | "AFTER_SEQUENCE_NUMBER", None) => Err(Error::validation(
+            "The SequenceNumber parameter is required when ShardIteratorType is AT_SEQUENCE_NUMBER or AFTER_SEQUENCE_NUMBER",
+        )),
+        ("TRIM_HORIZON" | "LATEST", Some(_)) => Err(Error::validation(
+            "SequenceNumber must not be specified when ShardIteratorType is TRIM_HORIZON or LATEST",
+        )),
+        ("LATEST", None) => Ok(shard.ended.unwrap_or(log.applied)),
+        (kind, Some(text)) => {
+            let number: u128 = text
+                .parse()
+                .map_err(|_| Error::validation("Invalid SequenceNumber"))?;
+            let begin = number_of(&shard.began).unwrap_or(0);
+            let feed = log.consumers.iter().find(|feed| feed.id == found.stream.id);
+            let trimmed = feed
+                .and_then(|feed| number_of(&feed.checkpoint))
+                .unwrap_or(0);
+            let after = match kind {
+                "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
+                _ => number,
+            };
+            // If the log is trimmed only up to the start of the shard, no record has been lost.
+            if after >= trimmed || trimmed <= begin {
+                return Ok(position_of(after));
+            }
+            Err(self::trimmed())
+        }
+        _ => Ok(Bytes::new()),
+    }
+}
+
+/// Returns the position before the shard's first visible record that is not older than `from_ms`.
+async fn at_time(
+    context: &Context<'_>,
+    found: &Found,
+    shard: Shard,
+    log: &ChangeLogState,
+    from_ms: u64,
+) -> Result<Bytes, Error> {
+    // The log retains more than is visible, because its oldest record can be trimmed at any time.
+    let from_ms = from_ms.max(context.database.now_ms().saturating_sub(STREAM_VISIBLE_MS));
+    if from_ms <= found.stream.created_ms {
+        return Ok(Bytes::new());
+    }
+    let feed = log.consumers.iter().find(|feed| feed.id == found.stream.id);
+    let trimmed = feed.map(|feed| feed.checkpoint.clone()).unwrap_or_default();
+    let ended = shard.ended.unwrap_or_else(|| log.applied.clone());
+    let range = (shard.began.max(trimmed), ended.min(log.applied.clone()));
+    seek(context, shard.id.group, range, from_ms).await
+}
+
+/// Returns the `Timestamp` parameter in milliseconds since 1970.
+fn timestamp_ms(request: &Request<'_>, now_ms: u64) -> Result<u64, Error> {
+    let seconds = request.timestamp.ok_or_else(|| {
+        Error::validation(
+            "The Timestamp parameter is required when ShardIteratorType is AT_TIMESTAMP",
+        )
+    })?;
+    // Times before 1970 saturate to 0. Rounding may turn the present into the next millisecond.
+    let ms = (seconds * 1000.0).round() as u64;
+    match ms > now_ms + 1 {
+        true => Err(Error::validation("Timestamp must not be in the future")),
+        false => Ok(ms),
+    }
+}
+
+/// Returns the position before the first change that is not older than `from_ms`, between two
+/// positions of one shard. Changes are ordered by time, so this is a binary search, which takes
+/// about 40 single-row reads.
+async fn seek(
+    context: &Context<'_>,
+    group: u64,
+    (began, ended): (Bytes, Bytes),
+    from_ms: u64,
+) -> Result<Bytes, Error> {
+    let first = number_of(&began).unwrap_or(0);
+    // Invariant: all changes before `low` are older than `from_ms`, and none from `high` on is.
+    let (mut low, mut high) = (first, number_of(&ended).unwrap_or(0).saturating_add(1));
+    while low < high {
+        let middle = low + (high - low) / 2;
+        let rows = Rows {
+            group,
+            source: RowSource::ChangeLog as i32,
+            start: key_at(GroupId(group), &position_of(middle)),
+            end: key_at(GroupId(group), &position_of(high)),
+            max_rows: 1,
+            max_bytes: u64::MAX,
+            consistency: Consistency::Strong as i32,
+            ..Default::default()
+        };
+        let (database, caller) = (context.database, &context.caller);
+        let read = database.rows(caller, rows, context.deadline).await?;
+        let older = read.rows.first().and_then(|row| {
+            let change = ChangeRecord::decode(row.value.clone()).ok()?;
+            let is_older = HlcTimestamp(change.timestamp).wall_ms() < from_ms;
+            number_of(&row.key[POSITION_AT..]).filter(|_| is_older)
+        });
+        match older {
+            Some(number) => low = number + 1,
+            None => high = middle,
+        }
+    }
+    Ok(match low == first {
+        true => Bytes::new(),
+        false => position_of(low - 1),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn iterators_round_trip_and_expire() {
+        let iterator = Iterator {
+            arn: "arn:aws:dynamodb:eu-test-1:000000000000:table/t/stream/2026-01-01T00:00:00.000"
+                .into(),
+            shard: ShardId {
+                created_ms: 900,
+                group: 3,
+                version: 1,
+            },
+            after: position_of(77),
+            created_ms: 1000,
+        };
+        assert_eq!(
+            Iterator::parse(&iterator.encode(), 2000),
+            Ok(iterator.clone())
+        );
+        let late = Iterator::parse(&iterator.encode(), 1001 + ITERATOR_MS);
+        assert!(matches!(late, Err(Error::ExpiredIterator(_))));
+        for bad in ["", "x|1|y", "arn|1|AAAA"] {
+            assert!(Iterator::parse(bad, 0).is_err());
+        }
+    }
+}

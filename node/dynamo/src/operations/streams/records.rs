@@ -1,0 +1,135 @@
+//! `GetRecords`.
+
+use bytes::Bytes;
+use kv_api::change_log::ChangeRecord;
+use kv_api::change_log::{key_after, key_at, log_end, log_position};
+use kv_api::ids::GroupId;
+use kv_api::{Consistency, Row, RowSource, Rows};
+use prost::Message as _;
+use serde::Deserialize;
+
+use super::super::{Context, read};
+use super::iterator::{self, Iterator};
+use super::{POSITION_AT, find, has_partition, no_stream, record, shards_of};
+use crate::error::Error;
+use crate::input::{GET_RECORDS, Int, Text};
+use crate::memory::ItemWriter;
+use crate::output;
+
+/// The limits of one response: the number of records, and the bytes of log that are scanned.
+const LIMIT: u32 = 1000;
+const BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Request<'a> {
+    #[serde(borrow)]
+    shard_iterator: Text<'a>,
+    limit: Option<Int>,
+}
+
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let request: Request<'_> = read(&GET_RECORDS, body)?;
+    let now_ms = context.database.now_ms();
+    let iterator = Iterator::parse(&request.shard_iterator, now_ms)?;
+    let found = find(context, &iterator.arn).await?;
+    if !has_partition(context, &found.table, iterator.shard.group).await? {
+        return Err(iterator::invalid());
+    }
+    let (group, version) = (GroupId(iterator.shard.group), iterator.shard.version);
+    let limit = request.limit.and_then(|limit| u32::try_from(limit.0).ok());
+    let from = match iterator.after.is_empty() {
+        true => key_at(group, &log_position(version, 0, 0)),
+        false => key_after(group, &iterator.after),
+    };
+    let end = match version.checked_add(1) {
+        Some(next) => key_at(group, &log_position(next, 0, 0)),
+        None => log_end(group),
+    };
+    let read_from = |from: Bytes| {
+        let rows = Rows {
+            group: group.0,
+            source: RowSource::ChangeLog as i32,
+            start: from.min(end.clone()),
+            end: end.clone(),
+            max_bytes: BYTES_MAX,
+            max_rows: limit.unwrap_or(LIMIT).min(LIMIT),
+            consistency: Consistency::Strong as i32,
+            ..Default::default()
+        };
+        let database = context.database;
+        database.rows(&context.caller, rows, context.deadline)
+    };
+    let mut read = read_from(from.clone()).await?;
+    let log = read.log.take().unwrap_or_default();
+    let mut feeds = log.consumers.iter();
+    let feed = feeds.find(|feed| feed.id == found.stream.id);
+    // The stream has just expired.
+    let feed = feed.ok_or_else(|| no_stream(&found.arn))?;
+    // The log can contain changes before the stream's start, kept for other consumers or not yet
+    // trimmed.
+    let is_before = |row: &Row| row.key[POSITION_AT..] <= feed.checkpoint[..];
+    let from = match iterator.after.is_empty() && read.rows.first().is_some_and(is_before) {
+        true => key_after(group, &feed.checkpoint),
+        false => from,
+    };
+    let shards = shards_of(group.0, &log, &found.stream);
+    // The shard's bounds keep a caller from reading changes that were logged for another stream.
+    let Some(shard) = shards.iter().find(|shard| shard.id == iterator.shard) else {
+        let has_expired = shards.iter().all(|shard| version < shard.id.version);
+        return Err(match has_expired && version > 0 {
+            true => iterator::trimmed(),
+            false => iterator::invalid(),
+        });
+    };
+    if !iterator.after.is_empty()
+        && iterator.after < feed.checkpoint
+        && feed.checkpoint > feed.start_position
+    {
+        return Err(iterator::trimmed());
+    }
+    let (began, ended) = (&shard.began, &shard.ended);
+    // The rows may have been read before the log state. A closed shard must be complete, so reread.
+    let may_lack = ended.is_some() && read.last.is_none();
+    if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
+        read = read_from(from).await?;
+    }
+    let mut changes: Vec<(Bytes, ChangeRecord)> = Vec::new();
+    let mut is_finished = read.last.is_none() && ended.is_some();
+    for row in &read.rows {
+        let at = row.key.slice(POSITION_AT..);
+        if ended.as_ref().is_some_and(|ended| at > *ended) {
+            // The log continues for other consumers.
+            is_finished = true;
+            break;
+        }
+        let Ok(change) = ChangeRecord::decode(row.value.clone()) else {
+            continue;
+        };
+        if at >= *began && record::is_visible(&change) {
+            changes.push((at, change));
+        }
+    }
+    let after = match read.rows.last() {
+        Some(last) => last.key.slice(POSITION_AT..),
+        None => iterator.after.clone(),
+    };
+    let next = Iterator {
+        after,
+        created_ms: now_ms,
+        ..iterator
+    };
+    let mut records = ItemWriter::new(context.memory);
+    output::object(out, |o| {
+        o.array("Records", &changes, |(at, change), out| {
+            records.write(change.encoded_len(), out, |out| {
+                record::write(group, at, change, &found, context.region, out);
+                Ok(())
+            });
+        });
+        if !is_finished {
+            o.string("NextShardIterator", &next.encode());
+        }
+    });
+    records.finish()
+}

@@ -1,0 +1,124 @@
+//! `UpdateItem`: changes the attributes of an item, creating it if necessary.
+
+use async_trait::async_trait;
+use kv_api::{Action, Write};
+use kv_model::value::Item;
+
+use super::write::{Collection, Surface, WriteOutput, counts_indexes, read_write, returns, send};
+use super::{Context, Execute};
+use crate::capacity::Report;
+use crate::error::Error;
+use crate::expressions::{RawExpressions, WriteExpressions, check_write_parameters};
+use crate::input::{Structure, UPDATE_ITEM};
+use crate::requests::UpdateItem;
+use crate::{keys, legacy, values};
+
+/// The parts of a request that can be validated without the table.
+struct Parsed {
+    key: Item,
+    expressions: WriteExpressions,
+}
+
+impl Parsed {
+    fn of(request: &mut UpdateItem<'_>, surface: Surface) -> Result<Self, Error> {
+        let layer = surface.layer();
+        let legacy_parameters = [
+            ("AttributeUpdates", request.attribute_updates.is_some()),
+            ("Expected", request.expected.is_some()),
+            (
+                "ConditionalOperator",
+                request.conditional_operator.is_some(),
+            ),
+        ];
+        check_write_parameters(
+            &[
+                ("UpdateExpression", request.update_expression.is_some()),
+                (
+                    "ConditionExpression",
+                    request.condition_expression.is_some(),
+                ),
+            ],
+            &legacy_parameters,
+            request.expression_attribute_names.is_some(),
+            request.expression_attribute_values.is_some(),
+        )?;
+        let key = values::take_item(request.key.as_mut(), layer)?;
+        let changes = legacy::updates(request.attribute_updates, layer)?;
+        let operator = request.conditional_operator.as_deref();
+        let expected = legacy::expected(request.expected, operator, layer)?;
+        let sent = RawExpressions {
+            update: request.update_expression.as_deref(),
+            condition: request.condition_expression.as_deref(),
+            names: request.expression_attribute_names.take(),
+            values: request.expression_attribute_values.take(),
+        };
+        let expressions =
+            WriteExpressions::new(sent, (changes, expected), layer, surface.limits())?;
+        Ok(Parsed { key, expressions })
+    }
+}
+
+pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
+    let (request, parsed) = read_write(&UPDATE_ITEM, body, Parsed::of)?;
+    apply(context, &request, parsed).await?.write_json(out);
+    Ok(())
+}
+
+#[async_trait]
+impl Execute for UpdateItem<'_> {
+    type Output = WriteOutput;
+    const INPUT: &'static Structure = &UPDATE_ITEM;
+
+    async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
+        let surface = Surface::of(context);
+        let parsed =
+            Parsed::of(&mut self, surface).map_err(|error| surface.add_error_count(error))?;
+        apply(context, &self, parsed).await
+    }
+}
+
+async fn apply(
+    context: &Context<'_>,
+    request: &UpdateItem<'_>,
+    Parsed { key, expressions }: Parsed,
+) -> Result<WriteOutput, Error> {
+    let table = context
+        .active_table(&request.table_name, "UpdateItem")
+        .await?;
+    let keyed = keys::encode_key(&table, &key)?;
+    expressions.check_keys(&table)?;
+    let report = Report::parse(request.return_consumed_capacity.as_deref());
+    let collection = Collection::of(
+        &table,
+        &keyed.key,
+        request.return_item_collection_metrics.as_deref(),
+    );
+    let write = Write {
+        table: table.id.0,
+        row: keyed.row,
+        key: keyed.key,
+        condition: expressions.condition,
+        returns: returns(request.return_values.as_deref()).into(),
+        return_on_failure: request.return_values_on_condition_check_failure.as_deref()
+            == Some("ALL_OLD"),
+        action: Some(Action::Update(expressions.update.unwrap_or_default())),
+        return_index_capacity: counts_indexes(&table, report),
+        // With `AttributeUpdates` and in PartiQL, only the item's size is limited, not that of the
+        // expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`,
+        // October 2026).
+        check_statement_size: Surface::of(context) == Surface::Api
+            && request.update_expression.is_some(),
+        ..Default::default()
+    };
+    let written = send(context, &table, write).await;
+    let written = written.map_err(|error| match request.attribute_updates {
+        Some(_) => legacy::translate_error(error),
+        None => error,
+    })?;
+    Ok(WriteOutput::new(
+        written,
+        report,
+        &request.table_name,
+        collection,
+    ))
+}

@@ -1,0 +1,231 @@
+//! Shared code of `PutItem`, `UpdateItem` and `DeleteItem`.
+
+use bytes::Bytes;
+use kv_api::tables::Table;
+use kv_api::{self as api, ReturnValues, Write, WriteResponse};
+use kv_model::encoding::item;
+use kv_model::expression::Limits;
+use kv_model::json::write_value;
+use kv_model::value::AttributeValue;
+use serde::Deserialize;
+
+use super::{Context, read_and};
+use crate::capacity::{self, Consumed, Report};
+use crate::error::Error;
+use crate::input::Structure;
+use crate::output::{self, Object};
+use crate::throttle::Throttle;
+use crate::values::{Layer, needs_older_layer};
+
+/// The origin of a write, which determines its validation and error messages.
+///
+/// DynamoDB validates direct requests in a newer layer, up to the point where it needs the table.
+/// That layer prefixes messages with an error count, as input validation does. It appeared in June
+/// 2026, and 31 of 33 regions had it by October. Sources: paritysuite/dynamodb-conformance
+/// (`error-messages/{putItem,updateItem,deleteItem,valueLayers}` and `registry/splits.json`),
+/// confirmed by moto's tests against DynamoDB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Surface {
+    Api,
+    /// A PartiQL statement, planned into a request.
+    Statement,
+}
+
+impl Surface {
+    pub(super) fn of(context: &Context<'_>) -> Self {
+        match context.operation.is_partiql() {
+            true => Surface::Statement,
+            false => Surface::Api,
+        }
+    }
+
+    /// Returns the layer that validates the values.
+    pub(super) fn layer(self) -> Layer {
+        match self {
+            Surface::Api => Layer::Current,
+            Surface::Statement => Layer::Older,
+        }
+    }
+
+    /// Returns the limits for expressions. A statement has its own size limit instead.
+    pub(super) fn limits(self) -> Limits {
+        match self {
+            Surface::Api => Limits::DynamoDb,
+            Surface::Statement => Limits::None,
+        }
+    }
+
+    /// Adds the error count to a validation error that precedes the table lookup.
+    pub(super) fn add_error_count(self, error: Error) -> Error {
+        match error {
+            Error::Validation(message) if self == Surface::Api => Error::one_violation(message),
+            other => other,
+        }
+    }
+}
+
+/// Deserializes a write and validates it with `parse`, without the table (see [`read_and`]).
+pub(super) fn read_write<'b, T: Deserialize<'b>, P>(
+    input: &'static Structure,
+    body: &'b [u8],
+    parse: impl Fn(&mut T, Surface) -> Result<P, Error>,
+) -> Result<(T, P), Error> {
+    read_and(input, body, |request| {
+        // The older layer handles bodies with very deeply nested values, and adds no error count.
+        parse(request, Surface::Api).map_err(|error| match needs_older_layer(body, 1) {
+            true => error,
+            false => Surface::Api.add_error_count(error),
+        })
+    })
+}
+
+/// Checks `ReturnValues` of a put or a delete, which can return only the old item.
+pub(super) fn check_returns_old(text: Option<&str>) -> Result<(), Error> {
+    match text {
+        None | Some("ALL_OLD" | "NONE") => Ok(()),
+        Some(_) => Err(Error::validation(
+            "ReturnValues can only be ALL_OLD or NONE",
+        )),
+    }
+}
+
+/// Converts a `ReturnValues` that has already been validated.
+pub(super) fn returns(text: Option<&str>) -> ReturnValues {
+    match text {
+        Some("ALL_OLD") => ReturnValues::AllOld,
+        Some("UPDATED_OLD") => ReturnValues::UpdatedOld,
+        Some("ALL_NEW") => ReturnValues::AllNew,
+        Some("UPDATED_NEW") => ReturnValues::UpdatedNew,
+        _ => ReturnValues::None,
+    }
+}
+
+/// Returns whether a write must report its consumed capacity per index.
+pub(super) fn counts_indexes(table: &Table, report: Report) -> bool {
+    report != Report::None && !table.indexes.is_empty()
+}
+
+/// The item collection that a write modified in a table with local indexes.
+#[derive(Debug, PartialEq)]
+pub(super) struct Collection {
+    name: String,
+    value: AttributeValue,
+}
+
+impl Collection {
+    /// Returns the collection of an encoded key if `ReturnItemCollectionMetrics` requests it.
+    pub(super) fn of(table: &Table, key: &[u8], requested: Option<&str>) -> Option<Self> {
+        if requested != Some("SIZE") || !table.has_local_indexes() {
+            return None;
+        }
+        let name = table.schema.hash.name.clone();
+        let value = item::get(key, &name).ok()??;
+        Some(Collection { name, value })
+    }
+
+    /// Writes the collection's metrics. `bytes` is its known size.
+    fn write(&self, bytes: u64, out: &mut Vec<u8>) {
+        let gigabytes = (bytes >> 30) as f64;
+        output::object(out, |o| {
+            o.object("ItemCollectionKey", |o| {
+                o.value_escaped(&self.name, |out| write_value(&self.value, out));
+            });
+            let range = [gigabytes, gigabytes + 1.0];
+            o.array("SizeEstimateRangeGB", range, |bound: f64, out| {
+                out.extend_from_slice(format!("{bound:?}").as_bytes());
+            });
+        });
+    }
+}
+
+/// The distinct collections that a request modified in one table, with their known sizes in bytes.
+#[derive(Debug, Default)]
+pub(super) struct Collections(Vec<(Collection, u64)>);
+
+impl Collections {
+    pub(super) fn add(&mut self, collection: Collection, bytes: u64) {
+        match self.0.iter_mut().find(|(known, _)| *known == collection) {
+            Some((_, largest)) => *largest = bytes.max(*largest),
+            None => self.0.push((collection, bytes)),
+        }
+    }
+}
+
+/// Writes the `ItemCollectionMetrics` of several tables, unless there are none.
+pub(super) fn write_collections<'c>(
+    o: &mut Object<'_>,
+    tables: impl Iterator<Item = (&'c String, &'c Collections)>,
+) {
+    let mut tables = tables.filter(|(_, all)| !all.0.is_empty()).peekable();
+    if tables.peek().is_none() {
+        return;
+    }
+    o.object("ItemCollectionMetrics", |o| {
+        for (table, all) in tables {
+            o.value_escaped(table, |out| {
+                output::array(out, &all.0, |(one, bytes), out| one.write(*bytes, out));
+            });
+        }
+    });
+}
+
+/// Sends a write to the cluster.
+///
+/// # Errors
+/// Errors from the database. A throttling error names the affected table or index.
+pub(super) async fn send(
+    context: &Context<'_>,
+    table: &Table,
+    write: Write,
+) -> Result<WriteResponse, Error> {
+    write.check_size()?;
+    let (database, caller) = (context.database, &context.caller);
+    let written = database.write(caller, write, context.deadline).await;
+    written.map_err(|error| match error {
+        api::Error::ThrottledBy(part) => {
+            Error::WriteThrottled(Throttle::of(part, table, context.region))
+        }
+        error => error.into(),
+    })
+}
+
+/// The result of `PutItem`, `UpdateItem` and `DeleteItem`.
+#[derive(Debug)]
+pub struct WriteOutput {
+    /// The attributes that `ReturnValues` selects, as an encoded item.
+    pub attributes: Option<Bytes>,
+    pub consumed: Option<Consumed>,
+    /// The modified collection and its known size in bytes.
+    collection: Option<(Collection, u64)>,
+}
+
+impl WriteOutput {
+    pub(super) fn new(
+        written: WriteResponse,
+        report: Report,
+        table: &str,
+        collection: Option<Collection>,
+    ) -> Self {
+        let mut consumed = Consumed::new(report, table, 0.0);
+        if let Some(consumed) = &mut consumed {
+            consumed.add_write(&written, 1.0);
+        }
+        WriteOutput {
+            collection: collection.map(|collection| (collection, written.collection_bytes)),
+            attributes: written.attributes,
+            consumed,
+        }
+    }
+
+    pub(super) fn write_json(&self, out: &mut Vec<u8>) {
+        output::object(out, |o| {
+            if let Some(attributes) = &self.attributes {
+                o.value("Attributes", |out| output::item(attributes, out));
+            }
+            capacity::write(o, self.consumed.as_ref());
+            if let Some((collection, bytes)) = &self.collection {
+                o.value("ItemCollectionMetrics", |out| collection.write(*bytes, out));
+            }
+        });
+    }
+}

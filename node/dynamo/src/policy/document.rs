@@ -1,0 +1,674 @@
+//! Parses an IAM policy document into the form that `evaluate` uses.
+//!
+//! Unsupported features are rejected with an error that names them: roles and services as
+//! principals, condition keys that are not known for a caller, and policy variables.
+
+use std::collections::BTreeSet;
+
+use kv_api::tables::POLICY_BYTES_MAX;
+use serde_json::Value;
+
+use super::pattern::{has_wildcard, parts};
+use super::syntax::{Error, Members, Result, display_value, invalid, strings};
+
+/// The kind of resource that a policy is attached to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A table and its indexes.
+    Table,
+    Stream,
+}
+
+/// A parsed policy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Document {
+    pub(super) statements: Vec<Statement>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Statement {
+    pub id: Option<String>,
+    pub effect: Effect,
+    pub principals: Matcher<Principal>,
+    /// Lowercase patterns, without the prefix `dynamodb:`.
+    pub actions: Matcher<String>,
+    pub resources: Matcher<Resource>,
+    /// The statement applies only if all conditions hold.
+    pub conditions: Vec<Condition>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    Allow,
+    Deny,
+}
+
+/// The values that a statement lists. If `inverted`, as for `NotAction`, it matches everything
+/// else.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Matcher<T> {
+    listed: Vec<T>,
+    inverted: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Principal {
+    Anyone,
+    /// Any user of an account.
+    Account(String),
+    User {
+        account: String,
+        name: String,
+    },
+}
+
+/// A resource pattern. The region is ignored.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Resource {
+    Any,
+    Arn {
+        partition: String,
+        service: String,
+        account: String,
+        relative: String,
+    },
+}
+
+/// Compares a property of the caller with a list of values. It holds if any value matches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Condition {
+    pub key: Key,
+    pub compare: Compare,
+    /// If set, the condition holds if no value matches.
+    pub negated: bool,
+    pub values: Vec<String>,
+}
+
+/// A supported condition key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Key {
+    PrincipalAccount,
+    PrincipalArn,
+    Username,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compare {
+    Exact,
+    IgnoringCase,
+    Like,
+    Arn,
+    /// The `Null` operator, which tests whether the key is absent.
+    Absent,
+}
+
+/// The actions that a table's policy may name: all of DynamoDB's, whether or not they are supported
+/// here.
+const TABLE_ACTIONS: [&str; 41] = [
+    "batchgetitem",
+    "batchwriteitem",
+    "conditioncheckitem",
+    "createbackup",
+    "createtablereplica",
+    "deleteitem",
+    "deleteresourcepolicy",
+    "deletetable",
+    "deletetablereplica",
+    "describecontinuousbackups",
+    "describecontributorinsights",
+    "describekinesisstreamingdestination",
+    "describetable",
+    "describetablereplicaautoscaling",
+    "describetimetolive",
+    "disablekinesisstreamingdestination",
+    "enablekinesisstreamingdestination",
+    "exporttabletopointintime",
+    "getitem",
+    "getresourcepolicy",
+    "listtagsofresource",
+    "partiqldelete",
+    "partiqlinsert",
+    "partiqlselect",
+    "partiqlupdate",
+    "putitem",
+    "putresourcepolicy",
+    "query",
+    "restoretabletopointintime",
+    "scan",
+    "searchvectors",
+    "startawsbackupjob",
+    "tagresource",
+    "untagresource",
+    "updatecontinuousbackups",
+    "updatecontributorinsights",
+    "updateitem",
+    "updatekinesisstreamingdestination",
+    "updatetable",
+    "updatetablereplicaautoscaling",
+    "updatetimetolive",
+];
+
+const STREAM_ACTIONS: [&str; 6] = [
+    "deleteresourcepolicy",
+    "describestream",
+    "getrecords",
+    "getresourcepolicy",
+    "getsharditerator",
+    "putresourcepolicy",
+];
+
+impl<T> Matcher<T> {
+    pub fn holds(&self, is: impl FnMut(&T) -> bool) -> bool {
+        self.listed.iter().any(is) != self.inverted
+    }
+}
+
+impl Document {
+    /// Parses and validates a new policy for a table or stream.
+    ///
+    /// # Errors
+    /// Fails if the policy is too long, malformed, unsupported or public, or has duplicate
+    /// statement IDs.
+    pub fn parse(text: &str, kind: Kind) -> Result<Document> {
+        if text.len() > POLICY_BYTES_MAX {
+            return Err(Error::TooLong);
+        }
+        let document = Document::read(text, kind)?;
+        if !document.has_unique_ids() {
+            return invalid("The Statement Ids in the policy are not unique");
+        }
+        match document.is_public() {
+            true => Err(Error::Public),
+            false => Ok(document),
+        }
+    }
+
+    /// Parses a stored policy. This skips the checks for new policies, so that a policy accepted
+    /// before a check was introduced stays in force.
+    ///
+    /// # Errors
+    /// Fails if the policy is malformed or unsupported.
+    pub fn read(text: &str, kind: Kind) -> Result<Document> {
+        let mut members = Members::parse(text)?;
+        match members.text("Version")?.as_deref() {
+            None | Some("2012-10-17" | "2008-10-17") => {}
+            Some(_) => return invalid("The policy must contain a valid version string"),
+        }
+        members.text("Id")?;
+        let sent = match members.required("Statement")? {
+            Value::Array(all) => all,
+            one => vec![one],
+        };
+        members.check_no_more()?;
+        if sent.is_empty() {
+            return invalid("Could not parse the policy: Statement is empty!");
+        }
+        let statements = sent.into_iter().map(|one| Statement::read(one, kind));
+        Ok(Document {
+            statements: statements.collect::<Result<_>>()?,
+        })
+    }
+
+    /// Empty IDs may repeat, because some tools write them for statements without an ID.
+    fn has_unique_ids(&self) -> bool {
+        let mut seen = BTreeSet::new();
+        let mut ids = self.statements.iter().filter_map(|one| one.id.as_deref());
+        ids.all(|id| id.is_empty() || seen.insert(id))
+    }
+}
+
+impl Statement {
+    fn read(value: Value, kind: Kind) -> Result<Statement> {
+        let Value::Object(members) = value else {
+            return invalid("Statement must be an object or a list of objects");
+        };
+        let mut members = Members(members);
+        let id = members.text("Sid")?;
+        let effect = match members.required("Effect")? {
+            Value::String(word) if word.eq_ignore_ascii_case("Allow") => Effect::Allow,
+            Value::String(word) if word.eq_ignore_ascii_case("Deny") => Effect::Deny,
+            other => return invalid(format!("Invalid effect: {}", display_value(&other))),
+        };
+        let (principals, inverted) = members.either("Principal", "NotPrincipal")?;
+        if inverted && effect == Effect::Allow {
+            return invalid("NotPrincipal is not supported with the effect Allow");
+        }
+        let principals = Matcher {
+            listed: read_principals(principals)?,
+            inverted,
+        };
+        let (actions, inverted) = members.either("Action", "NotAction")?;
+        let actions = Matcher {
+            listed: read_actions(strings("Action", actions)?, kind)?,
+            inverted,
+        };
+        let (resources, inverted) = members.either("Resource", "NotResource")?;
+        let resources = strings("Resource", resources)?;
+        let resources = resources.iter().map(|one| Resource::read(one, kind));
+        let resources = Matcher {
+            listed: resources.collect::<Result<_>>()?,
+            inverted,
+        };
+        let conditions = match members.take("Condition") {
+            Some(value) => read_conditions(value)?,
+            None => Vec::new(),
+        };
+        members.check_no_more()?;
+        Ok(Statement {
+            id,
+            effect,
+            principals,
+            actions,
+            resources,
+            conditions,
+        })
+    }
+}
+
+fn read_principals(value: Value) -> Result<Vec<Principal>> {
+    let members = match value {
+        Value::String(text) if text == "*" => return Ok(vec![Principal::Anyone]),
+        Value::Object(members) if !members.is_empty() => members,
+        _ => return Err(Error::Principal),
+    };
+    let mut all = Vec::new();
+    for (kind, listed) in members {
+        match kind.as_str() {
+            "AWS" => {}
+            "Service" => return invalid("Policy contains invalid service principal"),
+            _ => return Err(Error::Principal),
+        }
+        let listed = strings("AWS", listed).map_err(|_| Error::Principal)?;
+        for one in &listed {
+            all.push(Principal::read(one).ok_or(Error::Principal)?);
+        }
+    }
+    Ok(all)
+}
+
+impl Principal {
+    fn read(text: &str) -> Option<Principal> {
+        if text == "*" {
+            return Some(Principal::Anyone);
+        }
+        if is_account(text) {
+            return Some(Principal::Account(text.to_owned()));
+        }
+        let ["arn", "aws", "iam", "", account, resource] = parts(text)? else {
+            return None;
+        };
+        let account = is_account(account).then(|| account.to_owned())?;
+        if resource == "root" {
+            return Some(Principal::Account(account));
+        }
+        let name = resource.strip_prefix("user/")?;
+        let is_single_user = !name.is_empty() && !has_wildcard(name);
+        is_single_user.then(|| Principal::User {
+            account,
+            name: name.to_owned(),
+        })
+    }
+}
+
+pub(super) fn is_account(text: &str) -> bool {
+    text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn read_actions(sent: Vec<String>, kind: Kind) -> Result<Vec<String>> {
+    let known: &[&str] = match kind {
+        Kind::Table => &TABLE_ACTIONS,
+        Kind::Stream => &STREAM_ACTIONS,
+    };
+    let read = |text: &str| {
+        let lower = text.to_ascii_lowercase();
+        let action = match lower.strip_prefix("dynamodb:") {
+            Some(action) => action,
+            None if lower == "*" => "*",
+            None => return None,
+        };
+        (has_wildcard(action) || known.contains(&action)).then(|| action.to_owned())
+    };
+    let (mut actions, mut unknown) = (Vec::new(), Vec::new());
+    for text in sent {
+        match read(&text) {
+            Some(action) => actions.push(action),
+            None => unknown.push(format!("\"{text}\"")),
+        }
+    }
+    match unknown.is_empty() {
+        true => Ok(actions),
+        false => invalid(format!(
+            "The following action names are invalid: {}",
+            unknown.join(", ")
+        )),
+    }
+}
+
+impl Resource {
+    fn read(text: &str, kind: Kind) -> Result<Resource> {
+        check_no_variable(text)?;
+        if text == "*" {
+            return Ok(Resource::Any);
+        }
+        let Some([_, partition, service, _, account, relative]) = parts(text) else {
+            return invalid(format!("Resource {text} must be in ARN format or \"*\"."));
+        };
+        // A pattern may match both tables and streams. An ARN without wildcards names one resource.
+        let is_stream = relative.contains("/stream/");
+        let is_valid = match kind {
+            Kind::Table => relative.starts_with("table/") && !is_stream,
+            Kind::Stream => relative.starts_with("table/") && is_stream,
+        };
+        if !is_valid && (!has_wildcard(relative) || kind == Kind::Table && is_stream) {
+            return invalid(format!(
+                "The relative-id \"{relative}\" is invalid for ARN \"{text}\""
+            ));
+        }
+        Ok(Resource::Arn {
+            partition: partition.to_owned(),
+            service: service.to_owned(),
+            account: account.to_owned(),
+            relative: relative.to_owned(),
+        })
+    }
+}
+
+fn check_no_variable(text: &str) -> Result<()> {
+    match text.contains("${") {
+        true => invalid(format!("Policy variables are not supported here: {text}")),
+        false => Ok(()),
+    }
+}
+
+fn read_conditions(value: Value) -> Result<Vec<Condition>> {
+    let Value::Object(operators) = value else {
+        return invalid("Condition must be an object");
+    };
+    let mut all = Vec::new();
+    for (operator, keys) in operators {
+        let (compare, negated) = read_operator(&operator)?;
+        let Value::Object(keys) = keys else {
+            return invalid(format!("{operator} must be an object"));
+        };
+        for (name, values) in keys {
+            let key = read_key(&name)?;
+            let values = strings(&name, values)?;
+            for value in &values {
+                check_no_variable(value)?;
+            }
+            if compare == Compare::Arn && values.iter().any(|value| parts(value).is_none()) {
+                return invalid(format!("{operator} compares with ARNs"));
+            }
+            all.push(Condition {
+                key,
+                compare,
+                negated,
+                values,
+            });
+        }
+    }
+    Ok(all)
+}
+
+/// Returns the comparison that an operator performs, and whether it is negated.
+fn read_operator(operator: &str) -> Result<(Compare, bool)> {
+    // `IfExists` has no effect, because every caller has all supported keys.
+    let name = operator.strip_suffix("IfExists").unwrap_or(operator);
+    Ok(match name {
+        "StringEquals" => (Compare::Exact, false),
+        "StringNotEquals" => (Compare::Exact, true),
+        "StringEqualsIgnoreCase" => (Compare::IgnoringCase, false),
+        "StringNotEqualsIgnoreCase" => (Compare::IgnoringCase, true),
+        "StringLike" => (Compare::Like, false),
+        "StringNotLike" => (Compare::Like, true),
+        "ArnEquals" | "ArnLike" => (Compare::Arn, false),
+        "ArnNotEquals" | "ArnNotLike" => (Compare::Arn, true),
+        "Null" => (Compare::Absent, false),
+        _ => {
+            return invalid(format!(
+                "The condition operator {operator} is not supported here"
+            ));
+        }
+    })
+}
+
+fn read_key(name: &str) -> Result<Key> {
+    match name.to_ascii_lowercase().as_str() {
+        "aws:principalaccount" => Ok(Key::PrincipalAccount),
+        "aws:principalarn" => Ok(Key::PrincipalArn),
+        "aws:username" => Ok(Key::Username),
+        _ => invalid(format!("The condition key {name} is not supported here")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const TABLE: &str = "arn:aws:dynamodb:eu-test-1:111111111111:table/rides";
+
+    fn statement() -> Value {
+        json!({"Sid": "one", "Effect": "Deny", "Principal": "*", "Action": "dynamodb:GetItem", "Resource": TABLE})
+    }
+
+    fn with(name: &str, value: Value) -> Value {
+        let mut statement = statement();
+        statement[name] = value;
+        statement
+    }
+
+    fn without(name: &str) -> Value {
+        let mut statement = statement();
+        statement.as_object_mut().expect("an object").remove(name);
+        statement
+    }
+
+    fn parse(statement: &Value, kind: Kind) -> Result<Document> {
+        let text = json!({"Version": "2012-10-17", "Id": "x", "Statement": statement}).to_string();
+        Document::parse(&text, kind)
+    }
+
+    #[test]
+    fn single_statement_equals_list_of_one() {
+        let one = parse(&statement(), Kind::Table).expect("a policy");
+        let list = parse(&json!([statement()]), Kind::Table).expect("a policy");
+        assert_eq!(one, list);
+        assert_eq!(one.statements.len(), 1);
+    }
+
+    #[test]
+    fn whitespace_counts_toward_size_limit() {
+        let text = json!({"Statement": statement()}).to_string();
+        let padded = |len: usize| format!("{text}{}", " ".repeat(len - text.len()));
+        let longest = Document::parse(&padded(POLICY_BYTES_MAX), Kind::Table);
+        assert!(longest.is_ok());
+        let longer = Document::parse(&padded(POLICY_BYTES_MAX + 1), Kind::Table);
+        let error = longer.expect_err("too long");
+        assert_eq!(
+            error.to_string(),
+            "Maximum policy size of 20480 bytes exceeded"
+        );
+    }
+
+    #[test]
+    fn rejects_malformed_documents() {
+        let json = "Invalid policy document: This policy contains invalid Json";
+        for (text, message) in [
+            ("", json),
+            ("{not json", json),
+            ("[]", json),
+            (
+                "null",
+                "Invalid policy document: This text appears not to be a policy",
+            ),
+            (
+                "{}",
+                "Invalid policy document: Syntax error at position (1,3)",
+            ),
+            (
+                r#"{"Version":"2012-10-17"}"#,
+                "Invalid policy document: Missing required field Statement",
+            ),
+            (
+                r#"{"Statement":[]}"#,
+                "Invalid policy document: Could not parse the policy: Statement is empty!",
+            ),
+            (
+                r#"{"Statement":[],"Version":"1"}"#,
+                "Invalid policy document: The policy must contain a valid version string",
+            ),
+            (
+                r#"{"Statement":[],"More":1}"#,
+                "Invalid policy document: Unknown field More",
+            ),
+        ] {
+            let error = Document::parse(text, Kind::Table).expect_err(text);
+            assert_eq!(error.to_string(), message, "{text}");
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_or_unsupported_statements() {
+        let stream = format!("{TABLE}/stream/2026-01-01T00:00:00.000");
+        for (statement, message) in [
+            (without("Effect"), "Missing required field Effect"),
+            (without("Principal"), "Missing required field Principal"),
+            (without("Action"), "Missing required field Action"),
+            (without("Resource"), "Missing required field Resource"),
+            (with("Effect", json!("allows")), "Invalid effect: allows"),
+            (with("More", json!(1)), "Unknown field More"),
+            (
+                with("NotAction", json!("*")),
+                "Statement can contain Action or NotAction, but not both",
+            ),
+            (
+                with(
+                    "Action",
+                    json!(["dynamodb:GetRecords", "dynamodb:GetItem", "s3:*"]),
+                ),
+                "The following action names are invalid: \"dynamodb:GetRecords\", \"s3:*\"",
+            ),
+            (
+                with("Action", json!([])),
+                "Action must be a string or a list of strings",
+            ),
+            (
+                with("Resource", json!("rides")),
+                "Resource rides must be in ARN format or \"*\".",
+            ),
+            (
+                with("Resource", json!(format!("{TABLE}/${{aws:username}}"))),
+                "Policy variables are not supported here: arn:aws:dynamodb:eu-test-1:111111111111:table/rides/${aws:username}",
+            ),
+            (
+                with("Principal", json!({"Service": "redshift.amazonaws.com"})),
+                "Policy contains invalid service principal",
+            ),
+            (
+                with(
+                    "Condition",
+                    json!({"Bool": {"aws:SecureTransport": "true"}}),
+                ),
+                "The condition operator Bool is not supported here",
+            ),
+            (
+                with("Condition", json!({"StringEquals": {"aws:SourceVpc": "x"}})),
+                "The condition key aws:SourceVpc is not supported here",
+            ),
+            (
+                with("Condition", json!({"ArnLike": {"aws:PrincipalArn": "*"}})),
+                "ArnLike compares with ARNs",
+            ),
+        ] {
+            let error = parse(&statement, Kind::Table).expect_err(message);
+            let whole = format!("Invalid policy document: {message}");
+            assert_eq!(error.to_string(), whole, "{statement}");
+        }
+        let result = parse(&with("Resource", json!(stream)), Kind::Table);
+        let error = result.expect_err("a stream").to_string();
+        assert!(error.contains("The relative-id \"table/rides/stream/2026"));
+    }
+
+    #[test]
+    fn rejects_unsupported_principals() {
+        for principal in [
+            json!({}),
+            json!({"AWS": "AKID"}),
+            json!({"AWS": "arn:aws:iam::111111111111:role/reader"}),
+            json!({"AWS": "arn:aws:iam::111111111111:user/*"}),
+            json!({"AWS": []}),
+            json!({"CanonicalUser": "x"}),
+        ] {
+            let error = parse(&with("Principal", principal.clone()), Kind::Table);
+            assert_eq!(error, Err(Error::Principal), "{principal}");
+        }
+    }
+
+    #[test]
+    fn reports_position_of_string_principal() {
+        let text = r#"{"Version":"2012-10-17","Statement":[{"Sid":"one","Effect":"Allow","Principal":"111111111111","Action":"*","Resource":"*"}]}"#;
+        let parse_error =
+            |text: &str| Document::parse(text, Kind::Table).map_err(|e| e.to_string());
+        let message = |place: &str| {
+            Err(format!(
+                "Invalid policy document: Syntax error at position {place}"
+            ))
+        };
+        assert_eq!(parse_error(text), message("(1,94)"));
+        assert_eq!(
+            parse_error(&text.replace("[{", "{").replace("}]", "}")),
+            message("(1,93)")
+        );
+        assert_eq!(
+            parse_error(&text.replace(r#""Principal":"#, "\n\"Principal\": ")),
+            message("(2,28)")
+        );
+    }
+
+    #[test]
+    fn effect_is_case_insensitive() {
+        let (upper, lower) = (statement(), with("Effect", json!("deny")));
+        assert_eq!(parse(&upper, Kind::Table), parse(&lower, Kind::Table));
+    }
+
+    #[test]
+    fn rejects_duplicate_statement_ids() {
+        let two = |first: Value, second: Value| {
+            let both = json!([with("Sid", first), with("Sid", second)]);
+            parse(&both, Kind::Table).map(drop)
+        };
+        assert_eq!(two(json!("one"), json!("two")), Ok(()));
+        assert_eq!(two(json!(""), json!("")), Ok(()));
+        assert_eq!(
+            two(json!("one"), json!("one")),
+            invalid("The Statement Ids in the policy are not unique")
+        );
+    }
+
+    #[test]
+    fn rejects_new_public_policy() {
+        let mut open = with("Effect", json!("Allow"));
+        assert_eq!(parse(&open, Kind::Table), Err(Error::Public));
+        let text = json!({"Statement": open}).to_string();
+        assert!(Document::read(&text, Kind::Table).is_ok());
+        open["Principal"] = json!({"AWS": "222222222222"});
+        assert!(parse(&open, Kind::Table).is_ok());
+    }
+
+    #[test]
+    fn stream_policy_must_name_stream_resources_and_actions() {
+        let stream = format!("{TABLE}/stream/2026-01-01T00:00:00.000");
+        let mut policy = with("Action", json!("dynamodb:GetRecords"));
+        policy["Resource"] = json!(stream);
+        assert!(parse(&policy, Kind::Stream).is_ok());
+        policy["Resource"] = json!(format!("{TABLE}/*"));
+        assert!(parse(&policy, Kind::Stream).is_ok());
+        policy["Resource"] = json!(TABLE);
+        assert!(parse(&policy, Kind::Stream).is_err());
+        policy["Resource"] = json!(stream);
+        policy["Action"] = json!("dynamodb:GetItem");
+        assert!(parse(&policy, Kind::Stream).is_err());
+    }
+}

@@ -1,0 +1,175 @@
+//! Converts the results of DynamoDB operations to protobuf messages.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use kv_dynamo::{
+    BatchGetOutput, BatchWriteOutput, Change, Error, GetOutput, ItemWriter, PageOutput,
+    TransactGetOutput, TransactWriteOutput, WriteOutput,
+};
+use kv_frontend::Reservation;
+use kv_model::encoding::item;
+use kv_model::value;
+use kv_proto::kv::batch_write::Write;
+use kv_proto::kv::server::{
+    BatchResponse, GetResponse, Items, Page, TransactGetResponse, TransactGetResult, WriteResponse,
+};
+use kv_proto::kv::{BatchWrite, Consumed, Item, Reads, TransactWriteResponse, Writes};
+use prost::Message as _;
+
+use super::values;
+
+pub(super) fn get(output: GetOutput, memory: &Reservation) -> Result<GetResponse, Error> {
+    Ok(GetResponse {
+        item: serialize_all(output.item.iter(), memory)?.pop(),
+        context: Default::default(),
+        consumed: output.consumed.map(consumed),
+    })
+}
+
+/// The write has happened, so its response cannot be throttled and reserves no memory.
+pub(super) fn write(output: WriteOutput, _: &Reservation) -> Result<WriteResponse, Error> {
+    let attributes = output.attributes.as_deref().map(decode).transpose()?;
+    Ok(WriteResponse {
+        attributes: attributes.as_ref().map(values::serialize),
+        context: Default::default(),
+        consumed: output.consumed.map(consumed),
+    })
+}
+
+pub(super) fn page(output: PageOutput, memory: &Reservation) -> Result<Page, Error> {
+    Ok(Page {
+        items: serialize_all(output.items.iter().flatten(), memory)?,
+        count: output.count,
+        scanned: output.scanned,
+        last_key: output.last_key.as_ref().map(values::serialize),
+        context: Default::default(),
+        consumed: output.consumed.map(consumed),
+    })
+}
+
+/// Unprocessed keys are returned with the parameters of their table in `sent`.
+pub(super) fn batch_reads(
+    mut tables: Vec<BatchGetOutput>,
+    mut sent: BTreeMap<String, Reads>,
+    memory: &Reservation,
+) -> Result<BatchResponse, Error> {
+    let (mut writer, mut out) = (ItemWriter::new(memory), Vec::new());
+    let mut ranges = vec![Vec::new(); tables.len()];
+    for (table, ranges) in tables.iter_mut().zip(&mut ranges) {
+        table.write_items(&mut out, |item, out| {
+            ranges.push(append(&mut writer, item, out))
+        });
+    }
+    writer.finish()?;
+    let out = Bytes::from(out);
+    let mut reply = BatchResponse::default();
+    for (table, ranges) in tables.into_iter().zip(ranges) {
+        if !table.unprocessed.is_empty() {
+            let keys = table
+                .unprocessed
+                .iter()
+                .map(|index| message(&table.keys[*index]));
+            let reads = Reads {
+                keys: keys.collect::<Result<_, _>>()?,
+                ..sent.remove(&table.table).unwrap_or_default()
+            };
+            reply.unprocessed_reads.insert(table.table.clone(), reads);
+        }
+        let items = ranges.into_iter().map(|range| out.slice(range)).collect();
+        reply.items.insert(table.table, Items { items });
+        reply.consumed.extend(table.consumed.map(consumed));
+    }
+    Ok(reply)
+}
+
+pub(super) fn batch_writes(
+    tables: Vec<BatchWriteOutput>,
+    _: &Reservation,
+) -> Result<BatchResponse, Error> {
+    let mut reply = BatchResponse::default();
+    for table in tables {
+        let mut writes = Vec::new();
+        for (_, change) in table.unprocessed {
+            let write = match change {
+                Change::Put(new) => Write::Put(message(&new)?),
+                Change::Delete(key) => Write::Delete(message(&key)?),
+            };
+            writes.push(BatchWrite {
+                write: Some(write),
+                context: Default::default(),
+            });
+        }
+        if !writes.is_empty() {
+            reply
+                .unprocessed_writes
+                .insert(table.table, Writes { writes });
+        }
+        reply.consumed.extend(table.consumed.map(consumed));
+    }
+    Ok(reply)
+}
+
+pub(super) fn transact_write(
+    output: TransactWriteOutput,
+    _: &Reservation,
+) -> Result<TransactWriteResponse, Error> {
+    Ok(TransactWriteResponse {
+        consumed: output.consumed.into_iter().map(consumed).collect(),
+    })
+}
+
+pub(super) fn transact_get(
+    output: TransactGetOutput,
+    memory: &Reservation,
+) -> Result<TransactGetResponse, Error> {
+    let mut found = serialize_all(output.items.iter().flatten(), memory)?.into_iter();
+    let result = |item: &Option<Bytes>| TransactGetResult {
+        item: item.as_ref().and_then(|_| found.next()),
+    };
+    Ok(TransactGetResponse {
+        items: output.items.iter().map(result).collect(),
+        consumed: output.consumed.into_iter().map(consumed).collect(),
+    })
+}
+
+/// Serializes encoded items as `Item` messages, and reserves their memory.
+fn serialize_all<'i>(
+    items: impl Iterator<Item = &'i Bytes>,
+    memory: &Reservation,
+) -> Result<Vec<Bytes>, Error> {
+    let (mut writer, mut out) = (ItemWriter::new(memory), Vec::new());
+    let ranges: Vec<_> = items
+        .map(|item| append(&mut writer, item, &mut out))
+        .collect();
+    writer.finish()?;
+    let out = Bytes::from(out);
+    Ok(ranges.into_iter().map(|range| out.slice(range)).collect())
+}
+
+/// Appends an encoded item as an `Item` message, and returns its position in `out`. Only one item
+/// is decoded at a time.
+fn append(writer: &mut ItemWriter<'_>, encoded: &[u8], out: &mut Vec<u8>) -> Range<usize> {
+    let start = out.len();
+    writer.write(encoded.len(), out, |out| {
+        values::put_members(decode(encoded)?.iter(), out);
+        Ok(())
+    });
+    start..out.len()
+}
+
+fn decode(encoded: &[u8]) -> Result<value::Item, Error> {
+    item::decode(encoded).map_err(|error| Error::Internal(error.to_string()))
+}
+
+fn message(item: &value::Item) -> Result<Item, Error> {
+    Item::decode(values::serialize(item)).map_err(|error| Error::Internal(error.to_string()))
+}
+
+fn consumed(capacity: kv_dynamo::Consumed) -> Consumed {
+    Consumed {
+        units: capacity.total(),
+        table: capacity.table,
+    }
+}
