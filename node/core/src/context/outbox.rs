@@ -11,9 +11,8 @@ use crate::ids::{GroupId, NodeId};
 use crate::meta_replica::Sends;
 use crate::partition::ReplyTo;
 use crate::time::Now;
-use crate::version::NEWEST;
-use crate::wire::{ForwardResponse, PeerMessage, RaftFrame, Target};
-use crate::{version, wire};
+use crate::version::{self, NEWEST};
+use crate::wire::{self, ForwardResponse, PeerMessage, RaftFrame, Target};
 
 /// A Raft frame is sent as soon as it reaches this size, in bytes.
 pub const RAFT_FRAME_BYTES: usize = 256 << 10;
