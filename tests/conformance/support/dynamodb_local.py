@@ -42,7 +42,8 @@ def normalized_error(error):
     newer layer (paritysuite/dynamodb-conformance, `error-messages/valueLayers`). DynamoDB Local
     still uses the older messages, which lack the error count, name the placeholder of an invalid
     value, and list the null parameters when values have no expression. This function removes those
-    parts from the messages of both servers. node/dynamo/tests/dynamo/errors.rs tests the exact messages.
+    parts from the messages of both servers. node/dynamo/tests/dynamo/errors.rs tests the exact
+    messages.
     """
     message = error.message
     if "to satisfy constraint: " not in message:

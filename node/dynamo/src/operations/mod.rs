@@ -1,15 +1,20 @@
 //! The DynamoDB operations, their dispatch, and the [`Context`] that they share.
 //!
+//! An item operation takes a [typed request](crate::requests) and returns a typed result. Its `run`
+//! function adds the JSON for HTTP, and [`Context::call`] runs it for other callers.
+//!
 //! - Items: `get_item`, `put_item`, `update_item` and `delete_item`; the writes share `write`.
 //! - Ranges: `query` and `scan`, which share `pages` and `target`; `search_vectors`.
 //! - Several items: `batch_get_item` and `batch_write_item`, which share `batch`; `transactions`.
 //! - PartiQL: `statements`.
 //! - Tables: `create_table`, `describe_table`, `update_table`, `delete_table` and `list_tables`.
-//!   They use `indexes`, `vectors`, `table_checks`, `throughput_history`, `encryption` and `counts`.
+//!   They use `indexes`, `vectors`, `table_checks`, `throughput_history`, `encryption` and
+//!   `counts`.
 //! - Table settings: `ttl`, `tags`, `policies` and `insights`.
 //! - DynamoDB Streams: `streams`.
 //! - Account limits and endpoints: `account`.
-//! - Unsupported features: `unsupported`, with `recovery`, `export_import`, `global_tables` and `arns`.
+//! - Unsupported features: `unsupported`, with `recovery`, `export_import`, `global_tables` and
+//!   `arns`.
 
 mod account;
 mod arns;
