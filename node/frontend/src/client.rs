@@ -91,8 +91,8 @@ impl Client {
     }
 
     /// Records a valid signature, which protects the connection from unauthenticated traffic. If
-    /// there is no memory for another protected connection, it stays evictable, and tries again with
-    /// its next request.
+    /// there is no memory for another protected connection, it stays evictable, and tries again
+    /// with its next request.
     pub fn authenticate(&self, version: Version) {
         if self.is_protected.load(Ordering::Relaxed) {
             return;
