@@ -78,6 +78,11 @@ prometheusRule:
   # Names of alerts to omit. For example, omit RingkvCertificateExpiringSoon if spec.tls makes
   # certificates valid for less than nine days.
   disabled: []
+  # URL of the page docs/runbooks/alerts.md. An alert's runbook_url is this value followed by "#"
+  # and the alert's name in lowercase. The default is the page's path in the repository. To get
+  # links that open in a browser, set the address of your copy, such as
+  # https://docs.example.com/ringkv/runbooks/alerts.html.
+  runbookUrl: docs/runbooks/alerts.md
 
 dashboards:
   # Install the Grafana dashboards in files/dashboards/ as ConfigMaps.

@@ -1,4 +1,4 @@
-//! Exit statuses, after BSD's `sysexits.h`. `operator/DESIGN.md` lists them.
+//! Exit statuses, after BSD's `sysexits.h`. `docs/operations/monitoring.md` lists them.
 
 use std::io;
 
@@ -76,11 +76,11 @@ mod tests {
 
     #[test]
     fn every_status_is_documented() {
-        let design = include_str!("../DESIGN.md");
+        let page = include_str!("../../docs/operations/monitoring.md");
         for exit in Exit::ALL {
             assert!(
-                design.contains(&format!("| {} |", exit.code())),
-                "operator/DESIGN.md lacks exit status {}",
+                page.contains(&format!("| {} |", exit.code())),
+                "docs/operations/monitoring.md lacks exit status {}",
                 exit.code()
             );
         }

@@ -1,8 +1,8 @@
 """The programs exit with a documented status and one sentence that says what to do.
 
-node/DESIGN.md and operator/DESIGN.md list the statuses. Related tests are in test_dev_process.py
-(ports, permissions and foreign directories), test_cluster.py (invalid manifests) and test_disks.py
-(corruption).
+docs/runbooks/conditions.md lists the node's statuses, and docs/operations/monitoring.md the
+operator's. Related tests are in test_dev_process.py (ports, permissions and foreign directories),
+test_cluster.py (invalid manifests) and test_disks.py (corruption).
 """
 
 import json
@@ -65,8 +65,8 @@ def disk(tmp_path, root):
 def test_every_node_exit_status_is_documented():
     status, out, _ = run(binary("kv-node"), "--help")
     in_help = {int(number) for number in re.findall(r"(?<![\w.])(\d+) [a-z]", out.split("Exit statuses:")[1])}
-    design = (REPOSITORY / "node" / "DESIGN.md").read_text()
-    table = {int(number) for number in re.findall(r"^\| (\d+) \|", design.split("## Exit statuses")[1].split("\n## ")[0], re.M)}
+    runbook = (REPOSITORY / "docs/runbooks/conditions.md").read_text()
+    table = {int(number) for number in re.findall(r"^\| (\d+) \|", runbook.split("### NodesDown")[1].split("\n### ")[0], re.M)}
     assert status == 0 and in_help == table, (in_help, table)
 
 

@@ -10,6 +10,7 @@ from harness.metrics import alerts, dashboards, expressions, family, groupings, 
 from kube.kind import ROOT, run, versions
 
 CHART = ROOT / "charts/ringkv"
+DOCS = ROOT / "docs"
 HELM = versions()["helm_program"]
 
 
@@ -24,7 +25,7 @@ SOURCES = {
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/src/dynamo/metrics.rs"],
     "ringkv_kv_": ["node/src/dynamo/metrics.rs"],
-    "ringkv_": ["node/src/telemetry/node.rs", "node/src/telemetry/background.rs", "node/src/node", "node/src/frontend/mod.rs"],
+    "ringkv_": ["node/src"],
 }
 
 
@@ -134,9 +135,9 @@ def test_nodes_have_separate_pull_secrets():
     assert environment("nodeImage.pullSecrets[0].name=a", "nodeImage.pullSecrets[1].name=b")["NODE_PULL_SECRETS"] == "a,b"
 
 
-def test_readme_waits_for_operator_rollout_before_restart():
+def test_upgrade_page_waits_for_operator_rollout_before_restart():
     """Until the rollout ends, the old operator would restart the nodes with the old image."""
-    blocks = re.findall(r"```\n(.*?)```", (CHART / "README.md").read_text(), re.S)
+    blocks = re.findall(r"```sh\n(.*?)```", (DOCS / "operations/upgrading.md").read_text(), re.S)
     upgrade, rollback = [block.splitlines() for block in blocks if "kubectl ringkv restart" in block]
     for (first, wait, restart), prefix in ((upgrade, "helm upgrade ringkv "), (rollback, "helm rollback ringkv ")):
         assert first.startswith(prefix) and restart.startswith("kubectl ringkv restart")
@@ -144,10 +145,10 @@ def test_readme_waits_for_operator_rollout_before_restart():
         assert wait.startswith(f"kubectl rollout status deployment/{lease('ringkv')} -n ringkv-system")
 
 
-def test_readme_monitoring_values_match_kube_prometheus_stack():
+def test_monitoring_page_values_match_kube_prometheus_stack():
     """The Prometheus of kube-prometheus-stack selects resources by its release name."""
-    readme = (CHART / "README.md").read_text()
-    (values,) = re.findall(r"--set (serviceMonitor\.enabled=\S+)", readme)
+    (block,) = [block for block in (DOCS / "operations/monitoring.md").read_text().split("```") if "serviceMonitor.enabled" in block]
+    values = ",".join(re.findall(r"--set (\S+)", block))
     for kind in ("ServiceMonitor", "PodMonitor", "PrometheusRule"):
         assert only(kind, values)["metadata"]["labels"]["release"] == "kube-prometheus-stack", kind
 
@@ -183,6 +184,7 @@ INVALID_VALUES = [
     "serviceMonitor.enable=true",
     "prometheusRule.disabled={NodeDown}",
     "prometheusRule.labels.release=1",
+    "prometheusRule.runbookUrl=alerts.html#top",
     "dashboards.label.a=b",
     "dashboards.namespace=Grafana",
     "networkPolicy.clientsFrom={everyone}",
@@ -323,28 +325,64 @@ def test_alert_has_severity_and_runbook(rule):
     assert re.fullmatch(r"Ringkv[A-Z][A-Za-z]+", rule["alert"]) and re.fullmatch(r"\d+[mh]", rule["for"])
     assert rule["labels"]["severity"] in ("critical", "warning")
     annotations = rule["annotations"]
-    assert set(annotations) - {"condition"} == {"summary", "description", "runbook"}
+    assert set(annotations) - {"condition"} == {"summary", "description", "runbook_url"}
     assert all(isinstance(text, str) and text for text in annotations.values()), "annotations are non-empty strings"
-    path, _, anchor = annotations["runbook"].partition("#")
-    design = (ROOT / path).read_text()
-    assert anchor in [line.strip("# \n").lower().replace(" ", "-") for line in design.splitlines() if line.startswith("## ")]
-    if anchor == "conditions":
-        assert annotations["condition"] in conditions(design)
-    else:
-        assert f"`{rule['alert']}`" in design
+    assert annotations["runbook_url"] == f"docs/runbooks/alerts.md#{rule['alert'].lower()}"
+    assert "condition" not in annotations or annotations["condition"] in documented_conditions()
     known = groupings(rule["expr"]) or TARGET_LABELS
     used = set(re.findall(r"\$labels\.(\w+)", annotations["summary"] + annotations["description"]))
     assert used <= known, f"the expression's result has no labels {used - known}"
 
 
-def conditions(design):
-    """Returns "Type Reason" for every row of the table of conditions."""
-    found, condition = set(), None
-    for row in re.findall(r"^\|([^|]*)\| `(\w+)` \|", design, re.M):
-        name = re.sub(r"\*\*.*?\*\*", "", row[0]).strip()
-        condition = name.split()[0] if name else condition
-        found.add(f"{condition} {row[1]}")
-    return found
+def test_runbook_url_is_configurable():
+    page = "https://docs.example.com/runbooks/alerts.html"
+    groups = only("PrometheusRule", "prometheusRule.enabled=true", f"prometheusRule.runbookUrl={page}")["spec"]["groups"]
+    urls = [rule["annotations"]["runbook_url"] for group in groups for rule in group["rules"]]
+    assert urls == [f"{page}#{rule['alert'].lower()}" for _, rule in alerts()]
+
+
+def runbook(name):
+    """Returns the entries of a runbook by their headings."""
+    found = re.findall(r"^### ([^\n]+)\n(.*?)(?=^#{2,3} |\Z)", (DOCS / "runbooks" / name).read_text(), re.M | re.S)
+    assert len(found) == len(dict(found)), f"{name} has two entries with the same heading"
+    return dict(found)
+
+
+def documented_conditions():
+    """Returns "Type Reason" for each condition that the first line of a reason's entry names."""
+    first_lines = {reason: text.strip().splitlines()[0] for reason, text in runbook("conditions.md").items()}
+    return {f"{type_} {reason}" for reason, line in first_lines.items() for type_ in re.findall(r"`(\w+)=(?:True|False)`", line)}
+
+
+def test_runbook_has_one_entry_per_alert():
+    entries = runbook("alerts.md")
+    assert set(entries) == {rule["alert"] for _, rule in alerts()}
+    for _, rule in alerts():
+        assert f"Severity: {rule['labels']['severity']}. Fires after {rule['for']}." in entries[rule["alert"]], rule["alert"]
+
+
+def test_runbook_has_one_entry_per_condition_reason():
+    source = (ROOT / "operator/src/crd/condition.rs").read_text()
+    (listed,) = re.findall(r"^reasons! \{\n(.*?)^\}", source, re.M | re.S)
+    reasons = set(re.findall(r"^    (\w+),$", listed, re.M))
+    assert set(runbook("conditions.md")) == reasons
+    assert {condition.split()[1] for condition in documented_conditions()} == reasons, "an entry names no condition"
+
+
+@pytest.mark.parametrize("name", ["alerts.md", "conditions.md"])
+def test_runbook_entries_are_complete(name):
+    for heading, text in runbook(name).items():
+        is_healthy = name == "conditions.md" and "No action is needed." in " ".join(text.split())
+        parts = re.findall(r"^\*\*(Meaning|Impact|Diagnosis|Action)\.\*\*", text, re.M)
+        assert parts == (["Meaning"] if is_healthy else ["Meaning", "Impact", "Diagnosis", "Action"]), heading
+
+
+def test_stalled_alert_outlasts_the_longest_reconcile_interval():
+    source = (ROOT / "operator/src/controller/cluster/requeue.rs").read_text()
+    (dormant,) = re.findall(r"const DORMANT: Duration = Duration::from_mins\((\d+)\);", source)
+    (expression,) = [rule["expr"] for _, rule in alerts() if rule["alert"] == "RingkvOperatorStalled"]
+    # Jitter can double the interval.
+    assert max(map(int, re.findall(r"\[(\d+)m\]", expression))) > 2 * int(dormant)
 
 
 def test_condition_alerts_use_existing_conditions():
@@ -360,6 +398,10 @@ def test_condition_alerts_use_existing_conditions():
         if unless_clause:
             suppressed[rule["alert"]] = unless_clause
         for type_ in re.findall(r'ringkv_operator_cluster_condition\{type="(\w+)"\}', expression):
+            if rule["alert"] == "RingkvOperatorStalled":
+                # This alert is about the operator. The condition only selects its time window.
+                assert type_ in types
+                continue
             queried[rule["alert"]] = type_
             assert groupings(expression) == {"namespace", "name"}, rule["alert"]
             assert rule["annotations"]["condition"].split()[0] == type_

@@ -1,5 +1,6 @@
 {{- if .Values.prometheusRule.enabled }}
 {{- $disabled := .Values.prometheusRule.disabled }}
+{{- $runbook := .Values.prometheusRule.runbookUrl }}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
@@ -14,6 +15,7 @@ spec:
   {{- $rules := list }}
   {{- range .rules }}
   {{- if not (has .alert $disabled) }}
+  {{- $_ := set .annotations "runbook_url" (printf "%s#%s" $runbook (lower .alert)) }}
   {{- $rules = append $rules . }}
   {{- end }}
   {{- end }}

@@ -1,4 +1,4 @@
-//! Condition types and reasons. `operator/DESIGN.md` lists each reason with its meaning and remedy.
+//! Condition types and reasons. `docs/runbooks/conditions.md` has an entry for each reason.
 
 use std::fmt;
 
@@ -281,11 +281,11 @@ mod tests {
 
     #[test]
     fn every_reason_is_documented() {
-        let design = include_str!("../../DESIGN.md");
+        let runbook = include_str!("../../../docs/runbooks/conditions.md");
         for reason in Reason::ALL {
             assert!(
-                design.contains(&format!("`{reason}`")),
-                "operator/DESIGN.md does not explain {reason}"
+                runbook.contains(&format!("\n### {reason}\n")),
+                "docs/runbooks/conditions.md has no entry for {reason}"
             );
         }
     }

@@ -15,7 +15,7 @@ groups:
         {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}` and bring them back. If all nodes
         are up, read their logs.
       condition: Ready Leaderless
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvleaderless
   - alert: RingkvNodesDown
     # A pod on a lost Kubernetes node remains long after its node was replaced, so the alert is
     # suppressed while the Degraded condition is False.
@@ -33,7 +33,7 @@ groups:
         ringkv.dev/cluster={{ $labels.ringkv_cluster }} -o wide`, and bring the Kubernetes nodes
         back. Do not delete any volume.
       condition: Degraded QuorumLost
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvnodesdown
   - alert: RingkvNodeDown
     expr: >-
       up{job="ringkv-node"} == 0
@@ -49,7 +49,7 @@ groups:
         {{ $labels.pod }} -n {{ $labels.namespace }}`. The operator replaces the node after
         `spec.repair.after`. To replace it now, run `kubectl ringkv replace`.
       condition: Degraded NodesDown
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvnodedown
   - alert: RingkvPeerUnreachable
     expr: max by (namespace, ringkv_cluster) (ringkv_gossip_suspects) > 0
     # Gossip forgets an unreachable peer after ten minutes, so this must be shorter.
@@ -62,7 +62,7 @@ groups:
         {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}`. If its pod is running, check the
         NetworkPolicies and the connectivity between Kubernetes nodes on port 7001.
       condition: Degraded NodesUnresponsive
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvpeerunreachable
   - alert: RingkvFrequentRestarts
     # Aggregated by pod, because a recreated pod has a new address and therefore a new series.
     expr: >-
@@ -75,10 +75,9 @@ groups:
       description: >-
         The node has started {{ $value }} times in 30 minutes. Read the log of its previous run with
         `kubectl logs {{ $labels.pod }} -n {{ $labels.namespace }} --previous`, and look up its exit
-        status (node/DESIGN.md, "Exit statuses"). If it was OOM-killed, raise the memory in
-        `spec.resources`.
+        status in the runbook. If it was OOM-killed, raise the memory in `spec.resources`.
       condition: Degraded NodesDown
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvfrequentrestarts
   - alert: RingkvWritesRejected
     # A node rejects writes when less than 256 MiB or less than 2% of its disk is free.
     expr: ringkv_disk_free_bytes < clamp_min(0.02 * ringkv_disk_size_bytes, 268435456)
@@ -91,7 +90,7 @@ groups:
         of KvCluster {{ $labels.ringkv_cluster }}, add nodes, or delete data. Writes resume
         automatically when there is enough free space.
       condition: Degraded WritesRejected
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvwritesrejected
   - alert: RingkvDiskNearlyFull
     # Suppressed while volumes grow automatically. The operator reports when they no longer can.
     expr: >-
@@ -107,7 +106,7 @@ groups:
         writes, enable automatic volume growth with `spec.storage.growth`, raise its limit or
         `spec.storage.size`, or add nodes.
       condition: Degraded VolumesAtLimit
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvdisknearlyfull
   - alert: RingkvDiskFillingUp
     expr: >-
       predict_linear(ringkv_disk_free_bytes[3h], 86400) < 0
@@ -123,7 +122,7 @@ groups:
         KvCluster {{ $labels.ringkv_cluster }}, raise `spec.storage.size`, enable
         `spec.storage.growth`, or add nodes.
       condition: Degraded WritesRejected
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvdiskfillingup
   - alert: RingkvHighErrorRate
     # Counts server errors only, not client errors.
     expr: >-
@@ -140,7 +139,7 @@ groups:
         alerts and its conditions with `kubectl describe kvcluster {{ $labels.ringkv_cluster }} -n
         {{ $labels.namespace }}`, then read the nodes' logs.
       condition: Degraded QuorumLost
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvhigherrorrate
   - alert: RingkvSlowLogAppends
     expr: >-
       histogram_quantile(0.99, sum by (namespace, ringkv_cluster, pod, le) (rate(ringkv_raft_log_append_duration_seconds_bucket[5m]))) > 0.25
@@ -151,9 +150,9 @@ groups:
       description: >-
         The 99th percentile latency of Raft log appends, including fsync, is
         {{ $value | humanizeDuration }}. Every write waits for an append. Check whether the disk is
-        shared with other workloads or has reached its I/O limits. Use a faster storage class in
-        `spec.storage`, or replace the node.
-      runbook: operator/DESIGN.md#monitoring
+        shared with other workloads or has reached its I/O limits. Raise the volume's I/O limits,
+        or replace the node.
+      runbook_url: docs/runbooks/alerts.md#ringkvslowlogappends
   - alert: RingkvNodeOverloaded
     expr: avg_over_time(ringkv_reactor_queue_events[5m]) > 5000
     for: 10m
@@ -165,7 +164,7 @@ groups:
         KvCluster {{ $labels.ringkv_cluster }} more CPU or more nodes. `kubectl ringkv top` shows
         where the load is.
       condition: HotKey KeyTooHot
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvnodeoverloaded
   - alert: RingkvClientsEvicted
     expr: sum by (namespace, pod, ringkv_cluster, budget) (rate(ringkv_client_evictions_total[2m])) > 0
     for: 10m
@@ -176,7 +175,33 @@ groups:
         The node's memory budget "{{ $labels.budget }}" has been full for ten minutes, so it ends the
         oldest connections or uploads. Look for unauthenticated traffic, very large connection pools
         and slow clients, or give KvCluster {{ $labels.ringkv_cluster }} more memory.
-      runbook: docs/limits.md#monitoring
+      runbook_url: docs/runbooks/alerts.md#ringkvclientsevicted
+  - alert: RingkvRequestsThrottled
+    # SDKs retry throttled requests, so short bursts and low rates need no action.
+    expr: sum by (namespace, ringkv_cluster, reason) (rate(ringkv_throttled_requests_total[2m])) > 1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: Nodes of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} throttle requests ({{ $labels.reason }})
+      description: >-
+        Nodes have been throttling requests or index updates for ten minutes, currently
+        {{ $value | humanize }} per second, with the reason "{{ $labels.reason }}". Clients get errors
+        and retry. The runbook lists the cause and the remedy for each reason.
+      runbook_url: docs/runbooks/alerts.md#ringkvrequeststhrottled
+  - alert: RingkvPartitionMemoryHigh
+    # Large requests are throttled at three quarters of a budget, so the threshold is below that.
+    expr: >-
+      max by (namespace, ringkv_cluster, pod, budget)
+      (avg_over_time(ringkv_partition_memory_bytes[5m]) / ringkv_partition_memory_limit_bytes) > 0.6
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} is running out of memory for partitions
+      description: >-
+        The node uses {{ $value | humanizePercentage }} of its memory budget "{{ $labels.budget }}",
+        and throttles requests when the budget is full. Give KvCluster {{ $labels.ringkv_cluster }}
+        more memory or more nodes, or send fewer concurrent requests for large items.
+      runbook_url: docs/runbooks/alerts.md#ringkvpartitionmemoryhigh
   - alert: RingkvIndexLagHigh
     expr: max by (namespace, ringkv_cluster) (ringkv_index_lag_seconds) > 60
     for: 10m
@@ -187,7 +212,7 @@ groups:
         Queries of global indexes return stale items. Partitions of an index have no leader, or
         cannot keep up with the writes. Check the other alerts and `kubectl ringkv top`.
       condition: Degraded QuorumLost
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvindexlaghigh
   - alert: RingkvIndexBuildStalled
     # The time left is not exported while a build makes no progress.
     expr: >-
@@ -201,7 +226,7 @@ groups:
         The index cannot be queried until it is built. Check for full disks and for partitions
         without a leader. A table in which one partition key holds most items can also cause this
         alert, because progress within one key is not measured.
-      runbook: operator/DESIGN.md#monitoring
+      runbook_url: docs/runbooks/alerts.md#ringkvindexbuildstalled
   - alert: RingkvFrequentSnapshots
     # Healthy nodes send snapshots only while replicas move, and moves finish.
     expr: sum by (namespace, ringkv_cluster) (rate(ringkv_raft_snapshots_sent_total[15m])) > 0
@@ -215,7 +240,7 @@ groups:
         {{ $labels.ringkv_cluster }} -n {{ $labels.namespace }}`). Otherwise a replica falls behind
         repeatedly. Look for a node that is slow or keeps restarting.
       condition: Progressing Rebalancing
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvfrequentsnapshots
   - alert: RingkvClockSkew
     # A node whose clock is half a second ahead leads no partitions.
     expr: abs(ringkv_clock_offset_seconds) > 1
@@ -228,7 +253,7 @@ groups:
         returns wrong timestamps. A node whose clock is ahead leads no partitions, which adds load
         to the others. Check the time synchronization of its Kubernetes node (`timedatectl`,
         `chronyc tracking`).
-      runbook: operator/DESIGN.md#monitoring
+      runbook_url: docs/runbooks/alerts.md#ringkvclockskew
   - alert: RingkvCertificateExpiringSoon
     # Certificates are renewed in the last third of their validity, which is one year by default.
     expr: ringkv_peer_certificate_expiry_timestamp_seconds - time() < 3 * 86400
@@ -242,7 +267,7 @@ groups:
         {{ $labels.ringkv_cluster }} is waiting for, and whether the node's log reports a rejected
         certificate.
       condition: Progressing RotatingCertificates
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvcertificateexpiringsoon
   - alert: RingkvCertificateReloadFailed
     expr: increase(ringkv_peer_certificate_reload_failures_total[30m]) > 0
     for: 5m
@@ -253,4 +278,4 @@ groups:
         The node keeps using its previous certificate. Its log says what is wrong with the files. If
         you supply your own CA, check the Secret that `spec.tls.secretName` names.
       condition: Degraded CertificateRejected
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvcertificatereloadfailed

@@ -13,7 +13,7 @@ groups:
         Clusters keep serving requests, but failed nodes are not replaced, volumes do not grow,
         certificates are not renewed, and spec changes are not applied. Check the events of the
         operator's pods, and their logs with `kubectl logs --previous`.
-      runbook: operator/DESIGN.md#monitoring
+      runbook_url: docs/runbooks/alerts.md#ringkvoperatordown
   - alert: RingkvOperatorWithoutLeader
     expr: max by (namespace) (ringkv_operator_is_leader) == 0
     for: 2m
@@ -24,19 +24,26 @@ groups:
         All operator replicas are on standby. `kubectl get leases -n {{ $labels.namespace }}` shows
         the holder of the lease. The operators' logs say why they cannot acquire it. Common causes
         are a missing Role and an unreachable API server.
-      runbook: operator/DESIGN.md#monitoring
+      runbook_url: docs/runbooks/alerts.md#ringkvoperatorwithoutleader
   - alert: RingkvOperatorStalled
-    # Every cluster is reconciled at least every five minutes.
-    expr: ringkv_operator_clusters > 0 and rate(ringkv_operator_reconcile_seconds_count[10m]) == 0
+    # A Ready cluster is reconciled every ten seconds, but one without a running node only every 30
+    # to 60 minutes (operator/src/controller/cluster/requeue.rs). The offset excludes an operator
+    # that has not been running for that long.
+    expr: >-
+      ringkv_operator_clusters > 0 and (
+      (rate(ringkv_operator_reconcile_seconds_count[10m]) == 0
+      and on (pod) ringkv_operator_cluster_condition{type="Ready"} == 1)
+      or (rate(ringkv_operator_reconcile_seconds_count[70m]) == 0
+      and ringkv_operator_reconcile_seconds_count offset 70m))
     for: 5m
     labels: {severity: critical}
     annotations:
       summary: Operator {{ $labels.namespace }}/{{ $labels.pod }} has stopped reconciling
       description: >-
-        The operator manages {{ $value }} KvClusters and has not finished a reconcile for ten
-        minutes. Read its log, then delete the pod. Another replica takes over and resumes the
+        The operator manages {{ $value }} KvClusters and has not finished a reconcile for at least
+        15 minutes. Read its log, then delete the pod. Another replica takes over and resumes the
         interrupted work.
-      runbook: operator/DESIGN.md#monitoring
+      runbook_url: docs/runbooks/alerts.md#ringkvoperatorstalled
   - alert: RingkvClusterNotReady
     # The Ready condition is also False for a few seconds whenever a node restarts.
     expr: min by (namespace, name) (ringkv_operator_cluster_condition{type="Ready"}) == 0
@@ -50,7 +57,7 @@ groups:
         status {{ $labels.name }} -n {{ $labels.namespace }}`. A cluster that is stopped or is still
         being created is also not Ready.
       condition: Ready NodesNotUp
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvclusternotready
   - alert: RingkvClusterDegraded
     # `for` exceeds the time that it takes to replace a failed node with the default
     # spec.repair.after and to copy its replicas.
@@ -64,7 +71,7 @@ groups:
         affected nodes and the next step. Read them with `kubectl get kvcluster {{ $labels.name }}
         -n {{ $labels.namespace }} -o yaml`.
       condition: Degraded UnderReplicated
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvclusterdegraded
   - alert: RingkvHotKey
     expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="HotKey"}) == 1
     for: 10m
@@ -76,7 +83,7 @@ groups:
         Find the key with `kubectl ringkv top keys -n {{ $labels.namespace }} -c
         {{ $labels.name }}`, then spread its writes over several keys, or cache its reads.
       condition: HotKey KeyTooHot
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvhotkey
   - alert: RingkvSplitsBlocked
     expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="SplitsBlocked"}) == 1
     for: 15m
@@ -88,7 +95,7 @@ groups:
         and new tables may be rejected. Raise `spec.nodes` or the memory limit in `spec.resources`,
         or delete unused tables and indexes.
       condition: SplitsBlocked ReplicaLimitReached
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvsplitsblocked
   - alert: RingkvOperatorReconcileErrors
     expr: >-
       sum by (namespace) (rate(ringkv_operator_reconciles_total{outcome="failed"}[10m]))
@@ -101,7 +108,7 @@ groups:
         The log of the leading operator names the cluster and the cause of each failed reconcile.
         Other clusters are not affected.
       condition: Degraded StepFailed
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvoperatorreconcileerrors
   - alert: RingkvOperatorTableReconcileErrors
     expr: >-
       sum by (namespace) (rate(ringkv_operator_table_reconciles_total{outcome="failed"}[10m]))
@@ -114,7 +121,7 @@ groups:
         Find the tables that are not Ready with `kubectl get kvtable -A`. Their conditions give the
         cause.
       condition: Ready NodesUnreachable
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvoperatortablereconcileerrors
   - alert: RingkvOperatorRequestsRejected
     expr: sum by (namespace, verb, kind) (rate(ringkv_operator_api_calls_total{outcome="rejected"}[10m])) > 0
     for: 15m
@@ -126,4 +133,4 @@ groups:
         the requests. The operator's log has the API server's error message. `helm upgrade` updates
         the Roles and the CRDs. If the operator cannot list a kind, it reconciles nothing.
       condition: Degraded StepFailed
-      runbook: operator/DESIGN.md#conditions
+      runbook_url: docs/runbooks/alerts.md#ringkvoperatorrequestsrejected
