@@ -55,12 +55,13 @@ images: build ## Pack both programs into OCI archives in the target directory
 	scripts/images
 	@echo "To install the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
 
-generate: build ## Regenerate the CRDs, the DynamoDB input schemas and the schema of the formats
+generate: build ## Regenerate the CRDs, the DynamoDB input schemas and the reference pages
 	$(BIN)/kv-operator crds --write crds
 	cp crds/*.yaml charts/ringkv/files/
 	"$$(scripts/setup python)/bin/python" scripts/generate_inputs.py
 	cargo fmt --all
 	python3 scripts/generate_schema.py
+	"$$(scripts/setup python)/bin/python" scripts/generate_reference.py $(BIN)
 
 fmt: ## Format the Rust code
 	cargo fmt --all

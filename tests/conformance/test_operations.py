@@ -1,4 +1,7 @@
-"""`operations.json` lists the support for each operation. The README and a node must agree."""
+"""`operations.json` lists the support for each operation, and a node must agree with it.
+
+The tables in docs/reference/dynamodb.md are generated from that file.
+"""
 
 import json
 from pathlib import Path
@@ -9,9 +12,7 @@ from harness.client import ApiError, RawClient, create_table
 from harness.wait import eventually
 
 HERE = Path(__file__).parent
-README = HERE.parent.parent / "README.md"
 OPERATIONS = json.loads((HERE / "operations.json").read_text())
-HEADING = "## What of the API is there"
 TABLE = "rides"
 NOT_OFFERED = ("is not offered here", "global tables version 2017.11.29 is not supported")
 #: The resource type in each ARN parameter that names a subresource of a table.
@@ -19,20 +20,6 @@ ARN_TYPES = {"BackupArn": "backup", "ExportArn": "export", "ImportArn": "import"
 #: Parts of the errors for a resource that does not exist or a feature that is disabled.
 NOT_FOUND = ("NotFoundException", "Bulk operation:", "Kinesis Streaming Destination:")
 UNAVAILABLE = ("PointInTimeRecoveryUnavailableException",)
-
-
-def readme_table():
-    """Renders the README's table. Operations with the same description share a row."""
-    rows = {}
-    for entry in OPERATIONS:
-        rows.setdefault((entry["answers"], entry["differs"]), []).append(entry["operation"])
-    lines = [f"| {', '.join(f'`{name}`' for name in names)} | {support} | {differs} |" for (support, differs), names in rows.items()]
-    return "\n".join(["| operations | are | what differs |", "| --- | --- | --- |", *lines])
-
-
-def test_readme_table_matches_operations_file():
-    section = README.read_text().split(HEADING + "\n", 1)[1].split("\n## ", 1)[0]
-    assert readme_table() in section, "the README's table is out of date. Replace it with:\n" + readme_table()
 
 
 def test_every_operation_is_listed_once():
@@ -101,7 +88,7 @@ def test_supported_operations_work(dev):
     server = dev()
     client = server.client()
     create_table(client, TABLE)
-    listed = {entry["operation"] for entry in OPERATIONS if entry["answers"] == "served"}
+    listed = {entry["operation"] for entry in OPERATIONS if entry["support"] == "supported"}
     tables, streams = RawClient(server.address), RawClient(server.address, service="dynamodbstreams")
     responses = {}
     for operation, parameters in REQUESTS.items():
@@ -149,7 +136,7 @@ def test_unsupported_operations_respond_as_documented(dev):
         connection = RawClient(server.address, service=service)
         for entry in OPERATIONS:
             operation = entry["operation"]
-            if operation not in shapes.operations or entry["answers"] == "served":
+            if operation not in shapes.operations or entry["support"] == "supported":
                 continue
             parameters = shapes.base(shapes.input(operation))
             members = shapes.shapes[shapes.input(operation)]["members"]
@@ -164,12 +151,12 @@ def test_unsupported_operations_respond_as_documented(dev):
             rejected = any(text in message for text in NOT_OFFERED)
             not_found = any(word in name + message for word in NOT_FOUND)
             as_documented = {
-                "as with the feature off": name == "ok",
-                "as where there is none": not_found and not rejected,
-                "as where backups are unavailable": name in UNAVAILABLE,
-                "refused by name": rejected,
-            }[entry["answers"]]
+                "disabled": name == "ok",
+                "not found": not_found and not rejected,
+                "recovery unavailable": name in UNAVAILABLE,
+                "rejected": rejected,
+            }[entry["support"]]
             if not as_documented:
-                mismatches.append((operation, entry["answers"], name, message))
+                mismatches.append((operation, entry["support"], name, message))
         connection.close()
     assert not mismatches, mismatches
