@@ -4,6 +4,6 @@
 - Clients: `client` (boto3 and raw HTTP) and `suites` (SDK tests in other languages).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
 - Fault injection: `disk`, `netns`, `cgroup` and `shim`.
-- Inspection: `metrics` and `certificates`.
+- Inspection: `metrics`, `certificates` and `markdown` (the commands in the documentation).
 - Test support: `fixtures`, `wait` (polling) and `parts` (test selection).
 """
