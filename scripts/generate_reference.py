@@ -136,7 +136,12 @@ ABSENT_AT_START = (
     ("ringkv_dynamo_errors", "errors", "counter", "error operation"),
     ("ringkv_kv_errors", "errors", "counter", "error operation"),
     ("ringkv_index_build_done_ratio", "index_build_done", "gauge", "account index table"),
-    ("ringkv_index_build_remaining_seconds", "index_build_remaining", "gauge", "account index table"),
+    (
+        "ringkv_index_build_remaining_seconds",
+        "index_build_remaining",
+        "gauge",
+        "account index table",
+    ),
     ("ringkv_peer_dropped_messages", "dropped_messages", "counter", "lane reason"),
     ("ringkv_peer_rejected_by_peers", "rejected_by_peers", "counter", "reason"),
     ("ringkv_peer_rejections", "rejections", "counter", "reason"),

@@ -41,7 +41,8 @@ class Terminal:
     """A shell in a copy of the examples, for a user who has already built the programs."""
 
     def __init__(self, home, programs):
-        shutil.copytree(REPOSITORY / "examples", home / "examples", ignore=shutil.ignore_patterns(".*"))
+        hidden = shutil.ignore_patterns(".*")
+        shutil.copytree(REPOSITORY / "examples", home / "examples", ignore=hidden)
         release = home / ".cache/ringkv/target/release"
         release.parent.mkdir(parents=True)
         release.symlink_to(programs)
@@ -49,11 +50,13 @@ class Terminal:
         self.input = os.open(home / "input", os.O_RDWR)
         # The virtual environment has the AWS CLI, boto3 and pytest.
         env = {"HOME": str(home), "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-        self.shell = Process(("bash", "-e", "-o", "pipefail", "input"), home / "log", env, home, ISOLATED)
+        bash = ("bash", "-e", "-o", "pipefail", "input")
+        self.shell = Process(bash, home / "log", env=env, cwd=home, prefix=ISOLATED)
         self.start = 0
         recipe = re.search(r"^run:.*\n\t(.*)", (REPOSITORY / "Makefile").read_text(), re.M)[1]
         run = recipe.replace("$(BIN)", str(release))
-        self.run(f"ip link set lo up\nmake() {{ case $1 in build) ;; run) {run} ;; *) false ;; esac; }}\n")
+        self.run("ip link set lo up\n")
+        self.run(f"make() {{ case $1 in build) ;; run) {run} ;; *) false ;; esac; }}\n")
 
     def run(self, commands):
         self.start = len(self.shell.output())
