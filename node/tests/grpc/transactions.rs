@@ -247,7 +247,9 @@ async fn records_are_closed_by_their_coordinator_and_still_hold_their_tokens() {
     let waited = tokio::time::timeout(Duration::from_secs(30), all_closed).await;
     waited.expect("all are closed");
     let mailboxes = &server.control.mailboxes;
-    let orphans = mailboxes.inspect(|shard| shard.counts.orphans_found).await;
+    let orphans = mailboxes
+        .inspect(|shard| shard.counts().orphans_found)
+        .await;
     assert_eq!(orphans.into_iter().sum::<u64>(), 0);
     for token in tokens() {
         let sent = send(&mut server, vec![add("x", "1")], &token).await;

@@ -310,10 +310,13 @@ mod tests {
         reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
         let mut served = Vec::new();
         for _ in 0..200 {
-            assert_eq!(
+            // After its second failure, a task backs off instead of waiting for memory.
+            let (bytes, bytes_max) = (
                 reactor.changefeed.memory.bytes(),
-                changefeed_bytes_max(&reactor.cx)
+                changefeed_bytes_max(&reactor.cx),
             );
+            assert!(bytes <= bytes_max);
+            assert!(bytes == bytes_max || reactor.changefeed.waiting.is_empty());
             let (&read, (id, _)) = reactor.changefeed.reads.first_key_value().unwrap();
             served.push(id.consumer);
             reactor.changefeed.on_read(
