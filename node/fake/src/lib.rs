@@ -157,7 +157,7 @@ impl Memory {
         let key = (DEFAULT_ACCOUNT.to_owned(), name.to_owned());
         let before = self.tables.lock().get(&key).cloned();
         self.known.lock().insert(key, before.expect("a table"));
-        let changed = self.change(&DEFAULT_ACCOUNT.to_owned(), name, |table| {
+        let changed = self.change(DEFAULT_ACCOUNT, name, |table| {
             change(table);
             Ok(())
         });
