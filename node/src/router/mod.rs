@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kv_core::admission::Throttle;
+use kv_core::admission::{MemoryKind, Throttle};
 use kv_core::api::{
     Caller, Consistency, Error, Get, GetResponse, Operation, Page, PageResponse, Response, Rows,
     RowsResponse, Write, WriteResponse,
@@ -467,7 +467,10 @@ impl Database for Client {
                 return Ok(got);
             }
             // Without memory to keep the item while waiting, read it again afterwards.
-            let memory = self.mailboxes.admission.try_keep_response(bytes);
+            let memory = self
+                .mailboxes
+                .admission
+                .try_charge(MemoryKind::Responses, bytes);
             let kept = memory.map(|memory| (got, memory));
             self.wait_to_render(bytes).await;
             if let Some((got, _memory)) = kept {

@@ -7,22 +7,24 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use flume::{Sender, TrySendError};
-use kv_core::admission::{Charge, Controller};
+use kv_core::admission::{Charge, Controller, MemoryKind, Throttle};
 use kv_core::api::{Caller, Error, Operation, Response};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
 use kv_core::meta::wire::{Change, Outcome};
+use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
 use kv_core::reactor::{Input, MetaError, Reactor};
 use kv_core::wire::reactor_of;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
+use prost::Message as _;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::clock::Clock;
-use super::reads::PageMemory;
+use super::reads::{self, PageMemory};
 use crate::telemetry::DropLog;
 
 /// How long [`Mailboxes::inspect`] waits. A reactor that is blocked on the disk does not respond.
@@ -45,12 +47,33 @@ pub enum Event {
     /// The reactor's task assigns the `token` field.
     Transact(TransactWrite, oneshot::Sender<TransactResponse>),
     TransactRead(TransactRead, oneshot::Sender<TransactResponse>),
+    /// An event whose memory is charged until the reactor has handled it.
+    Charged(Box<Event>, Charge),
     /// Runs a closure with read access to the reactor.
     Inspect(Box<dyn FnOnce(&Reactor) + Send>),
     /// Wakes the reactor for a notification or a new view, which bypass the mailbox.
     Wake,
     Stop,
 }
+
+impl Event {
+    /// The size of the data that the event holds, in bytes.
+    fn bytes(&self) -> usize {
+        match self {
+            Event::Input(Input::Frame(_, frame)) => frame.len(),
+            Event::Request { operation, .. } => operation.encoded_len(),
+            Event::Transact(transact, _) => transact
+                .writes
+                .iter()
+                .map(|write| write.encoded_len())
+                .sum(),
+            _ => 0,
+        }
+    }
+}
+
+/// Events up to this size, in bytes, are limited only by their number.
+const UNCHARGED_BYTES_MAX: usize = 2 << 10;
 
 /// The result of a request. A large one is charged to the node's memory for responses.
 pub type ChargedResponse = (Result<Response, Error>, Charge);
@@ -63,7 +86,7 @@ pub struct Mailboxes {
     pub(super) senders: Vec<Sender<Event>>,
     /// Each reactor's queue of inputs that must not be dropped. It is unbounded but stays short,
     /// because most inputs complete work that the reactor requested.
-    pub(super) notifications: Vec<Sender<Input>>,
+    pub(super) notifications: Vec<Sender<(Input, Charge)>>,
     pub view: ArcSwap<View>,
     /// The revision of `view`, for tasks that wait for a revision.
     pub revision: watch::Sender<u64>,
@@ -104,10 +127,23 @@ impl Mailboxes {
         self.to_reactor(reactor_of(group, self.reactors()), event)
     }
 
-    pub fn to_reactor(&self, reactor: u32, event: Event) -> Result<(), Full> {
+    /// Sends an event to a reactor. Never blocks.
+    ///
+    /// # Errors
+    /// The mailbox has too many events, or all mailboxes together hold too much data.
+    pub fn to_reactor(&self, reactor: u32, mut event: Event) -> Result<(), Full> {
+        let bytes = event.bytes();
+        if bytes > UNCHARGED_BYTES_MAX {
+            let memory = self.admission.try_charge(MemoryKind::Mailboxes, bytes);
+            event = Event::Charged(Box::new(event), memory.ok_or(Full)?);
+        }
         self.senders[reactor as usize % self.senders.len()]
             .try_send(event)
             .map_err(|_| Full)
+    }
+
+    pub(super) fn has_stopped(&self, reactor: u32) -> bool {
+        self.senders[reactor as usize].is_disconnected()
     }
 
     pub fn view(&self) -> Arc<View> {
@@ -118,8 +154,28 @@ impl Mailboxes {
     /// or an input from another reactor. Never blocks, because a reactor with a full mailbox may
     /// itself be waiting for the caller.
     pub(super) fn notify(&self, reactor: u32, input: Input) {
+        self.notify_charged(reactor, input, Charge::default());
+    }
+
+    /// Returns the result of a read that ran on another thread. If the reactors are too far behind
+    /// to take it, the read fails instead, and its request is retried.
+    pub(super) fn notify_read(&self, reactor: u32, id: u64, group: GroupId, result: ReadResult) {
+        let bytes = reads::bytes_of(&result);
+        let memory = match bytes > UNCHARGED_BYTES_MAX {
+            true => self.admission.try_charge(MemoryKind::Mailboxes, bytes),
+            false => Some(Charge::default()),
+        };
+        let result = match memory {
+            Some(_) => result,
+            None => ReadResult::Failed(Throttle::ReadMemory.message().into()),
+        };
+        let input = Input::Read { id, group, result };
+        self.notify_charged(reactor, input, memory.unwrap_or_default());
+    }
+
+    fn notify_charged(&self, reactor: u32, input: Input, memory: Charge) {
         // This fails only if the reactor has stopped.
-        let _ = self.notifications[reactor as usize].send(input);
+        let _ = self.notifications[reactor as usize].send((input, memory));
         self.wake(reactor);
     }
 

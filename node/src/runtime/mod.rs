@@ -39,7 +39,7 @@ use std::thread::JoinHandle;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use flume::{bounded, unbounded};
-use kv_core::admission::Controller;
+use kv_core::admission::{Charge, Controller};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{self, Fatal, Input, Lane, Reactor};
@@ -210,11 +210,14 @@ impl std::fmt::Debug for Runtime {
     }
 }
 
+/// The receiving ends of a reactor's mailbox and of its notifications.
+type Receivers = (flume::Receiver<Event>, flume::Receiver<(Input, Charge)>);
+
 /// A runtime that has not started yet. Its mailboxes already exist, so the transport can deliver to
 /// them.
 pub struct Prepared {
     mailboxes: Arc<Mailboxes>,
-    receivers: Vec<(flume::Receiver<Event>, flume::Receiver<Input>)>,
+    receivers: Vec<Receivers>,
     log_sender: flume::Sender<log_thread::Job>,
     log_receiver: flume::Receiver<log_thread::Job>,
 }
@@ -305,6 +308,7 @@ impl Prepared {
                 number: number as u32,
                 receiver,
                 notifications,
+                input_memory: Vec::new(),
                 seen: seen.clone(),
                 mailboxes: mailboxes.clone(),
                 store: store.clone(),
@@ -417,9 +421,8 @@ pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
         }
     };
     for reactor in receivers {
-        let sender = &mailboxes.senders[reactor as usize];
         let event = Event::Input(Input::Frame(from, frame.clone()));
-        if let Err(flume::TrySendError::Full(_)) = sender.try_send(event) {
+        if mailboxes.to_reactor(reactor, event).is_err() && !mailboxes.has_stopped(reactor) {
             mailboxes.dropped_frames.inc();
             mailboxes
                 .drop_log

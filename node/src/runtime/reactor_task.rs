@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use flume::{Receiver, Sender, TrySendError};
+use kv_core::admission::Charge;
 use kv_core::api::{Operation, RowSource};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
@@ -72,7 +73,9 @@ pub struct ReactorTask {
     pub number: u32,
     pub receiver: Receiver<Event>,
     /// Inputs that must be delivered even if the mailbox is full.
-    pub notifications: Receiver<Input>,
+    pub notifications: Receiver<(Input, Charge)>,
+    /// The memory of the inputs of the next step.
+    pub input_memory: Vec<Charge>,
     /// The last metadata view that the reactor has seen.
     pub seen: Arc<View>,
     pub mailboxes: Arc<Mailboxes>,
@@ -161,7 +164,10 @@ impl ReactorTask {
     }
 
     fn collect(&mut self, inputs: &mut Vec<Input>) -> bool {
-        inputs.extend(self.notifications.try_iter().take(EVENTS_PER_STEP));
+        for (input, memory) in self.notifications.try_iter().take(EVENTS_PER_STEP) {
+            inputs.push(input);
+            self.input_memory.push(memory);
+        }
         let mut should_continue = true;
         while should_continue && inputs.len() < EVENTS_PER_STEP {
             match self.receiver.try_recv() {
@@ -216,6 +222,10 @@ impl ReactorTask {
                 let token = self.register(Responder::Transaction(reply));
                 inputs.push(Input::TransactRead(TransactRead { token, ..read }));
             }
+            Event::Charged(event, memory) => {
+                self.input_memory.push(memory);
+                return self.handle_event(*event, inputs);
+            }
             Event::Inspect(inspect) => inspect(&self.reactor),
             Event::Wake => {}
             Event::Stop => return false,
@@ -247,6 +257,7 @@ impl ReactorTask {
             .reactor
             .step(inputs.drain(..), self.mailboxes.clock.now());
         self.execute_all(outputs, inputs);
+        self.input_memory.clear();
         !inputs.is_empty()
     }
 
@@ -462,7 +473,7 @@ impl ReactorTask {
                 _ => execute_read(&*store),
             };
             let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
-            mailboxes.notify(reactor, Input::Read { id, group, result });
+            mailboxes.notify_read(reactor, id, group, result);
         };
         let Some(page) = page else {
             run_blocking(run);

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kv_core::api::{Operation, Page, Response};
-use kv_core::partition::ReadResult;
+use kv_core::partition::{ReadResult, StoredEntry};
 use kv_core::read;
 use kv_core::store::{KeyRange, Keyspace, Reader, Result, Store, Visitor};
 use parking_lot::{Mutex, MutexGuard};
@@ -161,7 +161,7 @@ pub fn bytes_of(result: &ReadResult) -> usize {
     let length = |record: &Option<Bytes>| record.as_ref().map_or(0, Bytes::len);
     match result {
         ReadResult::Record(record) => length(record),
-        ReadResult::Records(records) => records.iter().map(length).sum(),
+        ReadResult::Records(records) => size_of_val(&records[..]),
         ReadResult::Response(answer) => answer.encoded_len(),
         ReadResult::Failed(_) | ReadResult::Invalid(_) => 0,
     }
@@ -180,7 +180,10 @@ pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<
         },
         Operation::Entries(entries) => {
             let found = entries.entries.iter();
-            let found = found.map(|entry| reader.get(Keyspace::Data, &entry.row));
+            let found = found.map(|entry| {
+                let record = reader.get(Keyspace::Data, &entry.row)?;
+                Ok(record.as_deref().and_then(StoredEntry::of))
+            });
             ReadResult::Records(found.collect::<Result<_>>()?)
         }
         Operation::Rows(rows) => ReadResult::Response(Response::Rows(read::rows(reader, rows)?)),

@@ -88,7 +88,7 @@ fn full_mailbox_does_not_block_the_log_thread() {
         };
         log_sender.send(job).unwrap();
         let input = receivers[0].1.recv_timeout(TIMEOUT);
-        assert!(matches!(input, Ok(Input::Appended(n)) if n == number));
+        assert!(matches!(input, Ok((Input::Appended(n), _)) if n == number));
     }
     drop(log_sender);
     log.join().unwrap();
@@ -155,8 +155,8 @@ fn purge_does_not_block_appends() {
                 sync: true,
             };
             log_sender.send(job).unwrap();
-            let input = notifications.recv_timeout(TIMEOUT);
-            assert!(matches!(input, Ok(Input::Appended(n)) if n == number));
+            let input = notifications.recv_timeout(TIMEOUT).map(|(input, _)| input);
+            assert!(matches!(input, Ok((Input::Appended(n), _)) if n == number));
         };
         while has_begun.is_empty() {
             append();
@@ -205,7 +205,7 @@ fn full_mailbox_does_not_block_the_engine_thread() {
         let job = engine_thread::Job::Flush { reactor: 0, number };
         jobs.send(job).unwrap();
         let input = receivers[0].1.recv_timeout(TIMEOUT);
-        assert!(matches!(input, Ok(Input::Flushed(n)) if n == number));
+        assert!(matches!(input, Ok((Input::Flushed(n), _)) if n == number));
     }
     drop(jobs);
     engine.join().unwrap();
@@ -239,6 +239,7 @@ fn reactor_task(
         number: 0,
         receiver,
         notifications,
+        input_memory: Vec::new(),
         seen: mailboxes.view(),
         mailboxes,
         store,
@@ -378,7 +379,7 @@ fn uncached_read_completes_despite_a_full_mailbox() {
     read(1, &mut inputs);
     assert!(inputs.is_empty());
     assert!(is_found(
-        task.notifications.recv_timeout(TIMEOUT).unwrap(),
+        task.notifications.recv_timeout(TIMEOUT).unwrap().0,
         1
     ));
     // The data is now cached.

@@ -189,17 +189,17 @@ groups:
         and retry. The runbook lists the cause and the remedy for each reason.
       runbook_url: docs/runbooks/alerts.md#ringkvrequeststhrottled
   - alert: RingkvPartitionMemoryHigh
-    # Large requests are throttled at three quarters of a budget, so the threshold is below that.
+    # Large or small requests are throttled at half of a budget, so the threshold is below that.
     expr: >-
       max by (namespace, ringkv_cluster, pod, budget)
-      (avg_over_time(ringkv_partition_memory_bytes[5m]) / ringkv_partition_memory_limit_bytes) > 0.6
+      (avg_over_time(ringkv_partition_memory_bytes[5m]) / ringkv_partition_memory_limit_bytes) > 0.4
     for: 15m
     labels: {severity: warning}
     annotations:
       summary: Node {{ $labels.namespace }}/{{ $labels.pod }} is running out of memory for partitions
       description: >-
         The node uses {{ $value | humanizePercentage }} of its memory budget "{{ $labels.budget }}",
-        and throttles requests when the budget is full. Give KvCluster {{ $labels.ringkv_cluster }}
+        and starts to throttle requests at 50%. Give KvCluster {{ $labels.ringkv_cluster }}
         more memory or more nodes, or send fewer concurrent requests for large items.
       runbook_url: docs/runbooks/alerts.md#ringkvpartitionmemoryhigh
   - alert: RingkvIndexLagHigh

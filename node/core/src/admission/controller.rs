@@ -23,11 +23,6 @@ const INTENT_BYTES_MAX: usize = 64 << 20;
 /// The size of an index's backlog, in bytes, above which writes to its table are throttled.
 const INDEX_BACKLOG_MAX: u64 = 64 << 20;
 
-/// Writes and intents above this size, in bytes, leave a quarter of their budget to smaller ones.
-const SMALL_BYTES: usize = 32 << 10;
-/// A write's outcome above this size, in bytes, contains an item. Such outcomes leave a quarter of
-/// their budget to the others.
-const SMALL_OUTCOME_BYTES: usize = 256;
 /// A node with less memory than this, in bytes, has the same budgets as a node with this much.
 const MEMORY_MIN: u64 = 512 << 20;
 
@@ -56,15 +51,18 @@ pub enum MemoryKind {
     Intents,
     /// Large responses that wait for the front end.
     Responses,
+    /// Frames, requests and results of reads that wait for a reactor.
+    Mailboxes,
 }
 
 impl MemoryKind {
     /// All kinds, in the order of their discriminants.
-    pub const ALL: [MemoryKind; 4] = [
+    pub const ALL: [MemoryKind; 5] = [
         MemoryKind::Writes,
         MemoryKind::Dedup,
         MemoryKind::Intents,
         MemoryKind::Responses,
+        MemoryKind::Mailboxes,
     ];
 
     /// The label of this kind in metrics.
@@ -74,8 +72,39 @@ impl MemoryKind {
             MemoryKind::Dedup => "dedup",
             MemoryKind::Intents => "intents",
             MemoryKind::Responses => "responses",
+            MemoryKind::Mailboxes => "mailboxes",
         }
     }
+
+    /// The class of an object of this kind that has `bytes` bytes.
+    pub fn class_of(self, bytes: usize) -> SizeClass {
+        let small_bytes_max = match self {
+            // A larger outcome contains an item.
+            MemoryKind::Dedup => 256,
+            MemoryKind::Responses => 0,
+            _ => 32 << 10,
+        };
+        match bytes > small_bytes_max {
+            true => SizeClass::Large,
+            false => SizeClass::Small,
+        }
+    }
+}
+
+/// Small and large objects each have half of a budget, so that neither can starve the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SizeClass {
+    Small,
+    Large,
+}
+
+/// The memory of a write, from its admission until it is applied.
+#[derive(Debug, Default)]
+pub struct WriteMemory {
+    in_flight: Charge,
+    /// What the replicas will retain. Without this reservation, all writes in flight would be
+    /// admitted to the same free memory.
+    retained: [Charge; 2],
 }
 
 /// A write that has arrived at its leader, and the load of its partition.
@@ -124,7 +153,8 @@ pub struct EntriesLoad {
 #[derive(Debug)]
 pub struct Controller {
     memory: usize,
-    usage: [Usage; MemoryKind::ALL.len()],
+    /// By kind and size class.
+    usage: [[Usage; 2]; MemoryKind::ALL.len()],
     throttled: [AtomicU64; Throttle::ALL.len()],
 }
 
@@ -163,7 +193,11 @@ impl Controller {
     }
 
     /// Admits a write or a prepare. The charge covers the request and a log entry of the same size.
-    pub fn admit_write(&self, node: AdmissionState, write: WriteLoad) -> Result<Charge, Throttle> {
+    pub fn admit_write(
+        &self,
+        node: AdmissionState,
+        write: WriteLoad,
+    ) -> Result<WriteMemory, Throttle> {
         let lacks_space = node.reject_writes && (node.reject_entries || !write.frees_space);
         self.throttle_if(lacks_space, Throttle::LowDiskSpace)?;
         let is_behind = write.index_backlog > INDEX_BACKLOG_MAX;
@@ -173,27 +207,48 @@ impl Controller {
         let is_full = intents >= INTENTS_MAX || intent_bytes >= INTENT_BYTES_MAX;
         self.throttle_if(is_full, Throttle::Intents)?;
         self.throttle_if(write.row_queue >= ROW_QUEUE_MAX, Throttle::HotItem)?;
-        let bytes = 2 * write.bytes;
-        let is_full = self.is_full(MemoryKind::Writes, bytes > SMALL_BYTES);
-        self.throttle_if(is_full, Throttle::WriteMemory)?;
-        Ok(self.charge(MemoryKind::Writes, bytes))
+        let in_flight = self.reserve(MemoryKind::Writes, 2 * write.bytes, Throttle::WriteMemory)?;
+        Ok(WriteMemory {
+            in_flight,
+            retained: Default::default(),
+        })
     }
 
-    /// Admits the proposal of a write, and grows the charge that [`Self::admit_write`] returned.
-    pub fn admit_proposal(&self, write: ProposalLoad, charge: &mut Charge) -> Result<(), Throttle> {
-        let is_full = |kind, is_large: bool| {
-            self.is_full(kind, is_large) || is_large && write.has_backpressure
-        };
-        let returns_item = write.outcome_bytes > SMALL_OUTCOME_BYTES;
-        let lacks_memory = is_full(MemoryKind::Dedup, returns_item);
-        self.throttle_if(lacks_memory, Throttle::DedupMemory)?;
-        let lacks_memory = write.intent_bytes > 0
-            && is_full(MemoryKind::Intents, write.intent_bytes > SMALL_BYTES);
-        self.throttle_if(lacks_memory, Throttle::IntentMemory)?;
-        let grows = write.bytes > charge.bytes() + SMALL_BYTES;
-        let lacks_memory = grows && self.is_full(MemoryKind::Writes, true);
-        self.throttle_if(lacks_memory, Throttle::WriteMemory)?;
-        charge.set(write.bytes);
+    /// Admits the proposal of a write, and adjusts the memory that [`Self::admit_write`] returned.
+    pub fn admit_proposal(
+        &self,
+        write: ProposalLoad,
+        memory: &mut WriteMemory,
+    ) -> Result<(), Throttle> {
+        let retained = [
+            (
+                MemoryKind::Dedup,
+                write.outcome_bytes,
+                Throttle::DedupMemory,
+            ),
+            (
+                MemoryKind::Intents,
+                write.intent_bytes,
+                Throttle::IntentMemory,
+            ),
+        ];
+        for ((kind, bytes, reason), charge) in retained.into_iter().zip(&mut memory.retained) {
+            let class = kind.class_of(bytes);
+            let is_large = class == SizeClass::Large;
+            let is_full = self.is_full(kind, class) || is_large && write.has_backpressure;
+            self.throttle_if(bytes > 0 && is_full, reason)?;
+            if is_large {
+                *charge = self.charge(kind, bytes);
+            }
+        }
+        // The charge at admission covers a write whose log entry is about as large as its request.
+        let growth = write.bytes.saturating_sub(memory.in_flight.bytes());
+        if MemoryKind::Writes.class_of(growth) == SizeClass::Large {
+            memory.in_flight =
+                self.reserve(MemoryKind::Writes, write.bytes, Throttle::WriteMemory)?;
+        } else {
+            memory.in_flight.set(write.bytes);
+        }
         Ok(())
     }
 
@@ -209,32 +264,42 @@ impl Controller {
             node.reject_writes && entries.is_backfill || node.reject_entries && entries.has_records;
         self.throttle_if(lacks_space, Throttle::LowDiskSpace)?;
         self.throttle_if(entries.queue >= INDEX_QUEUE_MAX, Throttle::IndexQueue)?;
-        // Index updates go before large client writes, which would only add to their backlog.
-        let bytes = 2 * entries.bytes;
-        let is_full = self.is_full(MemoryKind::Writes, false)
-            || bytes > SMALL_BYTES && self.used_percent(MemoryKind::Writes) >= 90;
-        self.throttle_if(is_full, Throttle::WriteMemory)?;
-        Ok(self.charge(MemoryKind::Writes, bytes))
+        // Index updates go before client writes, which would only add to their backlog.
+        let (kind, bytes) = (MemoryKind::Writes, 2 * entries.bytes);
+        let used = self.usage(kind, kind.class_of(bytes)).bytes();
+        self.throttle_if(
+            used >= self.limit_bytes(kind) / 4 * 3,
+            Throttle::WriteMemory,
+        )?;
+        Ok(self.charge(kind, bytes))
     }
 
     /// Admits a large response of `bytes` bytes to the queue for the front end. The response to an
     /// applied write cannot be withdrawn, so it must be [charged](Self::charge) instead.
     pub fn admit_response(&self, bytes: usize) -> Result<Charge, Throttle> {
-        let is_full = self.is_full(MemoryKind::Responses, false);
+        let kind = MemoryKind::Responses;
+        let is_full = self.used_bytes(kind) >= self.limit_bytes(kind);
         self.throttle_if(is_full, Throttle::ReadMemory)?;
-        Ok(self.charge(MemoryKind::Responses, bytes))
+        Ok(self.charge(kind, bytes))
     }
 
-    /// Like [`Self::admit_response`], for a response that is cheap to read again. It leaves a
-    /// quarter of the budget to the others, and does not count as throttled.
-    pub fn try_keep_response(&self, bytes: usize) -> Option<Charge> {
-        (!self.is_full(MemoryKind::Responses, true))
-            .then(|| self.charge(MemoryKind::Responses, bytes))
+    /// Charges `bytes` bytes if their class has memory left. A failure does not count as throttling,
+    /// because the caller can drop the object and get it again later.
+    pub fn try_charge(&self, kind: MemoryKind, bytes: usize) -> Option<Charge> {
+        (!self.is_full(kind, kind.class_of(bytes))).then(|| self.charge(kind, bytes))
     }
 
     /// Whether replicas retain so much that leaders on other nodes must throttle large writes too.
     pub fn needs_backpressure(&self) -> bool {
-        self.is_full(MemoryKind::Dedup, true) || self.is_full(MemoryKind::Intents, true)
+        let kinds = [MemoryKind::Dedup, MemoryKind::Intents];
+        kinds
+            .into_iter()
+            .any(|kind| self.is_full(kind, SizeClass::Large))
+    }
+
+    /// Whether expired outcomes must be evicted at once, because writes are throttled for them.
+    pub fn needs_dedup_eviction(&self) -> bool {
+        self.needs_backpressure() || self.is_full(MemoryKind::Dedup, SizeClass::Small)
     }
 
     /// The memory for the pages and index updates of one of `reactors` changefeed workers, in
@@ -256,30 +321,41 @@ impl Controller {
         }
     }
 
-    fn is_full(&self, kind: MemoryKind, is_large: bool) -> bool {
-        self.used_percent(kind) >= if is_large { 75 } else { 100 }
+    fn reserve(
+        &self,
+        kind: MemoryKind,
+        bytes: usize,
+        reason: Throttle,
+    ) -> Result<Charge, Throttle> {
+        self.try_charge(kind, bytes)
+            .ok_or_else(|| self.reject(reason))
     }
 
-    fn used_percent(&self, kind: MemoryKind) -> usize {
-        self.used_bytes(kind) / (self.limit_bytes(kind) / 100)
+    fn is_full(&self, kind: MemoryKind, class: SizeClass) -> bool {
+        self.usage(kind, class).bytes() >= self.limit_bytes(kind) / 2
     }
 
     // ---- Accounting ----
 
-    /// Charges memory that is already in use, whether or not it fits.
+    /// Charges an object that is already in memory, whether or not it fits.
     pub fn charge(&self, kind: MemoryKind, bytes: usize) -> Charge {
-        self.usage[kind as usize].charge(bytes)
+        self.usage(kind, kind.class_of(bytes)).charge(bytes)
+    }
+
+    /// The memory of one class of objects, for owners that hold many of them.
+    pub fn usage(&self, kind: MemoryKind, class: SizeClass) -> &Usage {
+        &self.usage[kind as usize][class as usize]
     }
 
     /// The memory that is charged to a budget, in bytes.
     pub fn used_bytes(&self, kind: MemoryKind) -> usize {
-        self.usage[kind as usize].bytes()
+        self.usage[kind as usize].iter().map(Usage::bytes).sum()
     }
 
     /// The size of a budget, in bytes.
     pub fn limit_bytes(&self, kind: MemoryKind) -> usize {
         match kind {
-            MemoryKind::Writes | MemoryKind::Dedup => self.memory / 8,
+            MemoryKind::Writes | MemoryKind::Dedup | MemoryKind::Mailboxes => self.memory / 8,
             MemoryKind::Intents | MemoryKind::Responses => self.memory / 16,
         }
     }
@@ -296,7 +372,7 @@ mod tests {
 
     const ITEM_BYTES: usize = 400_000;
 
-    fn write(controller: &Controller, bytes: usize) -> Result<Charge, Throttle> {
+    fn write(controller: &Controller, bytes: usize) -> Result<WriteMemory, Throttle> {
         let write = WriteLoad {
             bytes,
             ..Default::default()
@@ -313,20 +389,28 @@ mod tests {
     #[test]
     fn large_writes_leave_memory_to_index_updates_and_small_writes() {
         let controller = Controller::default();
-        let large = std::iter::from_fn(|| write(&controller, ITEM_BYTES).ok());
-        let mut charges: Vec<Charge> = large.take(1000).collect();
-        assert_eq!(controller.used_percent(MemoryKind::Writes), 75);
+        let used_mib = || controller.used_bytes(MemoryKind::Writes) >> 20;
+        let writes = |bytes| {
+            let admitted = (0..10_000).map_while(|_| write(&controller, bytes).ok());
+            admitted.collect::<Vec<_>>()
+        };
+        let large = writes(ITEM_BYTES);
+        assert_eq!(used_mib(), 32);
         let entries = EntriesLoad {
             bytes: ITEM_BYTES,
             ..Default::default()
         };
-        let admit = || controller.admit_entries(AdmissionState::default(), entries);
-        charges.extend(std::iter::from_fn(|| admit().ok()).take(1000));
-        assert_eq!(controller.used_percent(MemoryKind::Writes), 90);
-        charges.extend(std::iter::from_fn(|| write(&controller, 10_000).ok()).take(1000));
-        assert_eq!(controller.used_percent(MemoryKind::Writes), 100);
+        let admit = |_| {
+            controller
+                .admit_entries(AdmissionState::default(), entries)
+                .ok()
+        };
+        let updates: Vec<Charge> = (0..10_000).map_while(admit).collect();
+        assert_eq!(used_mib(), 48);
+        let small = writes(10_000);
+        assert_eq!(used_mib(), 80);
         assert_eq!(controller.throttled(Throttle::WriteMemory), 3);
-        drop(charges);
+        drop((large, updates, small));
         assert_eq!(controller.used_bytes(MemoryKind::Writes), 0);
     }
 
@@ -339,7 +423,7 @@ mod tests {
         };
         let [changes, returns, prepares] = [
             (ITEM_BYTES, 30, 0),
-            (2000, 1000, 0),
+            (4000, 2000, 0),
             (ITEM_BYTES, 30, ITEM_BYTES),
         ]
         .map(|(bytes, outcome_bytes, intent_bytes)| ProposalLoad {
@@ -354,9 +438,16 @@ mod tests {
             (MemoryKind::Intents, prepares, Throttle::IntentMemory),
         ] {
             let controller = Controller::default();
-            let propose = |load| controller.admit_proposal(load, &mut write(&controller, 100)?);
-            assert_eq!(propose(large), Ok(()));
-            let _others = controller.charge(kind, controller.limit_bytes(kind) / 5 * 4);
+            let propose = |load| {
+                let mut memory = write(&controller, 100)?;
+                controller
+                    .admit_proposal(load, &mut memory)
+                    .map(|()| memory)
+            };
+            // Nothing has been applied yet, so only the reservations can stop these writes.
+            let pending: Vec<_> = (0..100_000).map_while(|_| propose(large).ok()).collect();
+            assert!((40..100_000).contains(&pending.len()));
+            let propose = |load| propose(load).map(drop);
             assert_eq!((propose(small), propose(large)), (Ok(()), Err(reason)));
             assert_eq!(controller.needs_backpressure(), kind != MemoryKind::Writes);
         }
@@ -365,14 +456,15 @@ mod tests {
     #[test]
     fn full_intent_budget_admits_the_writes_that_resolve_intents() {
         let controller = Controller::default();
-        let _intents = controller.charge(MemoryKind::Intents, 1 << 30);
+        let _intents = [SizeClass::Small, SizeClass::Large]
+            .map(|class| controller.usage(MemoryKind::Intents, class).charge(1 << 30));
         let abort = ProposalLoad {
             bytes: 1000,
             outcome_bytes: 30,
             intent_bytes: 0,
             has_backpressure: true,
         };
-        let result = controller.admit_proposal(abort, &mut Charge::default());
+        let result = controller.admit_proposal(abort, &mut WriteMemory::default());
         assert_eq!(result, Ok(()));
     }
 

@@ -3,6 +3,30 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use super::SizeClass;
+
+/// The size of a collection in bytes, by the [`SizeClass`] of its elements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClassBytes([usize; 2]);
+
+impl ClassBytes {
+    pub fn of(&self, class: SizeClass) -> usize {
+        self.0[class as usize]
+    }
+
+    pub fn total(&self) -> usize {
+        self.0.iter().sum()
+    }
+
+    pub fn add(&mut self, class: SizeClass, bytes: usize) {
+        self.0[class as usize] += bytes;
+    }
+
+    pub fn subtract(&mut self, class: SizeClass, bytes: usize) {
+        self.0[class as usize] -= bytes;
+    }
+}
+
 /// The sum of a set of [`Charge`]s.
 #[derive(Debug, Default)]
 pub struct Usage(Arc<AtomicUsize>);

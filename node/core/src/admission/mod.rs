@@ -19,7 +19,7 @@ mod throttle;
 
 pub use controller::{
     AdmissionState, Controller, EntriesLoad, MemoryKind, PARTITION_REQUESTS_MAX, ProposalLoad,
-    TRANSACTIONS_MAX, WriteLoad,
+    SizeClass, TRANSACTIONS_MAX, WriteLoad, WriteMemory,
 };
-pub use memory::{Charge, Usage};
+pub use memory::{Charge, ClassBytes, Usage};
 pub use throttle::Throttle;

@@ -8,7 +8,6 @@ use prost::Message;
 
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
-use crate::meta::wire::Row;
 use crate::store::{KeyRange, Keyspace};
 use crate::wire::RequestId;
 

@@ -30,7 +30,7 @@ use crate::ids::GroupId;
 use crate::meta::indexes::ConsumerRole;
 use crate::mutants::{Mutant, active};
 use crate::store::{KeyRange, Keyspace};
-use crate::time::{HlcTimestamp, Now};
+use crate::time::Now;
 
 /// The ID of the tombstone GC consumer, which trails all indexes.
 pub const TOMBSTONE_GC_ID: u64 = 0;

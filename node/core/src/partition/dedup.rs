@@ -11,6 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use super::command::{DedupEntry, request_key};
+use crate::admission::{ClassBytes, MemoryKind};
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::store::{Batch, Keyspace};
@@ -32,7 +33,7 @@ pub struct DedupTable {
     by_id: BTreeMap<RequestId, (HlcTimestamp, Bytes)>,
     /// The log index, ID and deadline of each request, in apply order.
     order: VecDeque<(u64, RequestId, HlcTimestamp)>,
-    bytes: usize,
+    bytes: ClassBytes,
     /// The number and bytes of the oldest requests that the leader has found to be expired.
     expired: (usize, usize),
 }
@@ -47,7 +48,7 @@ impl DedupTable {
     pub fn is_stale(&self, time: HlcTimestamp, bytes: usize) -> bool {
         let ends = [self.order.front(), self.order.back()];
         let mut ends = ends.into_iter().flatten();
-        self.bytes > bytes
+        self.bytes.total() > bytes
             && ends.all(|(.., deadline)| *deadline < time)
             && !active(Mutant::DedupTableStaysFull)
     }
@@ -59,7 +60,7 @@ impl DedupTable {
     }
 
     /// Returns the estimated memory of the table, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> ClassBytes {
         self.bytes
     }
 
@@ -71,7 +72,7 @@ impl DedupTable {
             set => set,
         };
         let is_over = |ids: usize, bytes: usize| ids >= ids_max || bytes >= BYTES_MAX;
-        if !is_over(self.order.len(), self.bytes) {
+        if !is_over(self.order.len(), self.bytes.total()) {
             return false;
         }
         while let Some((_, id, deadline)) = self.order.get(self.expired.0)
@@ -82,7 +83,7 @@ impl DedupTable {
             self.expired.1 += self.bytes_of(id);
         }
         let (ids, bytes) = self.expired;
-        is_over(self.order.len() - ids, self.bytes - bytes)
+        is_over(self.order.len() - ids, self.bytes.total() - bytes)
     }
 
     fn bytes_of(&self, id: &RequestId) -> usize {
@@ -124,7 +125,8 @@ impl DedupTable {
         // Copy the outcome. It is a slice of the command and would keep the whole command in
         // memory.
         let outcome = Bytes::copy_from_slice(&outcome);
-        self.bytes += ID_BYTES + outcome.len();
+        let class = MemoryKind::Dedup.class_of(outcome.len());
+        self.bytes.add(class, ID_BYTES + outcome.len());
         self.order.push_back((index, id, HlcTimestamp(deadline)));
         self.by_id.insert(id, (HlcTimestamp(deadline), outcome));
         for inherited in more {
@@ -167,7 +169,8 @@ impl DedupTable {
             self.order.pop_front();
             let bytes = self.bytes_of(&id);
             self.by_id.remove(&id);
-            self.bytes -= bytes;
+            let class = MemoryKind::Dedup.class_of(bytes.saturating_sub(ID_BYTES));
+            self.bytes.subtract(class, bytes);
             if self.expired.0 > 0 {
                 self.expired.0 -= 1;
                 self.expired.1 -= bytes;
@@ -221,7 +224,7 @@ mod tests {
         assert_eq!(table.len(), 3);
         assert!(table.is_full(HlcTimestamp(8), 3) && !table.is_full(HlcTimestamp(10), 3));
         table.evict_expired(GROUP, HlcTimestamp(30), &mut batch);
-        assert!(table.is_empty() && table.bytes == 0 && table.expired == (0, 0));
+        assert!(table.is_empty() && table.bytes.total() == 0 && table.expired == (0, 0));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::split;
+use super::{StoredEntry, split};
 use crate::api::{Attempt, Operation, Response};
 use crate::ids::NodeId;
 use crate::store::Batch;
@@ -70,8 +70,8 @@ impl Effects {
 pub enum ReadResult {
     /// The raw record of a row.
     Record(Option<Bytes>),
-    /// The raw records of several rows.
-    Records(Vec<Option<Bytes>>),
+    /// The versions and sizes of the rows that a batch of entries writes.
+    Records(Vec<Option<StoredEntry>>),
     Response(Response),
     /// The request is invalid. Holds the error message for the client.
     Invalid(String),

@@ -139,15 +139,41 @@ fn size(record: &[u8]) -> Option<u64> {
         .map(|size| size as u64)
 }
 
+/// What a batch of entries needs to know about the record that it replaces. The records themselves
+/// would take up to 100 MB per batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredEntry {
+    version: u64,
+    is_tombstone: bool,
+    /// The size of the item, in bytes.
+    size: Option<u64>,
+}
+
+impl StoredEntry {
+    /// Summarizes a stored record. Returns `None` if it cannot be parsed.
+    pub fn of(record: &[u8]) -> Option<StoredEntry> {
+        let parsed = Record::parse(record).ok()?;
+        Some(StoredEntry {
+            version: parsed.clock,
+            is_tombstone: parsed.tombstone,
+            size: size(record),
+        })
+    }
+}
+
 /// Returns the row changes for the entries that are newer than the stored records in `found`.
-fn newer(entries: &[Entry], found: &[Option<Bytes>], latched: &BTreeSet<Bytes>) -> RowChanges {
+fn newer(
+    entries: &[Entry],
+    found: &[Option<StoredEntry>],
+    latched: &BTreeSet<Bytes>,
+) -> RowChanges {
     let clock = |record: &[u8]| Record::parse(record).map(|r| (r.clock, r.tombstone));
     let mut rows = Vec::new();
     let mut counts = Vec::new();
     // If a row appears twice in the request, the second entry replaces the size of the first.
     let mut sizes = BTreeMap::new();
     for (entry, found) in entries.iter().zip(found) {
-        let stored = found.as_deref().map(clock).and_then(Result::ok);
+        let stored = found.map(|found| (found.version, found.is_tombstone));
         let row = entry.row.clone();
         let is_newer = match clock(&entry.record) {
             _ if entry.expected_version > 0 => {
@@ -169,7 +195,7 @@ fn newer(entries: &[Entry], found: &[Option<Bytes>], latched: &BTreeSet<Bytes>) 
             let new = size(&entry.record);
             let old = match sizes.insert(&entry.row, new) {
                 Some(earlier) => earlier,
-                None => found.as_deref().and_then(size),
+                None => found.and_then(|found| found.size),
             };
             counts::add(&mut counts, Count::of_change(0, old, new).as_slice());
             let record = Some(entry.record.clone()).filter(|record| !record.is_empty());
@@ -237,7 +263,7 @@ impl Partition {
         &mut self,
         group: &mut RaftGroup,
         read: u64,
-        found: Result<Vec<Option<Bytes>>, String>,
+        found: Result<Vec<Option<StoredEntry>>, String>,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -378,6 +404,15 @@ mod tests {
     use crate::time::HlcTimestamp;
     use crate::wire::RequestId;
 
+    fn newer_than(
+        entries: &[Entry],
+        found: &[Option<Bytes>],
+        latched: &BTreeSet<Bytes>,
+    ) -> RowChanges {
+        let stored = found.iter().map(|record| StoredEntry::of(record.as_ref()?));
+        newer(entries, &stored.collect::<Vec<_>>(), latched)
+    }
+
     fn record(clock: u64, tombstone: bool) -> Bytes {
         let mut out = Vec::new();
         Record {
@@ -415,7 +450,7 @@ mod tests {
             (entry(5, true), None, false),
         ] {
             let (entries, found) = ([entry.clone()], [stored.clone()]);
-            let changes = newer(&entries, &found, &BTreeSet::new());
+            let changes = newer_than(&entries, &found, &BTreeSet::new());
             assert_eq!(
                 !changes.rows.is_empty(),
                 applied,
@@ -435,7 +470,7 @@ mod tests {
             }];
             let changed = |stored: Option<u64>, latched| {
                 let found = [stored.map(|clock| record(clock, false))];
-                let mut rows = newer(&entries, &found, latched).rows;
+                let mut rows = newer_than(&entries, &found, latched).rows;
                 rows.pop().map(|change| change.record)
             };
             assert_eq!(changed(Some(5), &latched), Some(new));
@@ -585,7 +620,7 @@ mod tests {
         let read = fx.next_read;
         write(&mut partition, 2, "b", &mut fx);
         assert_eq!(fx.next_read, read, "the write waits for the latch");
-        let found = Ok(vec![Some(record(4, false)), None]);
+        let found = Ok(vec![StoredEntry::of(&record(4, false)), None]);
         partition.on_entries_read(&mut follower(), read, found, Now::default(), &mut fx);
         let is_done =
             |effect: &Effect| matches!(effect, Effect::Reply(_, r) if r.rejection.is_none());

@@ -30,7 +30,7 @@ use raft::eraftpb::Entry;
 
 use super::command::{Command, CommandKind, RowChange, RowWrite, intent_key};
 use super::{Effect, Effects, Gated, Partition, ReplyTo, rejection, throttled};
-use crate::admission::Throttle;
+use crate::admission::{ClassBytes, MemoryKind, SizeClass, Throttle};
 use crate::api::{Attempt, Consistency, Finish, Operation, Response, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
@@ -91,11 +91,13 @@ pub struct PrepareRow {
 #[derive(Clone, Debug, Default)]
 pub struct Intents {
     by_row: BTreeMap<Bytes, Intent>,
-    bytes: usize,
+    bytes: ClassBytes,
 }
 
-fn bytes_of(row: &Bytes, intent: &Intent) -> usize {
-    INTENT_BYTES + row.len() + intent.encoded_len()
+/// Returns the size class of an intent and its estimated memory in bytes.
+fn size_of(row: &Bytes, intent: &Intent) -> (SizeClass, usize) {
+    let bytes = INTENT_BYTES + row.len() + intent.encoded_len();
+    (MemoryKind::Intents.class_of(bytes), bytes)
 }
 
 impl Intents {
@@ -112,27 +114,32 @@ impl Intents {
     }
 
     /// Returns the estimated memory of the intents, in bytes.
-    pub fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> ClassBytes {
         self.bytes
     }
 
     /// Adds an intent in memory only, for example one that was read from the engine.
     pub fn load(&mut self, row: Bytes, intent: Intent) {
-        self.bytes += bytes_of(&row, &intent);
+        let (class, bytes) = size_of(&row, &intent);
+        self.bytes.add(class, bytes);
         if let Some(before) = self.by_row.insert(row.clone(), intent) {
-            self.bytes -= bytes_of(&row, &before);
+            self.uncount(&row, &before);
         }
     }
 
     /// Removes and returns the intents of the rows from `at` onward, for a split.
     pub fn split_off(&mut self, at: &[u8]) -> Intents {
-        let by_row = self.by_row.split_off(at);
-        let bytes = by_row
-            .iter()
-            .map(|(row, intent)| bytes_of(row, intent))
-            .sum();
-        self.bytes -= bytes;
-        Intents { by_row, bytes }
+        let mut right = Intents::default();
+        for (row, intent) in self.by_row.split_off(at) {
+            self.uncount(&row, &intent);
+            right.load(row, intent);
+        }
+        right
+    }
+
+    fn uncount(&mut self, row: &Bytes, intent: &Intent) {
+        let (class, bytes) = size_of(row, intent);
+        self.bytes.subtract(class, bytes);
     }
 
     fn put(&mut self, row: Bytes, intent: Intent, batch: &mut Batch) {
@@ -142,7 +149,7 @@ impl Intents {
 
     fn take(&mut self, row: &Bytes, batch: &mut Batch) -> Option<Intent> {
         let intent = self.by_row.remove(row)?;
-        self.bytes -= bytes_of(row, &intent);
+        self.uncount(row, &intent);
         batch.delete(Keyspace::State, intent_key(row));
         Some(intent)
     }

@@ -6,16 +6,19 @@
 use std::sync::Arc;
 
 use super::Partition;
-use crate::admission::{Charge, Controller, MemoryKind};
+use crate::admission::{Charge, Controller, MemoryKind, SizeClass};
 use crate::time::{Now, TICK_US};
 
 /// How long backpressure lasts, in µs. A follower repeats it in every tick.
 const BACKPRESSURE_US: u64 = 3 * TICK_US;
 
+const CLASSES: [SizeClass; 2] = [SizeClass::Small, SizeClass::Large];
+
 #[derive(Debug, Default)]
 pub(super) struct RetainedMemory {
-    dedup: Charge,
-    intents: Charge,
+    /// By [`CLASSES`].
+    dedup: [Charge; 2],
+    intents: [Charge; 2],
     /// The end of the backpressure from followers, in monotonic µs.
     backpressure_until_us: u64,
 }
@@ -23,15 +26,16 @@ pub(super) struct RetainedMemory {
 impl Partition {
     /// Puts the replica under the admission controller of its node.
     pub fn set_admission(&mut self, admission: Arc<Controller>) {
-        self.memory.dedup = admission.charge(MemoryKind::Dedup, 0);
-        self.memory.intents = admission.charge(MemoryKind::Intents, 0);
+        let charges = |kind| CLASSES.map(|class| admission.usage(kind, class).charge(0));
+        self.memory.dedup = charges(MemoryKind::Dedup);
+        self.memory.intents = charges(MemoryKind::Intents);
         self.admission = admission;
         self.charge_retained_memory();
     }
 
     /// The size of the dedup table and the intents, in bytes.
     pub fn retained_bytes(&self) -> usize {
-        self.requests.bytes() + self.intents.bytes()
+        self.requests.bytes().total() + self.intents.bytes().total()
     }
 
     /// Records that a follower is short of memory.
@@ -45,7 +49,9 @@ impl Partition {
     }
 
     pub(super) fn charge_retained_memory(&mut self) {
-        self.memory.dedup.set(self.requests.bytes());
-        self.memory.intents.set(self.intents.bytes());
+        for (at, class) in CLASSES.into_iter().enumerate() {
+            self.memory.dedup[at].set(self.requests.bytes().of(class));
+            self.memory.intents[at].set(self.intents.bytes().of(class));
+        }
     }
 }

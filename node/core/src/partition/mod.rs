@@ -55,7 +55,7 @@ use self::intents::{Intents, Resolutions};
 use self::latch::Latches;
 use self::memory::RetainedMemory;
 use self::responses::{check_deadline, rejection, throttled};
-use crate::admission::{AdmissionState, Charge, Controller};
+use crate::admission::{AdmissionState, Controller, WriteMemory};
 use crate::api::{Consistency, Operation};
 use crate::consensus::RaftGroup;
 use crate::ids::GroupId;
@@ -85,6 +85,7 @@ mod writes;
 
 pub use self::definition::TableDefinition;
 pub use self::effects::{Effect, Effects, ReadResult, ReplyTo};
+pub use self::entries::StoredEntry;
 
 /// The progress of a write at the leader.
 #[derive(Debug)]
@@ -102,7 +103,7 @@ struct PendingWrite {
     stage: Stage,
     /// The arrival time, in monotonic microseconds.
     since: u64,
-    memory: Charge,
+    memory: WriteMemory,
 }
 
 /// A read or a response that must wait until ReadIndex has verified the leadership.

@@ -82,7 +82,7 @@ impl Partition {
             is_dedup_table_full: self
                 .requests
                 .is_full(time, admission_state.dedup_entries_max),
-            intents: prepares.then(|| (self.intents.len(), self.intents.bytes())),
+            intents: prepares.then(|| (self.intents.len(), self.intents.bytes().total())),
         };
         let memory = match self.admission.admit_write(admission_state, load) {
             Ok(memory) => memory,

@@ -14,7 +14,7 @@ const RETAINED_BYTES_MIN: usize = 16 << 10;
 
 impl Reactor {
     pub(super) fn tick_backpressure(&mut self) {
-        if !self.config.admission.needs_backpressure() {
+        if !self.config.admission.needs_dedup_eviction() {
             return;
         }
         let mut leaders = Vec::new();

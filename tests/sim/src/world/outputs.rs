@@ -9,7 +9,7 @@ use crate::disk::RETRY_US;
 use crate::node::REACTORS;
 use kv_core::api;
 use kv_core::api::Operation;
-use kv_core::partition::ReadResult;
+use kv_core::partition::{ReadResult, StoredEntry};
 use kv_core::reactor::Fatal;
 use kv_core::reactor::Input;
 use kv_core::reactor::Output;
@@ -263,7 +263,10 @@ impl World {
             },
             Operation::Entries(entries) => {
                 let found = entries.entries.iter();
-                let found = found.map(|entry| store.get(Keyspace::Data, &entry.row));
+                let found = found.map(|entry| {
+                    let record = store.get(Keyspace::Data, &entry.row)?;
+                    Ok(record.as_deref().and_then(StoredEntry::of))
+                });
                 ReadResult::Records(found.collect::<Result<_, Error>>()?)
             }
             Operation::Rows(rows) => {
