@@ -1,5 +1,5 @@
 //! The ringkv operator. It reconciles a `KvCluster` with pods on Kubernetes, or with child
-//! processes on a single machine. See `operator/DESIGN.md` for the design.
+//! processes on a single machine. See `docs/architecture/operator.md` for the design.
 //!
 //! A module imports only from the rows below its own.
 //!

@@ -1,4 +1,5 @@
-//! Prints the figures of `DESIGN.md`: `cargo run --release -p kv-ring --example figures`.
+//! Measures the quality and the speed of the planners (see `docs/architecture/ring.md`):
+//! `cargo run --release -p kv-ring --example figures`.
 
 use std::time::Instant;
 

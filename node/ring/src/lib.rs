@@ -15,7 +15,7 @@
 //! | [`ring`] | Defines the immutable [`Ring`] and changes to it. |
 //! | [`token`] | Defines [`Token`] and the hash functions. |
 //!
-//! The crate's `DESIGN.md` describes the algorithms and their measured results.
+//! `docs/architecture/ring.md` describes the algorithms and their invariants.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! A node's on-disk storage. `DESIGN.md` in this folder describes the formats and invariants.
+//! A node's on-disk storage. `docs/architecture/storage.md` describes the design and its
+//! invariants, and `docs/reference/formats.md` the formats.
 //!
 //! - [`data_dir`]: the data directory and its lock.
 //! - [`identity`]: the file that records which node owns the directory.

@@ -1,4 +1,5 @@
 //! Messages between nodes, sent over gRPC streams with mutual TLS.
+//! `docs/architecture/transport.md` describes the design.
 //!
 //! ```text
 //! send(to, lane, bytes) ─► Outbox ─► Link ════════════════► Incoming ─► Inbound::deliver
@@ -16,8 +17,8 @@
 //!
 //! Modules:
 //! - Sending: `outbox` (queues), `link` (the connection's lifecycle) and `connect` (dialing).
-//! - Receiving: `listen` (TLS handshakes), `connections` (open connections), `serve` (the gRPC service),
-//!   `sessions` (open streams) and `rejection` (rejection reasons).
+//! - Receiving: `listen` (TLS handshakes), `connections` (open connections), `serve` (the gRPC
+//!   service), `sessions` (open streams) and `rejection` (rejection reasons).
 //! - `tls`: loads and reloads certificates.
 //! - `gossip`: failure detection and hints.
 //! - `metrics`: the transport's metrics.

@@ -10,7 +10,7 @@ use crate::crd::condition::Reason;
 use crate::model::Resources;
 
 /// The exit status of a `kv-node` with a damaged disk. Its node ID is never used again (see
-/// `node/DESIGN.md`).
+/// `docs/architecture/storage.md`).
 pub const RETIRED_STATUS: i32 = 65;
 
 /// The state of a node's process.
@@ -129,10 +129,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn retired_status_matches_the_node_design() {
-        let design = include_str!("../../../node/DESIGN.md");
+    fn retired_status_matches_the_runbook() {
+        let runbook = include_str!("../../../docs/runbooks/conditions.md");
         let row = format!("| {RETIRED_STATUS} | ");
-        let row = design.lines().find(|line| line.starts_with(&row));
-        assert!(row.expect("a row").contains("this identity is retired"));
+        let row = runbook.lines().find(|line| line.starts_with(&row));
+        assert!(row.expect("a row").contains("corrupt"));
     }
 }

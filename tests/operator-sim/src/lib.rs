@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The simulator uses one thread and `tokio`'s paused clock, so a seed always produces the same
-//! run. `operator/DESIGN.md` lists the invariants.
+//! run. `docs/architecture/operator.md` lists the invariants.
 //!
 //! - [`api`]: the model of the API server.
 //! - [`sim`]: the simulator, with its scenarios, faults and invariants.

@@ -247,9 +247,10 @@ fn documents_name_files_that_exist() {
         "docs/reference/formats.md",
         "tests/README.md",
         "node/DESIGN.md",
-        "operator/DESIGN.md",
-        "node/ring/DESIGN.md",
-        "node/src/storage/DESIGN.md",
+        "docs/architecture/operator.md",
+        "docs/architecture/ring.md",
+        "docs/architecture/storage.md",
+        "docs/architecture/transport.md",
     ];
     let mut missing = Vec::new();
     for document in documents {
