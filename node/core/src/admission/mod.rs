@@ -23,7 +23,7 @@ mod throttle;
 
 pub use controller::{
     AdmissionState, Controller, DEDUP_ENTRIES_MAX, EntriesLoad, MemoryKind, PARTITION_REQUESTS_MAX,
-    ProposalLoad, TRANSACTIONS_MAX, WriteLoad,
+    ProposalLoad, SizeClass, TRANSACTIONS_MAX, WriteLoad, WriteMemory,
 };
-pub use memory::{Charge, Usage};
+pub use memory::{Charge, ClassBytes, Usage};
 pub use throttle::Throttle;

@@ -13,7 +13,7 @@ use crate::wire::{Backpressure, PeerMessage, Target};
 const RETAINED_BYTES_MIN: usize = 16 << 10;
 
 pub fn tick_backpressure(cx: &mut Context) {
-    if !cx.config.admission.needs_backpressure() {
+    if !cx.config.admission.needs_dedup_eviction() {
         return;
     }
     let mut leaders = Vec::new();
