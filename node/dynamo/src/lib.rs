@@ -66,7 +66,7 @@ pub use memory::ItemWriter;
 pub use metrics::Metrics;
 pub use operations::{
     BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
-    TransactGetOutput, TransactWriteOutput, WriteOutput,
+    TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
 };
 pub use request_id::{Ids, RequestId};
 

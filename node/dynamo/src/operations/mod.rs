@@ -71,6 +71,7 @@ pub use batch_write_item::{BatchWriteOutput, Change};
 pub use get_item::GetOutput;
 pub use pages::PageOutput;
 pub use transactions::{TransactGetOutput, TransactWriteOutput};
+pub use update_item::check as check_update_item;
 pub use write::WriteOutput;
 
 use super::auth::digits_of;

@@ -64,6 +64,14 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
+/// Parses a body and runs all checks that do not need the table. A benchmark measures this.
+///
+/// # Errors
+/// The error to return to the client.
+pub fn check(body: &[u8]) -> Result<(), Error> {
+    read_write(&UPDATE_ITEM, body, Parsed::of).map(drop)
+}
+
 #[async_trait]
 impl Execute for UpdateItem<'_> {
     type Output = WriteOutput;
