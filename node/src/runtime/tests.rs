@@ -155,7 +155,7 @@ fn purge_does_not_block_appends() {
             };
             log_sender.send(job).unwrap();
             let input = notifications.recv_timeout(TIMEOUT).map(|(input, _)| input);
-            assert!(matches!(input, Ok((Input::Appended(n), _)) if n == number));
+            assert!(matches!(input, Ok(Input::Appended(n)) if n == number));
         };
         while has_begun.is_empty() {
             append();
