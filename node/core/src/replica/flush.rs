@@ -17,7 +17,7 @@ use crate::time::Now;
 /// The engine is flushed after a reactor has written this many bytes to it. The engine would flush
 /// a column family by itself at a slightly larger size, but that allows no log truncation, so
 /// another flush would soon follow. The value is for the smallest write buffers; see
-/// [`Config::buffer_scale`](crate::context::Config::buffer_scale).
+/// [`Config::buffer_scale`](crate::context::config::Config::buffer_scale).
 pub const FLUSH_ENGINE_BYTES: usize = 22 << 20;
 /// The engine limit differs between nodes by multiples of this many bytes, so that the replicas of
 /// a partition flush at different times.
