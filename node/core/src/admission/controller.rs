@@ -436,7 +436,7 @@ mod tests {
         };
         let [changes, returns, prepares] = [
             (ITEM_BYTES, 30, 0),
-            (4000, 2000, 0),
+            (1000, 20_000, 0),
             (ITEM_BYTES, 30, ITEM_BYTES),
         ]
         .map(|(bytes, outcome_bytes, intent_bytes)| ProposalLoad {

@@ -16,6 +16,9 @@ pub(super) const WRITE_TIMEOUT_US: u64 = 4_000_000;
 /// The memory of a read until its size is known, in bytes: a page that ends with the largest
 /// change.
 const READ_BYTES_MAX: usize = 1 << 20;
+/// An index that lacks at most this many bytes of changes does not queue for memory, so that the
+/// backlog of one table does not delay the indexes of the others.
+const SMALL_BACKLOG_BYTES: u64 = 32 << 10;
 
 impl ChangefeedWorker {
     /// Runs in every tick. It visits only the partitions that have consumers or TTL, which most do
@@ -99,7 +102,7 @@ impl ChangefeedWorker {
         if !is_admitted || !task.is_free(id.job, now.mono_us) || !wanted(task.ahead()) {
             return;
         }
-        let at = task.ahead().at.clone();
+        let (at, read_until) = (task.ahead().at.clone(), task.ahead().logged);
         // A deposed leader must not send entries that a successor has already sent, and whose
         // tombstones it has purged.
         let replica = cx.replicas.get(&id.group);
@@ -108,11 +111,15 @@ impl ChangefeedWorker {
         {
             return;
         }
-        if !self.admit_read(id, changefeed_bytes_max(cx)) {
+        let partition = cx.leading(id.group);
+        let backlog = partition.map_or(0, |(_, p)| p.state.logged_bytes.saturating_sub(read_until));
+        let is_small = id.job == JobKind::Propagate && backlog <= SMALL_BACKLOG_BYTES;
+        let bytes_max = changefeed_bytes_max(cx);
+        let skips_queue = is_small && self.memory.bytes() < 2 * bytes_max;
+        if !skips_queue && !self.admit_read(id, bytes_max) {
             return;
         }
         self.end_wait(id);
-        let partition = cx.leading(id.group);
         let read = partition.and_then(|(_, p)| id.job.get().next_read(cx, p, &at));
         let Some(operation) = read else {
             return self.forget(id);
@@ -127,7 +134,12 @@ impl ChangefeedWorker {
             }
         }
         cx.outbox.next_read += 1;
-        let memory = self.memory.charge(READ_BYTES_MAX);
+        let bytes = if is_small {
+            backlog as usize
+        } else {
+            READ_BYTES_MAX
+        };
+        let memory = self.memory.charge(bytes);
         self.reads.insert(cx.outbox.next_read, (id, memory));
         cx.outbox.push(Output::Read {
             id: cx.outbox.next_read,
@@ -302,11 +314,31 @@ mod tests {
     use super::*;
     use crate::changefeed::fixtures::{GROUP, consumer, leader};
     use crate::partition::consumers::ConsumerKind;
+    use crate::reactor::Reactor;
+
+    fn set_logged_bytes(reactor: &mut Reactor, bytes: u64) {
+        let replica = reactor.cx.replicas.get_mut(&GROUP).unwrap();
+        replica.partition_mut().unwrap().state.logged_bytes = bytes;
+    }
+
+    #[test]
+    fn small_backlog_does_not_wait_behind_large_ones() {
+        let mut indexes: Vec<_> = (1..=100)
+            .map(|id| consumer(id, ConsumerKind::Index))
+            .collect();
+        indexes[99].logged_bytes = (1 << 20) - 1000;
+        let mut reactor = leader(indexes);
+        set_logged_bytes(&mut reactor, 1 << 20);
+        reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
+        let reading = reactor.changefeed.reads.values().map(|(id, _)| id.consumer);
+        assert!(reading.eq((1..=16).chain([100])));
+    }
 
     #[test]
     fn indexes_take_turns_within_the_memory_limit() {
         let indexes = (1..=100).map(|id| consumer(id, ConsumerKind::Index));
         let mut reactor = leader(indexes.collect());
+        set_logged_bytes(&mut reactor, 1 << 20);
         reactor.changefeed.start_jobs(&mut reactor.cx, GROUP);
         let mut served = Vec::new();
         for _ in 0..200 {

@@ -1,6 +1,6 @@
 //! The event counters of a reactor.
 
-/// A reactor's event counters. They consumer the metrics, and let the simulator prove that a run
+/// A reactor's event counters. They feed the metrics, and let the simulator prove that a run
 /// exercised a code path.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {

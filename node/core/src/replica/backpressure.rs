@@ -42,3 +42,80 @@ pub fn on_backpressure(cx: &mut Context, id: GroupId) {
         partition.propose_early_dedup_eviction(group, now);
     });
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use raft::eraftpb::{ConfState, HardState, Message, MessageType};
+
+    use super::*;
+    use crate::admission::MemoryKind;
+    use crate::consensus::GroupLog;
+    use crate::context::io::Output;
+    use crate::ids::{NodeId, ReplicaId};
+    use crate::partition::Partition;
+    use crate::partition::command::{DedupEntry, ReplicaState};
+    use crate::reactor::fixtures;
+    use crate::time::{Now, TICK_US};
+    use crate::wire::{RaftMessage, kind_name};
+
+    const GROUP: GroupId = GroupId(3);
+    const LEADER: NodeId = NodeId(2);
+
+    /// A context with one follower, whose dedup table holds an outcome of `bytes` bytes.
+    fn follower(bytes: usize) -> Context {
+        let mut cx = Context::new(fixtures::config(), Now::default());
+        let mut partition = Partition::new(ReplicaState::default());
+        let entry = DedupEntry {
+            outcome: vec![0; bytes].into(),
+            ..Default::default()
+        };
+        partition.requests.load(1, entry);
+        let conf = ConfState {
+            voters: vec![1, 2],
+            ..Default::default()
+        };
+        let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
+        let nodes = BTreeMap::from([(ReplicaId(1), NodeId(1)), (ReplicaId(2), LEADER)]);
+        let machine = StateMachine::Partition(Box::new(partition));
+        assert!(cx.add_replica(GROUP, ReplicaId(1), log, nodes, false, machine));
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgHeartbeat);
+        (message.from, message.to, message.term) = (2, 1, 1);
+        let heartbeat = RaftMessage {
+            group: GROUP,
+            sent_at: 0,
+            echo: 0,
+            message,
+        };
+        let replica = cx.replicas.get_mut(&GROUP).unwrap();
+        replica.group.step(LEADER, heartbeat, Now::default());
+        cx
+    }
+
+    #[test]
+    fn follower_sends_backpressure_only_when_short_of_memory() {
+        for (bytes, expected) in [(1 << 20, 0), (40 << 20, 1)] {
+            let mut cx = follower(bytes);
+            tick_backpressure(&mut cx);
+            let is_backpressure = |output: &&Output| matches!(output, Output::Send { to: LEADER, frame, .. } if kind_name(frame) == "backpressure");
+            let outputs = cx.outbox.take();
+            assert_eq!(outputs.iter().filter(is_backpressure).count(), expected);
+            cx.replicas.clear();
+            assert_eq!(cx.config.admission.used_bytes(MemoryKind::Dedup), 0);
+        }
+    }
+
+    #[test]
+    fn backpressure_ends_unless_it_is_repeated() {
+        let mut cx = follower(0);
+        on_backpressure(&mut cx, GROUP);
+        let partition = cx.replicas[&GROUP].partition().unwrap();
+        let after = |ticks| Now {
+            mono_us: ticks * TICK_US,
+            wall_ms: 0,
+        };
+        assert!(partition.has_backpressure(after(2)) && !partition.has_backpressure(after(3)));
+    }
+}
