@@ -1,8 +1,8 @@
 //! The exit statuses of `kv-node`. Each cause has a code, modeled on BSD's `sysexits.h`, and one
 //! sentence of advice.
 //!
-//! `node/DESIGN.md` lists them. The code tells the operator, Kubernetes or an administrator whether
-//! a restart can help. See [`ExitStatus::may_restart`].
+//! `docs/runbooks/conditions.md` lists them. The code tells the operator, Kubernetes or an
+//! administrator whether a restart can help. See [`ExitStatus::may_restart`].
 
 use std::io;
 use std::process::ExitCode;
@@ -189,12 +189,12 @@ mod tests {
 
     #[test]
     fn every_status_is_documented() {
-        let design = include_str!("../DESIGN.md");
+        let runbook = include_str!("../../docs/runbooks/conditions.md");
         for status in ExitStatus::ALL {
             let row = format!("| {} |", status.code());
             assert!(
-                design.contains(&row),
-                "node/DESIGN.md lacks exit status {row}"
+                runbook.contains(&row),
+                "docs/runbooks/conditions.md lacks exit status {row}"
             );
         }
     }

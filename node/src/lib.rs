@@ -1,5 +1,5 @@
-//! A ringkv node: the threads, sockets and files around `kv-core`. See `node/DESIGN.md` for an
-//! overview.
+//! A ringkv node: the threads, sockets and files around `kv-core`. See
+//! `docs/architecture/overview.md`.
 //!
 //! Client requests:
 //! - The crates [`kv_dynamo`] and [`kv_grpc`] serve the DynamoDB API and the gRPC API.

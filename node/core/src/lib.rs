@@ -1,7 +1,7 @@
 //! The deterministic state machines of a ringkv node. They perform no I/O. The caller supplies the
 //! time and the random seed.
 //!
-//! Start reading at [`reactor`]. Diagrams are in `node/DESIGN.md` and `node/core/DESIGN.md`.
+//! Start reading at [`reactor`]. `docs/architecture/overview.md` introduces the design.
 //!
 //! A module imports only those that are listed after it. A test checks that there is no cycle.
 //!

@@ -1,5 +1,5 @@
-//! Cluster versions, which determine the formats that a node may write. See "Versions" in
-//! `node/DESIGN.md`.
+//! Cluster versions, which determine the formats that a node may write. See "Cluster versions" in
+//! `docs/architecture/metadata.md`.
 //!
 //! ```text
 //!   all nodes can write n+1 ─► RaiseVersion in the metadata log

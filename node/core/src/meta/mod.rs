@@ -1,5 +1,5 @@
-//! The metadata group, the only place where cluster state is stored. See "Metadata" in
-//! `node/DESIGN.md`.
+//! The metadata group, the only place where cluster state is stored. See
+//! `docs/architecture/metadata.md`.
 //!
 //! - [`records`] defines the stored rows.
 //! - [`wire`] defines the commands, and the messages to and from the leader.

@@ -1,5 +1,5 @@
 //! Commands that change nodes, the ring, group membership, the restart lock and settings. See
-//! `node/core/DESIGN.md`.
+//! `docs/architecture/scheduler.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! The scheduler: it moves replicas and leaders toward their desired placement and decides when
-//! partitions split. See "A move" in this crate's `DESIGN.md`. The planners do no I/O.
+//! partitions split. See `docs/architecture/scheduler.md`. The planners do no I/O.
 //!
 //! | Module | Purpose |
 //! | --- | --- |

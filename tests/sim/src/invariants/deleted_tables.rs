@@ -1,5 +1,6 @@
 //! A partition of a deleted table keeps only its stream. No item remains, and no change is logged
-//! after the end of the stream, where no reader would see it (node/DESIGN.md, "Streams").
+//! after the end of the stream, where no reader would see it
+//! (docs/architecture/indexes-and-streams.md, "Streams").
 
 use kv_core::partition::consumers::ConsumerKind;
 use kv_core::reactor::Reactor;

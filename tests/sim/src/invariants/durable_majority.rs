@@ -1,6 +1,6 @@
 //! Every committed entry, and therefore every acknowledged write, is on stable storage on a
-//! majority of the voters (node/DESIGN.md, "What is promised"; Raft §5.4.2; Ongaro's thesis, §3.8:
-//! a server responds only after it has written to stable storage).
+//! majority of the voters (docs/architecture/overview.md, "Invariants"; Raft §5.4.2; Ongaro's
+//! thesis, §3.8: a server responds only after it has written to stable storage).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The ring epoch and both versions of each group's epoch never decrease as the metadata revision
-//! grows (node/core/DESIGN.md, "Invariants").
+//! grows (docs/architecture/metadata.md, "Invariants").
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! A follower lease never hides a commit: no follower serves strong reads locally while any replica
-//! knows of a committed entry that the follower lacks (node/core/DESIGN.md, "Loans"; Moraru et al.,
-//! "Paxos Quorum Leases", 2014).
+//! knows of a committed entry that the follower lacks (docs/architecture/replication.md, "Follower
+//! leases"; Moraru et al., "Paxos Quorum Leases", 2014).
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! Moves finish once faults end: every group reaches its target replicas or gets a new target
-//! (node/core/DESIGN.md, "A move"). The exception is a learner on a node that is down, for which
-//! the scheduler may wait longer than a run lasts.
+//! (docs/architecture/scheduler.md, "Moving a replica"). The exception is a learner on a node that
+//! is down, for which the scheduler may wait longer than a run lasts.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! A removed replica's data is deleted (node/core/DESIGN.md, "A move", step 5). In a steady
-//! cluster, a row that belongs to no local replica stays in the storage engine only for as long as
-//! its deletion takes.
+//! A removed replica's data is deleted (docs/architecture/scheduler.md, "Moving a replica", step
+//! 5). In a steady cluster, a row that belongs to no local replica stays in the storage engine only
+//! for as long as its deletion takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

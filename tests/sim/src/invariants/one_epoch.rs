@@ -1,6 +1,6 @@
 //! No row is served by two epochs: two replicas never serve strong reads of the same row locally at
 //! the same time, regardless of their groups and of their ranges before a split
-//! (node/core/DESIGN.md, "Invariants").
+//! (docs/architecture/partitions.md, "Invariants").
 
 use std::collections::BTreeMap;
 

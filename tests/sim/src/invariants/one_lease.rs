@@ -1,5 +1,6 @@
 //! Leader leases are mutually exclusive: two nodes never hold the lease of one group at the same
-//! simulated time, whatever their clocks show (Ongaro's thesis, §6.4.1; node/DESIGN.md, "Leases").
+//! simulated time, whatever their clocks show (Ongaro's thesis, §6.4.1;
+//! docs/architecture/replication.md, "Leases").
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
-//! No membership change costs a group its quorum (node/core/DESIGN.md, "A move", step 3). A run
-//! permanently loses at most one node, and none while the replication factor is 1. So if a group
-//! has no leader once all other nodes are up, a change must have made it depend on dead nodes.
+//! No membership change costs a group its quorum (docs/architecture/scheduler.md, "Moving a
+//! replica", step 3). A run permanently loses at most one node, and none while the replication
+//! factor is 1. So if a group has no leader once all other nodes are up, a change must have made it
+//! depend on dead nodes.
 //!
 //! This is checked at the end of a run and not for each change. A leader knows only which nodes
 //! were alive recently, and other replicas may commit its change much later.

@@ -1,4 +1,4 @@
-//! Missing replicas are restored (node/core/DESIGN.md, "A move").
+//! Missing replicas are restored (docs/architecture/scheduler.md, "Moving a replica").
 //!
 //! A partition is under-replicated if it has too few replicas on nodes that are not marked failed.
 //! It must not stay so while no move is in progress and all nodes that the ring selects for it are

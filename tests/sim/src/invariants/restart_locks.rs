@@ -1,5 +1,5 @@
 //! At most one restart lock is held, and none is granted if a group would lose its quorum
-//! (node/core/DESIGN.md, "Permits").
+//! (docs/architecture/scheduler.md, "The restart lock").
 //!
 //! The metadata leader learns of an unavailable replica only after a delay, so a node counts as
 //! unavailable only once it has been down for longer than that.

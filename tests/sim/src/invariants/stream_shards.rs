@@ -1,5 +1,5 @@
 //! A stream shard closes after its last change, so a client that reads up to the reported end has
-//! seen every change (node/DESIGN.md, "Streams").
+//! seen every change (docs/architecture/indexes-and-streams.md, "Streams").
 
 use kv_core::partition::consumers::{ConsumerKind, key_after, key_at, log_position};
 use kv_core::reactor::Reactor;

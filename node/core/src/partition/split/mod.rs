@@ -1,4 +1,4 @@
-//! Proposes and applies partition splits. See "A split" in this crate's `DESIGN.md`.
+//! Proposes and applies partition splits. See "Splits" in `docs/architecture/partitions.md`.
 //!
 //! ```text
 //!   split planned for this epoch ─► suspend lease and writes ─► propose ─► apply in one batch:
