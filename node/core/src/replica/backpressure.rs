@@ -100,7 +100,7 @@ mod tests {
             let mut cx = follower(bytes);
             tick_backpressure(&mut cx);
             let is_backpressure = |output: &&Output| matches!(output, Output::Send { to: LEADER, frame, .. } if kind_name(frame) == "backpressure");
-            let outputs = cx.outbox.take();
+            let outputs = &cx.outbox.outputs;
             assert_eq!(outputs.iter().filter(is_backpressure).count(), expected);
             cx.replicas.clear();
             assert_eq!(cx.config.admission.used_bytes(MemoryKind::Dedup), 0);
