@@ -56,7 +56,8 @@ def test_helm_install_with_deleted_volumes(kind, operator, cluster, log_result):
     assert row[1:5] == ["True", "3/3", "1", zones] and "Serving" in row, columns
     output = kind.kubectl("describe", "kvcluster", "rides", "-n", rides.namespace)
     assert "Serving" in output
-    assert "waits" not in output
+    assert "waitingFor" not in kind.kubectl("get", "kvcluster", "rides", "-n", rides.namespace, "-o", "jsonpath={.status}")
+    assert "starting rides-1 because" in output, output
     for pod in rides.pods().values():
         spec = pod["spec"]
         assert spec["automountServiceAccountToken"] is False and spec["securityContext"]["runAsNonRoot"] is True

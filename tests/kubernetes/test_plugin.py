@@ -101,6 +101,8 @@ def test_restart_one_node_without_failed_requests(operator, cluster, ringkv_outp
     before = rides.uids()
     assert "rides-2 will be restarted" in ringkv_output("restart", "rides-2", "-c", "rides")
     assert list(operation_requests(rides)["restart"]) == ["2"]
+    reason = "restarting rides-2 because an administrator ran the `restart` command"
+    eventually("the event of the restart", lambda: any(event["message"].startswith(reason) for event in rides.events()), 120, every=0.5)
     eventually("another pod of rides-2", lambda: rides.uids().get("rides-2-0") not in (None, before["rides-2-0"]), 120, every=0.5)
     rides.settle(3)
     load.run_for(15)

@@ -1174,8 +1174,7 @@ spec:
               message: className cannot be changed; create a new cluster and copy the data
               rule: '(has(self.storage) && has(self.storage.className) ? self.storage.className : '''') == (has(oldSelf.storage) && has(oldSelf.storage.className) ? oldSelf.storage.className : '''')'
             - fieldPath: .nodes
-              message: must not be less than the current replication factor; to scale further down, lower spec.replicationFactor too
-              messageExpression: '''must not be less than the current replication factor; to scale further down, lower spec.replicationFactor too, got %d''.format([self.nodes])'
+              message: must not be less than the current replication factor; to use fewer nodes, lower spec.replicationFactor in the same change
               rule: 'has(self.replicationFactor) || self.nodes >= (has(oldSelf.replicationFactor) ? oldSelf.replicationFactor : (oldSelf.nodes < 3 ? oldSelf.nodes : 3))'
           status:
             description: Most recently observed state of the cluster.

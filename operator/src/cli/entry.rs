@@ -211,6 +211,8 @@ fn run_controller(arguments: Run) -> Exit {
         // Internal errors also go to stderr, and would panic if stderr is closed.
         .log_internal_errors(false)
         .json()
+        // The span of the reconcile already names the object that the outer span of `kube` names.
+        .with_span_list(false)
         .init();
     let Run {
         namespaces,

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::Client;
-use kube::runtime::events::{Recorder, Reporter};
+use kube::runtime::events::Reporter;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::http::{self, Readiness};
 use super::lease::Elector;
 use super::scope::Scope;
 use crate::admin_client::{AdminClients, DataPlane, TlsSource};
+use crate::controller::events::Publisher;
 use crate::exit::Exit;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::connect;
@@ -171,13 +172,13 @@ pub async fn run_controllers<D: DataPlane + 'static>(
         controller: names::OPERATOR.to_owned(),
         instance: Some(options.identity.clone()),
     };
-    let recorder = Recorder::new(client.clone(), reporter);
+    let publisher = Publisher::new(client.clone(), reporter);
     let scopes =
         { namespaces.into_iter() }.map(|namespace| Scope::watch(client, namespace, metrics));
     let scopes: Vec<Scope> = scopes.collect();
     let synced: Vec<_> = scopes.iter().map(Scope::synced).collect();
     let controllers = { scopes.into_iter() }
-        .map(|scope| scope.run(options, client, metrics, recorder.clone(), environment));
+        .map(|scope| scope.run(options, client, metrics, publisher.clone(), environment));
     tokio::join!(
         futures::future::join_all(controllers),
         report_readiness(futures::future::join_all(synced), readiness)

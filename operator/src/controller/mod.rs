@@ -13,10 +13,12 @@
 //! - [`lease`]: leader election.
 //! - [`http`]: the metrics and health endpoints.
 //! - `status`: writes the status of an object.
+//! - `events`: the log lines and the Kubernetes Events of actions.
 //! - `connections`: connections to the nodes of each cluster.
 
 mod cluster;
 mod connections;
+mod events;
 pub mod http;
 pub mod lease;
 mod manager;

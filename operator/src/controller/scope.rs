@@ -8,7 +8,6 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
 use kube::runtime::controller::Controller;
-use kube::runtime::events::Recorder;
 use kube::runtime::reflector::{self, ObjectRef};
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Client, Resource, ResourceExt};
@@ -18,6 +17,7 @@ use tokio::time::Instant;
 use super::connections::ConnectionPool;
 use super::{Environment, Options, cluster, table};
 use crate::admin_client::DataPlane;
+use crate::controller::events::Publisher;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
@@ -96,7 +96,7 @@ impl Scope {
         options: &Options,
         client: &Client,
         metrics: &Metrics,
-        recorder: Recorder,
+        publisher: Publisher,
         environment: &Environment<D>,
     ) {
         let Self {
@@ -109,7 +109,7 @@ impl Scope {
         let context = table::Context {
             client: client.clone(),
             metrics: metrics.clone(),
-            recorder: recorder.clone(),
+            publisher: publisher.clone(),
             connections: connections.clone(),
             clusters: clusters.store(),
             clusters_listed,
@@ -121,7 +121,7 @@ impl Scope {
             client: client.clone(),
             caches,
             metrics: metrics.clone(),
-            recorder,
+            publisher,
             node_defaults: NodeDefaults {
                 image: options.node_image.clone(),
                 pull_secrets: options.node_pull_secrets.clone(),

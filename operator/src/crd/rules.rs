@@ -613,9 +613,9 @@ pub const RULES: &[Rule] = &[
         field: "nodes",
         cel: "has(self.replicationFactor) || self.nodes >= (has(oldSelf.replicationFactor) ? oldSelf.replicationFactor : \
               (oldSelf.nodes < 3 ? oldSelf.nodes : 3))",
-        message: "must not be less than the current replication factor; to scale further down, \
-            lower spec.replicationFactor too",
-        got: Some(GOT_NODES),
+        message: "must not be less than the current replication factor; to use fewer nodes, \
+            lower spec.replicationFactor in the same change",
+        got: None,
         check: Check::Change(|new, old| {
             new.replication_factor.is_some() || new.nodes >= old.replication_factor()
         }),

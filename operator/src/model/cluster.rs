@@ -7,7 +7,7 @@ use kv_ring::NodeId;
 
 use super::tls::Policy;
 use super::windows::Window;
-use crate::model::Workload;
+use crate::model::{RestartSettings, Workload};
 
 /// The name of the only node group if the spec has none.
 pub const GROUP_DEFAULT: &str = "default";
@@ -64,6 +64,8 @@ pub struct Group {
     pub zone: Option<String>,
     /// A digest of all settings that require a restart to change.
     pub revision: String,
+    /// The settings from which the revision is computed.
+    pub restart_settings: RestartSettings,
 }
 
 impl Cluster {

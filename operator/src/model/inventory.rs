@@ -7,7 +7,7 @@ use kv_ring::NodeId;
 
 use super::tls::Trust;
 use crate::crd::condition::Reason;
-use crate::model::Resources;
+use crate::model::{Resources, RestartSettings};
 
 /// The exit status of a `kv-node` with a damaged disk. Its node ID is never used again (see
 /// `node/DESIGN.md`).
@@ -120,6 +120,8 @@ pub struct Inventory {
     pub volume_deleted: BTreeSet<NodeId>,
     /// Nodes whose image differs from the one that they would start with now.
     pub other_image: BTreeSet<NodeId>,
+    /// The settings with which each node was last started, if they were recorded.
+    pub started_with: BTreeMap<NodeId, RestartSettings>,
     /// The supporting resources, on a platform that has them.
     pub resources: Option<Resources>,
 }

@@ -5,13 +5,16 @@
 //!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests.
 //! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
 //!   the nodes.
-//! - Writes: [`Action`] and [`ResourceStep`], which a platform applies.
+//! - Writes: [`Action`] and [`ResourceStep`], which a platform applies. [`event`] records them
+//!   with their reasons.
 
 mod action;
 mod cluster;
+pub mod event;
 mod inventory;
 pub mod operations;
 mod resources;
+mod restart_settings;
 pub mod tls;
 pub mod validate;
 mod view;
@@ -25,5 +28,6 @@ pub use inventory::{
     Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Phase, RETIRED_STATUS, Trouble,
 };
 pub use resources::{ResourceStep, Resources, Stale};
+pub use restart_settings::RestartSettings;
 pub use view::{ClusterView, NodeView};
 pub use workload::{Auth, Workload};

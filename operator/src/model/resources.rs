@@ -25,6 +25,8 @@ pub struct Resources {
     pub ready_pods: BTreeSet<NodeId>,
     /// Nodes whose pods differ from the pods that the operator would create now.
     pub stale_pods: BTreeMap<NodeId, Stale>,
+    /// Nodes that were started with other access keys than the current ones.
+    pub other_keys: BTreeSet<NodeId>,
     /// The image that new pods run.
     pub image: String,
     /// The URLs of the client Service.

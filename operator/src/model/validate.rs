@@ -6,7 +6,9 @@ use kv_proto::admin::Settings;
 use kv_ring::Token;
 
 use super::tls::Policy;
-use super::{Cluster, Defaults, GROUP_DEFAULT, Group, WEIGHT_DEFAULT, Workload, windows};
+use super::{
+    Cluster, Defaults, GROUP_DEFAULT, Group, RestartSettings, WEIGHT_DEFAULT, Workload, windows,
+};
 use crate::crd::rules::{self, Violation};
 use crate::crd::{AuthMode, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration};
 
@@ -120,7 +122,7 @@ fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<Group> {
         .sum();
     let rest = count(spec.nodes).saturating_sub(given);
     let make = |group: NodeGroup| {
-        let revision = revision(spec, &group, defaults);
+        let parts = revision_parts(spec, &group, defaults);
         let NodeGroup {
             name,
             count: wanted,
@@ -133,15 +135,20 @@ fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<Group> {
             count: wanted.map_or(rest, count),
             weight: weight.map_or(WEIGHT_DEFAULT, count),
             zone,
-            revision,
+            revision: Token::of(parts.to_string().as_bytes()).to_string(),
+            restart_settings: RestartSettings::of(&parts),
         }
     };
     named.into_iter().map(make).collect()
 }
 
-/// Returns a digest of the settings that require a restart. It omits the operator's own defaults,
-/// so that upgrading the operator restarts nothing.
-fn revision(spec: &KvClusterSpec, group: &NodeGroup, defaults: Defaults) -> String {
+/// Returns the settings that require a restart. They omit the operator's own defaults, so that
+/// upgrading the operator restarts nothing.
+fn revision_parts(
+    spec: &KvClusterSpec,
+    group: &NodeGroup,
+    defaults: Defaults,
+) -> serde_json::Value {
     // An explicit default must give the same digest as an omitted one.
     let auth = spec
         .auth
@@ -164,7 +171,7 @@ fn revision(spec: &KvClusterSpec, group: &NodeGroup, defaults: Defaults) -> Stri
     if let Some(pod) = pod.filter(|pod| *pod != Pod::default()) {
         parts["pod"] = serde_json::json!(pod);
     }
-    Token::of(parts.to_string().as_bytes()).to_string()
+    parts
 }
 
 #[cfg(test)]

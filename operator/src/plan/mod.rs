@@ -17,6 +17,7 @@
 //!   [`membership`] (which nodes), [`tokens`] (the ring) and [`space`] (disk capacity).
 //! - `restart`: rolling restarts. `rotation`: certificates.
 //! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
+//! - [`explain`]: the action and the reason of each step, for logs and Kubernetes Events.
 //! - [`preview`]: the output of the `plan` command.
 //! - [`table`]: the planner for a `KvTable`.
 //!
@@ -28,6 +29,7 @@
 
 pub mod bootstrap;
 pub mod budget;
+pub mod explain;
 pub mod growth;
 mod lifecycle;
 pub mod members;

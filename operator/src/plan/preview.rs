@@ -30,6 +30,9 @@ pub struct Preview {
     pub tokens: usize,
     /// The replication factor before and after the change.
     pub replication_factor: (u32, u32),
+    /// The other cluster-wide settings that would change, each as `field: old -> new`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<String>,
     /// The number of partition replicas that would move.
     pub partitions: u64,
     /// The total size of those replicas.
@@ -78,6 +81,9 @@ pub fn preview(
         replication_factor,
         ..Preview::default()
     };
+    if let Some(settings) = &known.settings {
+        preview.settings = super::explain::setting_changes(settings, &world.cluster.settings);
+    }
     let highest = known.nodes.iter().map(|node| node.id).max().unwrap_or(0);
     let mut members: Vec<DesiredMember> = Vec::new();
     for (id, Vacancy { group, zone }) in (highest + 1..).zip(&context.membership.join) {
@@ -273,7 +279,8 @@ fn estimate_moves(
     }
     if known.without_quorum > 0 {
         preview.forbidden.push(format!(
-            "{} partitions have no quorum and cannot move; start the nodes that hold them",
+            "{} Raft groups (partitions or the cluster metadata) have no quorum and cannot move; \
+             start the nodes that hold them",
             known.without_quorum
         ));
     }

@@ -235,12 +235,12 @@ fn waiting(behind: &BTreeSet<NodeId>, holders: &BTreeMap<NodeId, Holder>) -> Opt
             named(&down)
         ));
     }
-    let build_too_old_message = of(&State::TooOld);
-    (!build_too_old_message.is_empty()).then(|| {
+    let too_old = of(&State::TooOld);
+    (!too_old.is_empty()).then(|| {
         format!(
             "CA rotation is waiting for {} to be upgraded to a version that reports its \
              certificates",
-            named(&build_too_old_message)
+            named(&too_old)
         )
     })
 }

@@ -27,7 +27,7 @@ pub struct Authorities {
     #[serde(default)]
     pub is_issuing: bool,
     /// The rotation request ([`Policy::rotated_at`]) that was last completed or is in progress.
-    #[serde(rename = "turnedFor", default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotated_for: Option<String>,
 }
 

@@ -32,6 +32,12 @@ pub trait Platform: Observe {
         std::future::ready(Ok(()))
     }
 
+    /// Whether the last successful action or resource step changed anything. Steps are repeated
+    /// until their effect is observed, and only those that change something are reported.
+    fn has_changed(&self) -> bool {
+        true
+    }
+
     /// Returns the error message of the first write in this reconcile that was rejected without
     /// failing its step. Such a write is rejected until an administrator intervenes.
     fn rejected_write(&self) -> Option<&str> {

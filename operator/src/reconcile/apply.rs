@@ -5,7 +5,8 @@ use kv_ring::NodeId;
 use super::build::{Built, Task};
 use crate::admin_client::{Call, DataPlane};
 use crate::error_chain::chain;
-use crate::model::Action;
+use crate::model::event::{Event, Journal};
+use crate::model::{Action, ResourceStep};
 use crate::mutants::{Mutant, active};
 use crate::platform::Platform;
 
@@ -67,6 +68,8 @@ impl Applied {
 /// The result of one task.
 enum TaskResult {
     Done,
+    /// The task found nothing to change, or its observation was stale.
+    Unchanged,
     /// The task was postponed for this reason. The remaining tasks run.
     Wait(String),
     /// The task failed. The remaining tasks run only if they do not depend on it.
@@ -76,7 +79,7 @@ enum TaskResult {
     },
 }
 
-/// Applies the resource steps and the tasks.
+/// Applies the resource steps and the tasks, and records their events in `journal`.
 ///
 /// # Errors
 /// A resource step failed. The failure of a task is no error; it is recorded in [`Applied`].
@@ -84,6 +87,7 @@ pub async fn apply<P: Platform, D: DataPlane>(
     platform: &mut P,
     dataplane: &mut D,
     built: Built,
+    journal: &mut Journal,
 ) -> Result<Applied, P::Error> {
     let Built {
         before,
@@ -92,16 +96,30 @@ pub async fn apply<P: Platform, D: DataPlane>(
         addresses,
         error,
     } = built;
-    for step in before {
-        platform.apply_resource(step).await?;
+    for (step, event) in before {
+        apply_resource(platform, step, event, journal).await?;
     }
-    let mut applied = run_all(platform, dataplane, &addresses, tasks).await;
+    let mut applied = run_all(platform, dataplane, &addresses, tasks, journal).await;
     applied.failures.extend(error.map(|error| chain(&error)));
-    if let Some(step) = after {
-        platform.apply_resource(step).await?;
+    if let Some((step, event)) = after {
+        apply_resource(platform, step, event, journal).await?;
     }
     applied.rejected_write = platform.rejected_write().map(str::to_owned);
     Ok(applied)
+}
+
+async fn apply_resource<P: Platform>(
+    platform: &mut P,
+    step: ResourceStep,
+    event: Option<Event>,
+    journal: &mut Journal,
+) -> Result<(), P::Error> {
+    let result = platform.apply_resource(step).await;
+    if let Some(event) = event.filter(|_| result.is_err() || platform.has_changed()) {
+        let error = result.as_ref().err().map(|error| chain(error));
+        journal.record(Event { error, ..event });
+    }
+    result
 }
 
 /// Runs the tasks in order. A failure that concerns one node does not keep other nodes from
@@ -111,24 +129,34 @@ async fn run_all<P: Platform, D: DataPlane>(
     platform: &mut P,
     dataplane: &mut D,
     addresses: &[String],
-    tasks: Vec<Task>,
+    tasks: Vec<(Task, Option<Event>)>,
+    journal: &mut Journal,
 ) -> Applied {
     let mut applied = Applied::default();
     let mut unprepared: Vec<NodeId> = Vec::new();
-    for task in tasks {
+    for (task, event) in tasks {
         if let Task::Platform(Action::Start { id, .. }) = &task
             && unprepared.contains(id)
         {
             continue;
         }
         match run(platform, dataplane, addresses, &task).await {
-            TaskResult::Done => {}
+            TaskResult::Done => {
+                if let Some(event) = event {
+                    journal.record(event);
+                }
+            }
+            TaskResult::Unchanged => {}
             TaskResult::Wait(why) => applied.waiting.push(why),
             TaskResult::Failed {
                 why,
                 is_independent,
             } => {
                 tracing::debug!(?task, why, "step failed and will be retried");
+                if let Some(event) = event {
+                    let error = Some(why.clone());
+                    journal.record(Event { error, ..event });
+                }
                 applied.failures.push(why);
                 if !is_independent {
                     return applied;
@@ -158,7 +186,7 @@ async fn run<P: Platform, D: DataPlane>(
                     | Action::Forget { .. }
                     | Action::Certify(_)
             );
-            task_result(platform.apply(action).await, is_independent)
+            act(platform, action, is_independent).await
         }
         Task::Bootstrap { address, request } => {
             task_result(dataplane.bootstrap(address, request.clone()).await, false)
@@ -166,7 +194,7 @@ async fn run<P: Platform, D: DataPlane>(
         Task::Call(call) => match dataplane.call(addresses, call.clone()).await {
             // The ring has changed since it was observed. The next reconcile plans again.
             Err(error) if error.is_rejection() && matches!(call, Call::ChangeRing(_)) => {
-                TaskResult::Done
+                TaskResult::Unchanged
             }
             Err(error) if error.is_rejection() => TaskResult::Wait(error.reason()),
             result => task_result(result, false),
@@ -184,13 +212,13 @@ async fn run<P: Platform, D: DataPlane>(
                 drain_seconds: *drain_seconds,
             };
             if active(Mutant::SkipsRestartLock) {
-                return task_result(platform.apply(&action).await, true);
+                return act(platform, &action, true).await;
             }
             match dataplane
                 .acquire_restart_lock(addresses, request.clone())
                 .await
             {
-                Ok(reply) if reply.granted => task_result(platform.apply(&action).await, true),
+                Ok(reply) if reply.granted => act(platform, &action, true).await,
                 Ok(reply) => {
                     let why = [Some(reply.denial_reason.as_str()), *advice];
                     let why: Vec<&str> = why.into_iter().flatten().collect();
@@ -200,6 +228,14 @@ async fn run<P: Platform, D: DataPlane>(
             }
         }
     }
+}
+
+async fn act<P: Platform>(platform: &mut P, action: &Action, is_independent: bool) -> TaskResult {
+    let result = platform.apply(action).await;
+    if result.is_ok() && !platform.has_changed() {
+        return TaskResult::Unchanged;
+    }
+    task_result(result, is_independent)
 }
 
 fn task_result<T, E: std::error::Error>(result: Result<T, E>, is_independent: bool) -> TaskResult {

@@ -12,6 +12,7 @@ use kv_ring::{NodeId, Token};
 use super::observe::Observed;
 use super::plan::Plan;
 use crate::admin_client::Call;
+use crate::model::event::Event;
 use crate::model::{Action, Cluster, DesiredMember, ResourceStep, WEIGHT_DEFAULT};
 use crate::plan::tokens::RingChange;
 use crate::plan::{Step, members, tokens};
@@ -56,14 +57,14 @@ pub enum Error {
     Tokens(#[from] kv_ring::Error),
 }
 
-/// The writes of one reconcile, in order.
+/// The writes of one reconcile, in order, each with the event that reports it.
 #[derive(Debug)]
 pub struct Built {
     /// The resource steps that precede the tasks.
-    pub(super) before: Vec<ResourceStep>,
-    pub(super) tasks: Vec<Task>,
+    pub(super) before: Vec<(ResourceStep, Option<Event>)>,
+    pub(super) tasks: Vec<(Task, Option<Event>)>,
     /// The resource step that follows the tasks, even if one of them fails.
-    pub(super) after: Option<ResourceStep>,
+    pub(super) after: Option<(ResourceStep, Option<Event>)>,
     /// The admin addresses of the members that responded in this reconcile.
     pub(super) addresses: Vec<String>,
     pub(super) error: Option<Error>,
@@ -76,20 +77,15 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
     let members = observed.view().members();
     let addresses = members.filter_map(|(id, _)| Some(objects.get(&id)?.addresses.peer.clone()));
     let mut built = Built {
-        before: plan.resources().steps.clone(),
+        before: plan.before.clone(),
         tasks: Vec::new(),
-        after: plan
-            .resources()
-            .budget
-            .map(|budget| ResourceStep::ApplyBudget {
-                min_available: budget.min_available,
-            }),
+        after: plan.after.clone(),
         addresses: addresses.collect(),
         error: None,
     };
-    for step in &plan.get().steps {
+    for (step, event) in plan.get().steps.iter().zip(&plan.events) {
         match task(cluster, observed, step.clone()) {
-            Ok(task) => built.tasks.push(task),
+            Ok(task) => built.tasks.push((task, event.clone())),
             Err(error) => {
                 built.error = Some(error);
                 break;

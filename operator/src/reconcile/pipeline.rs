@@ -10,6 +10,7 @@ use super::{build, status};
 use crate::admin_client::{DataPlane, ObserveNodes};
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::Cluster;
+use crate::model::event::Journal;
 use crate::model::operations::OperationRequests;
 use crate::plan::Activity;
 use crate::platform::{Observe, Platform};
@@ -49,7 +50,8 @@ pub struct Outcome {
     pub observed: Observed,
 }
 
-/// Reconciles a cluster once. The future may be dropped at any point.
+/// Reconciles a cluster once. The future may be dropped at any point. The actions are recorded in
+/// `journal`, even if the reconcile then fails.
 ///
 /// # Errors
 /// The platform could not be observed, or a resource step failed. The failures of other steps are
@@ -58,11 +60,12 @@ pub async fn run<P: Platform, D: DataPlane>(
     platform: &mut P,
     dataplane: &mut D,
     request: &Request<'_>,
+    journal: &mut Journal,
 ) -> Result<Outcome, P::Error> {
     let observed = observe::observe(platform, dataplane).await?;
     let plan = request.plan(&observed);
     let built = build::build(request.cluster, &observed, &plan);
-    let applied = apply::apply(platform, dataplane, built).await?;
+    let applied = apply::apply(platform, dataplane, built, journal).await?;
     let status = request.status(&observed, &plan, &applied);
 
     let (nodes, resources) = (plan.get(), plan.resources());

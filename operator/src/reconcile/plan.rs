@@ -5,9 +5,11 @@ use uuid::Uuid;
 
 use super::observe::Observed;
 use crate::crd::KvClusterStatus;
-use crate::model::Cluster;
+use crate::model::event::Event;
 use crate::model::operations::OperationRequests;
+use crate::model::{Cluster, ResourceStep};
 use crate::plan as pure;
+use crate::plan::explain;
 use crate::plan::resources::ResourcePlan;
 
 /// The plan of one reconcile.
@@ -15,6 +17,12 @@ use crate::plan::resources::ResourcePlan;
 pub struct Plan {
     nodes: pure::Plan,
     resources: ResourcePlan,
+    /// The event of each of `nodes.steps`.
+    pub(super) events: Vec<Option<Event>>,
+    /// The resource steps that precede the node steps, with their events.
+    pub(super) before: Vec<(ResourceStep, Option<Event>)>,
+    /// The resource step that follows the node steps, with its event.
+    pub(super) after: Option<(ResourceStep, Option<Event>)>,
 }
 
 impl Plan {
@@ -52,8 +60,18 @@ pub fn plan(
         fresh_id: &fresh_id,
         soaking: upgrade.map(|upgrade| (upgrade.version, ms(upgrade.since.0))),
     };
+    let (nodes, resources) = (pure::plan(&world), pure::resources::plan(&world));
+    let steps = nodes.steps.iter();
+    let events = steps.map(|step| explain::step(&world, &nodes, step));
+    let explained = |step: ResourceStep| (step, explain::resource_step(&world, step));
+    let budget = resources.budget.map(|budget| ResourceStep::ApplyBudget {
+        min_available: budget.min_available,
+    });
     Plan {
-        nodes: pure::plan(&world),
-        resources: pure::resources::plan(&world),
+        events: events.collect(),
+        before: resources.steps.iter().copied().map(explained).collect(),
+        after: budget.map(explained),
+        nodes,
+        resources,
     }
 }

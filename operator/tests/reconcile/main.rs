@@ -4,6 +4,7 @@
 //! and the model assert their own invariants, and `World` asserts that no partition loses a
 //! required replica.
 
+mod events;
 mod losses;
 mod manual_changes;
 mod restarts;
@@ -23,6 +24,7 @@ use kv_operator::crd::{
     KvCluster, KvClusterSpec, KvClusterStatus, Maintenance, MaintenanceWindow, NodeGroup, Upgrade,
     rules,
 };
+use kv_operator::model::event::{Event, Journal};
 use kv_operator::model::operations::OperationRequests;
 use kv_operator::model::validate::validate;
 use kv_operator::model::{
@@ -186,12 +188,12 @@ impl World {
             }
             Action::Stop(id) | Action::Restart { id, .. } => {
                 let peer = &self.model.nodes[&id.0];
-                let has_permit = self
+                let holds_restart_lock = self
                     .model
                     .restart_lock
                     .is_some_and(|(node, _, _)| node == id.0);
                 assert!(
-                    peer.state == "Removed" || self.model.is_done(id.0) || has_permit,
+                    peer.state == "Removed" || self.model.is_done(id.0) || holds_restart_lock,
                     "{id} is stopped without the restart lock"
                 );
                 self.inventory.nodes.get_mut(id).expect("present").phase = Phase::Absent;
@@ -410,6 +412,9 @@ struct Run {
     shared: Shared,
     object: KvCluster,
     operations: OperationRequests,
+    journal: Journal,
+    /// The reported events of all reconciles.
+    events: Vec<Event>,
 }
 
 impl Run {
@@ -422,6 +427,8 @@ impl Run {
             shared,
             object,
             operations: OperationRequests::default(),
+            journal: Journal::default(),
+            events: Vec::new(),
         }
     }
 
@@ -441,8 +448,14 @@ impl Run {
         };
         let (mut platform, mut dataplane) = (self.shared.clone(), self.shared.clone());
         let outcome = runtime
-            .block_on(reconcile::run(&mut platform, &mut dataplane, &request))
+            .block_on(reconcile::run(
+                &mut platform,
+                &mut dataplane,
+                &request,
+                &mut self.journal,
+            ))
             .expect("observed");
+        self.events.extend(self.journal.finish(request.now));
         self.object.status = Some(outcome.status.clone());
         self.shared.get().elapse();
         outcome.status

@@ -297,6 +297,23 @@ async fn warns_once_about_risky_settings() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn reports_the_start_of_each_node_once() {
+    let mut fixture = Fixture::start();
+    fixture.apply("rides", &json!({"nodes": 3}));
+    sleep(Duration::from_secs(600)).await;
+    // The nodes never run, so their starts remain planned, but they change nothing any more.
+    fixture.restart();
+    sleep(Duration::from_secs(600)).await;
+    let mut starts = fixture.events(&fixture.cluster("rides"));
+    starts.retain(|event| event["reason"] == "NodeStarted");
+    let notes = starts.iter().filter_map(|event| event["note"].as_str());
+    let mut notes: Vec<&str> = notes.collect();
+    notes.sort_unstable();
+    let expected = [1, 2, 3].map(|id| format!("starting rides-{id} because the node is new"));
+    assert_eq!(notes, expected);
+}
+
 /// Returns the resource version of every object that the operator manages.
 fn managed_objects(server: &Server) -> BTreeMap<String, Value> {
     let managed = [

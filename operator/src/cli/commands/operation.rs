@@ -81,7 +81,10 @@ pub fn operation(
                 }
             };
             let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
-            let message = format!("{} will be restarted, one node at a time", names.join(", "));
+            let message = match &names[..] {
+                [name] => format!("{name} will be restarted"),
+                names => format!("{} will be restarted one after another", names.join(", ")),
+            };
             let incarnations: Vec<(u64, u64)> = nodes
                 .iter()
                 .map(|node| (node.id, node.incarnation))

@@ -41,6 +41,7 @@ fn table(preview: &Preview) -> String {
         waiting,
         tokens,
         replication_factor,
+        settings,
         partitions,
         bytes,
         eta_seconds,
@@ -73,6 +74,9 @@ fn table(preview: &Preview) -> String {
             "replication factor: {} -> {}",
             replication_factor.0, replication_factor.1
         );
+    }
+    for change in settings {
+        let _ = writeln!(text, "{change}");
     }
     let _ = writeln!(text, "tokens to change: {tokens}");
     let eta = eta_seconds.map_or_else(String::new, |eta| format!(", about {eta} s"));

@@ -9,6 +9,9 @@ use super::Error;
 use crate::crd::condition::{self, ConditionType};
 use crate::crd::{IndexBuildStatus, KvCluster, PlanStatus};
 
+/// The percentage of its replica limit from which a node's limit is shown.
+const NEAR_LIMIT_PERCENT: u64 = 80;
+
 /// An output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
@@ -69,7 +72,7 @@ fn table(object: &KvCluster) -> String {
             node.endpoint.clone().unwrap_or_else(|| none.clone()),
             format!("{:.1} %", node.share * 100.0),
             node.leaders.to_string(),
-            node.partitions.to_string(),
+            partitions(node.partitions, node.replica_limit.map(u64::from)),
             node.pid.map_or_else(|| none.clone(), |pid| pid.to_string()),
         ]
     }));
@@ -103,6 +106,14 @@ fn table(object: &KvCluster) -> String {
     text
 }
 
+/// Formats a node's number of replicas, with its limit if the node is near it.
+fn partitions(count: u64, limit: Option<u64>) -> String {
+    match limit.filter(|limit| count * 100 >= limit * NEAR_LIMIT_PERCENT) {
+        Some(limit) => format!("{count}/{limit}"),
+        None => count.to_string(),
+    }
+}
+
 fn without_pid(row: [String; 8]) -> [String; 7] {
     let [name, zone, state, endpoint, share, leaders, partitions, _] = row;
     [name, zone, state, endpoint, share, leaders, partitions]
@@ -129,7 +140,12 @@ pub fn plan_line(plan: &PlanStatus) -> String {
             size(moved),
             size(plan.bytes_per_second),
         );
-        let _ = write!(line, "; {done} of {all} moved, {rate}/s");
+        // The size of a move is unknown until it begins, so equal sizes do not mean completion.
+        let _ = if done == all {
+            write!(line, "; {done} moved so far, {rate}/s")
+        } else {
+            write!(line, "; {done} of {all} moved, {rate}/s")
+        };
     }
     if let Some(eta) = plan.eta_seconds {
         let _ = write!(line, ", {eta} s left");
@@ -163,4 +179,33 @@ pub fn columns<const N: usize>(rows: &[[String; N]]) -> String {
         cells.join("  ").trim_end().to_owned() + "\n"
     };
     rows.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shows_the_replica_limit_only_near_it() {
+        assert_eq!(partitions(79, Some(100)), "79");
+        assert_eq!(partitions(80, Some(100)), "80/100");
+        assert_eq!(partitions(80, None), "80");
+    }
+
+    #[test]
+    fn shows_no_total_while_the_remaining_size_is_unknown() {
+        let line = |bytes_left| {
+            plan_line(&PlanStatus {
+                step: "3 partitions to move".to_owned(),
+                bytes_done: 100,
+                bytes_left,
+                ..PlanStatus::default()
+            })
+        };
+        assert_eq!(line(0), "3 partitions to move; 100 B moved so far, 0 B/s");
+        assert_eq!(
+            line(50),
+            "3 partitions to move; 100 B of 150 B moved, 0 B/s"
+        );
+    }
 }

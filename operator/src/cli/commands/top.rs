@@ -173,6 +173,10 @@ fn table(cluster: &ObservedCluster, kind: Kind, reply: GetTopResponse) -> String
             });
             columns(&std::iter::once(head).chain(rows).collect::<Vec<_>>())
         }
+        Kind::Keys if reply.keys.is_empty() => {
+            "no keys to show: keys are sampled only in busy partitions, and no partition is busy\n"
+                .to_owned()
+        }
         Kind::Keys => {
             let head = ["TABLE", "REQUESTS/S", "HASH", "KEY"].map(String::from);
             let rows = reply.keys.into_iter().map(|row| {

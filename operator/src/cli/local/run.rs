@@ -14,6 +14,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use tracing::Instrument;
 
 use super::object::{Store, seconds};
 use super::shutdown::{self, GRACE};
@@ -27,6 +28,7 @@ use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::manifest::ManifestError;
 use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
 use crate::error_chain::chain;
+use crate::model::event::Journal;
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, Lock};
 use crate::platform::local::launch::Binaries;
@@ -113,6 +115,7 @@ struct Operator {
     store: Store,
     platform: LocalPlatform,
     dataplane: AdminClients,
+    journal: Journal,
     terminal: Terminal,
     rejected: Option<RejectedSpec>,
     last_reconcile: Option<Instant>,
@@ -156,6 +159,7 @@ impl Operator {
             dir,
             _lock: lock,
             store,
+            journal: Journal::default(),
             terminal,
             rejected: None,
             last_reconcile: None,
@@ -238,7 +242,7 @@ impl Operator {
             return Ok(());
         };
         let cluster = validate(&object, local::DEFAULTS)?;
-        self.platform.set_policy(cluster.tls.clone());
+        self.platform.set_desired(&cluster);
         let request = reconcile::Request {
             cluster: &cluster,
             object: &object,
@@ -246,7 +250,13 @@ impl Operator {
             rejected_spec: self.rejected.as_ref(),
             now: seconds(Timestamp::now()),
         };
-        let result = reconcile::run(&mut self.platform, &mut self.dataplane, &request).await;
+        let span = tracing::info_span!("reconcile", cluster = cluster.name);
+        let (platform, dataplane) = (&mut self.platform, &mut self.dataplane);
+        let result = reconcile::run(platform, dataplane, &request, &mut self.journal);
+        let result = result.instrument(span).await;
+        for action in self.journal.finish(request.now) {
+            self.terminal.action(&action);
+        }
         for event in self.platform.take_events() {
             self.terminal.event(&event);
         }
@@ -261,7 +271,7 @@ impl Operator {
         } = result?;
         self.terminal
             .status(&self.last_status, &status, self.dir.root());
-        self.terminal.moves(&moves, status.plan.as_ref());
+        self.terminal.moves(&moves, &status);
         let is_ready = condition::holds(&status.conditions, ConditionType::Ready);
         self.not_ready_since = if is_ready && !is_busy {
             None

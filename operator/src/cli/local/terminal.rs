@@ -13,7 +13,8 @@ use super::program;
 use super::shutdown::Progress;
 use crate::cli::commands::show;
 use crate::crd::condition::{self, ConditionType};
-use crate::crd::{KvClusterStatus, NodeState, PlanStatus};
+use crate::crd::{KvClusterStatus, NodeState};
+use crate::model::event::{self as action, Kind};
 use crate::platform::local::Event;
 
 /// The maximum number of progress bars.
@@ -28,6 +29,7 @@ pub struct Terminal {
     step: Option<(String, Option<String>)>,
     since: Instant,
     is_ready: bool,
+    has_printed_hints: bool,
 }
 
 impl Terminal {
@@ -50,6 +52,7 @@ impl Terminal {
             step: None,
             since: Instant::now(),
             is_ready: false,
+            has_printed_hints: false,
         }
     }
 
@@ -72,6 +75,14 @@ impl Terminal {
                 spinner.set_draw_target(indicatif::ProgressDrawTarget::stderr());
                 spinner.enable_steady_tick(Duration::from_millis(120));
             }
+        }
+    }
+
+    /// Prints an action of the operator, with its reason and the name of its event.
+    pub fn action(&self, action: &action::Event) {
+        // The platform reports each start with its process ID, and the exit that preceded it.
+        if action.attempted != Kind::NodeStarted {
+            self.print_line(&format!("{action} (event={})", action.kind().name()));
         }
     }
 
@@ -157,7 +168,9 @@ impl Terminal {
                     "leaders elected, ready in {}",
                     format_duration(self.since.elapsed())
                 ));
-                self.print_line(&hints(after, dir, &program()));
+                if !std::mem::replace(&mut self.has_printed_hints, true) {
+                    self.print_line(&hints(after, dir, &program()));
+                }
             }
             (true, false) => self.since = Instant::now(),
             _ => {}
@@ -172,10 +185,12 @@ impl Terminal {
     }
 
     /// Prints the plan when its step changes, and shows progress bars for the first few moves.
-    pub fn moves(&mut self, moves: &[Move], plan: Option<&PlanStatus>) {
+    pub fn moves(&mut self, moves: &[Move], status: &KvClusterStatus) {
+        let plan = status.plan.as_ref();
         let line = plan.map(show::plan_line);
         let step = plan.map(|plan| (plan.step.clone(), plan.waiting_for.clone()));
-        if step != self.step {
+        // The plan may end before the last node serves, or vanish while no node responds.
+        if step != self.step && (step.is_some() || is_settled(status)) {
             if let Some(line) = &line {
                 self.print_line(line);
             } else if self.step.is_some() {
@@ -234,6 +249,13 @@ impl Default for Terminal {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Whether the cluster is ready and no node is still starting, joining or stopping.
+fn is_settled(status: &KvClusterStatus) -> bool {
+    let mut states = status.nodes.iter().map(|node| node.state);
+    condition::holds(&status.conditions, ConditionType::Ready)
+        && states.all(|state| matches!(state, NodeState::Up | NodeState::Draining))
 }
 
 fn new_bar() -> ProgressBar {

@@ -8,16 +8,17 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use kube::runtime::controller::{Action, Config, Controller, Error as ControllerError};
-use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, ResourceExt};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use tracing::Instrument;
 
 use super::reconciler::{ClusterReconciler, Failure};
 use super::requeue;
 use crate::admin_client::DataPlane;
 use crate::controller::connections::ConnectionPool;
+use crate::controller::events::Publisher;
 use crate::crd::KvCluster;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::Caches;
@@ -35,7 +36,7 @@ pub struct Context<D> {
     pub client: Client,
     pub caches: Caches,
     pub metrics: Metrics,
-    pub recorder: Recorder,
+    pub publisher: Publisher,
     pub node_defaults: NodeDefaults,
     /// The wall clock.
     pub now: fn() -> Timestamp,
@@ -107,8 +108,10 @@ async fn reconcile<D: DataPlane>(
     }
 
     let start = Instant::now();
+    let generation = object.metadata.generation;
+    let span = tracing::info_span!("reconcile", namespace, cluster = name, generation);
     // A bug that one cluster triggers must not stop the others.
-    let future = AssertUnwindSafe(reconciler.reconcile(&context, &object));
+    let future = AssertUnwindSafe(reconciler.reconcile(&context, &object).instrument(span));
     let Ok(result) = future.catch_unwind().await else {
         *reconciler = new_reconciler();
         metrics.reconciled("failed", start.elapsed());

@@ -2,15 +2,15 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::Resource;
-use kube::runtime::events::{Event, EventType, Recorder};
+use kube::runtime::events::{Event, EventType};
 
+use crate::controller::events::Publisher;
 use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
-use crate::platform::kubernetes::api::TIMEOUT;
 
 /// Publishes an event for each changed condition, and warnings about a new generation of the spec.
 /// A failure is only logged.
 pub async fn publish(
-    recorder: &Recorder,
+    publisher: &Publisher,
     object: &KvCluster,
     before: &KvClusterStatus,
     status: &KvClusterStatus,
@@ -24,17 +24,7 @@ pub async fn publish(
         events.extend(warnings(object));
     }
     let reference = object.object_ref(&());
-    for event in events {
-        let published = recorder.publish(&event, &reference);
-        match tokio::time::timeout(TIMEOUT, published).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                "failed to publish an event"
-            ),
-            Err(_) => tracing::warn!("publishing an event timed out after 10 s"),
-        }
-    }
+    publisher.status_changes(&reference, events).await;
 }
 
 /// Returns an event if the condition has a new status or reason.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 use kv_proto::client::ClientTls;
 
 use super::requeue::{BACKOFF_MAX, Requeue};
@@ -12,6 +12,7 @@ use super::{Context, events};
 use crate::admin_client::DataPlane;
 use crate::controller::status::StatusWriter;
 use crate::crd::{KvCluster, KvClusterStatus};
+use crate::model::event::Journal;
 use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
 use crate::platform::Observe;
@@ -40,6 +41,7 @@ pub struct ClusterReconciler<D> {
     platform: Option<KubernetesPlatform>,
     dataplane: D,
     written: StatusWriter<KvClusterStatus>,
+    journal: Journal,
     requeue: Requeue,
     volumes_grow: bool,
     failures: u32,
@@ -52,6 +54,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             platform: None,
             dataplane,
             written: StatusWriter::default(),
+            journal: Journal::default(),
             requeue: Requeue::default(),
             volumes_grow: false,
             failures: 0,
@@ -88,7 +91,12 @@ impl<D: DataPlane> ClusterReconciler<D> {
         context: &Context<D>,
         object: &KvCluster,
     ) -> Result<Duration, Failure> {
-        let result = self.try_reconcile(context, object).await;
+        let now = whole_seconds((context.now)());
+        let result = self.try_reconcile(context, object, now).await;
+        let actions = self.journal.finish(now);
+        let (reference, name) = (object.object_ref(&()), object.name_any());
+        let publisher = &context.publisher;
+        publisher.actions(&reference, &name, None, &actions).await;
         self.failures = match result {
             Ok(_) => 0,
             Err(_) => self.failures.saturating_add(1),
@@ -101,8 +109,8 @@ impl<D: DataPlane> ClusterReconciler<D> {
         &mut self,
         context: &Context<D>,
         object: &KvCluster,
+        now: Timestamp,
     ) -> Result<Duration, kubernetes::Error> {
-        let now = whole_seconds((context.now)());
         // The watch may not show the last status write yet.
         let mut latest = object.clone();
         if let Some(written) = self.written.get() {
@@ -132,7 +140,8 @@ impl<D: DataPlane> ClusterReconciler<D> {
             rejected_spec: None,
             now,
         };
-        let outcome = match reconcile::run(platform, &mut self.dataplane, &request).await {
+        let result = reconcile::run(platform, &mut self.dataplane, &request, &mut self.journal);
+        let outcome = match result.await {
             Ok(outcome) => outcome,
             Err(error) => {
                 // This error lasts until an administrator intervenes, so the log is not enough.
@@ -175,7 +184,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
         self.written
             .write(&context.client, &context.metrics, object, status)
             .await?;
-        events::publish(&context.recorder, object, &previous, status).await;
+        events::publish(&context.publisher, object, &previous, status).await;
         Ok(true)
     }
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use kube::runtime::controller::{Action, Config, Controller};
-use kube::runtime::events::Recorder;
 use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, ResourceExt};
 use tokio::sync::Mutex;
+use tracing::Instrument;
 
 use super::reconciler::{Error, TableReconciler};
 use crate::controller::connections::ConnectionPool;
+use crate::controller::events::Publisher;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::watches::Synced;
@@ -24,7 +25,7 @@ const CONCURRENCY: u16 = 32;
 pub struct Context {
     pub client: Client,
     pub metrics: Metrics,
-    pub recorder: Recorder,
+    pub publisher: Publisher,
     pub connections: ConnectionPool,
     pub clusters: Store<KvCluster>,
     /// Signals that `clusters` has received its initial list.
@@ -79,8 +80,16 @@ async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action
     };
     let mut reconciler = reconciler.lock().await;
     let older_duplicate = older_duplicate(&context.tables, &object);
+    let span = tracing::info_span!(
+        "reconcile",
+        namespace = object.namespace(),
+        cluster = object.spec.cluster_name,
+        table = object.table_name(),
+        generation = object.metadata.generation
+    );
     let result = reconciler
         .reconcile(&context, &object, older_duplicate.as_deref())
+        .instrument(span)
         .await;
     let outcome = if result.is_ok() { "done" } else { "failed" };
     context.metrics.table_reconciled(outcome);

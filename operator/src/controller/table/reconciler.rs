@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use kube::api::{Patch, PatchParams};
-use kube::runtime::events::{Event, EventType};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::json;
@@ -17,9 +16,10 @@ use crate::controller::connections::ClusterConnection;
 use crate::controller::status::StatusWriter;
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
+use crate::model::event::{Event, Journal, Kind};
 use crate::plan::table::{Change, Declared, Finalization, ObservedTable, Step};
-use crate::platform::kubernetes::api::{TIMEOUT, call};
-use crate::platform::kubernetes::error::{Class, class};
+use crate::platform::kubernetes::api::call;
+use crate::platform::kubernetes::error::Class;
 use crate::platform::kubernetes::{self, ACCOUNT, names};
 
 /// The requeue interval while the table is changing.
@@ -55,6 +55,7 @@ pub enum Error {
 pub struct TableReconciler {
     uid: Option<String>,
     written: StatusWriter<KvTableStatus>,
+    journal: Journal,
     failures: u32,
 }
 
@@ -97,6 +98,23 @@ impl TableReconciler {
         object: &KvTable,
         older_duplicate: Option<&KvTable>,
     ) -> Result<Option<Duration>, Error> {
+        let result = self.try_reconcile(context, object, older_duplicate).await;
+        let actions = self.journal.finish(Timestamp::now());
+        let (reference, table) = (object.object_ref(&()), object.table_name());
+        let cluster = &object.spec.cluster_name;
+        context
+            .publisher
+            .actions(&reference, cluster, Some(&table), &actions)
+            .await;
+        result
+    }
+
+    async fn try_reconcile(
+        &mut self,
+        context: &Context,
+        object: &KvTable,
+        older_duplicate: Option<&KvTable>,
+    ) -> Result<Option<Duration>, Error> {
         if self.uid != object.uid() {
             *self = Self {
                 uid: object.uid(),
@@ -110,7 +128,7 @@ impl TableReconciler {
         // object.
         set_finalizer(context, object, object.is_deleting_table()).await?;
         if let Some((reason, why)) = rejection(object, older_duplicate) {
-            self.write(context, object, Seen::Nothing(reason, why), &[])
+            self.write(context, object, Seen::Nothing(reason, why))
                 .await?;
             return Ok(Some(BACKOFF_MAX));
         }
@@ -121,17 +139,20 @@ impl TableReconciler {
                 return Ok(Some(WAITING));
             }
             Err(Unreachable { reason, why, .. }) => {
-                self.write(context, object, Seen::Nothing(reason, why), &[])
+                self.write(context, object, Seen::Nothing(reason, why))
                     .await?;
                 return Ok(Some(WAITING));
             }
         };
         let mut changes = Vec::new();
         let result = converge(object, &target, &mut changes).await;
+        for change in &changes {
+            self.journal.record(changed(object, change));
+        }
         match result {
             Ok(None) => Ok(Some(WAITING)),
             Ok(Some((seen, interval))) => {
-                self.write(context, object, seen, &changes).await?;
+                self.write(context, object, seen).await?;
                 self.failures = 0;
                 let is_building = !status::index_builds(object, cluster.as_deref()).is_empty();
                 Ok(Some(interval.min(if is_building {
@@ -141,8 +162,7 @@ impl TableReconciler {
                 })))
             }
             Err(error) => {
-                self.report_failure(context, object, &error, &changes)
-                    .await?;
+                self.report_failure(context, object, &error).await?;
                 Err(error.into())
             }
         }
@@ -167,7 +187,6 @@ impl TableReconciler {
         context: &Context,
         object: &KvTable,
         error: &tables::Error,
-        changes: &[Change],
     ) -> Result<(), Error> {
         let (reason, advice) = if error.is_rejection() {
             (Reason::RequestRejected, "check the spec of the KvTable")
@@ -180,7 +199,7 @@ impl TableReconciler {
             )
         };
         let seen = Seen::Nothing(reason, format!("{error}; {advice}"));
-        self.write(context, object, seen, changes).await
+        self.write(context, object, seen).await
     }
 
     /// Finalizes a deleted `KvTable`. Its table is deleted if the policy says so and the object
@@ -219,7 +238,7 @@ impl TableReconciler {
         let target = match target(context, object, cluster.as_ref()).await {
             Ok(target) => target,
             Err(Unreachable { reason, why, .. }) => {
-                self.write(context, object, Seen::Nothing(reason, why), &[])
+                self.write(context, object, Seen::Nothing(reason, why))
                     .await?;
                 return Ok(Some(WAITING));
             }
@@ -232,20 +251,26 @@ impl TableReconciler {
             }
             Ok(Some(step)) => {
                 let table = object.table_name();
-                if step == Finalization::Delete {
-                    let note =
-                        format!("deleted table {table} because spec.deletionPolicy is Delete");
-                    let event = status::event(EventType::Normal, "TableDeleted", note);
-                    publish(context, object, vec![event]).await;
+                match step {
+                    Finalization::Delete => self.journal.record(Event::new(
+                        Kind::TableDeleted,
+                        format!("deleted table {table}"),
+                        "the KvTable was deleted and spec.deletionPolicy is Delete",
+                    )),
+                    Finalization::Unprotect => {
+                        let event = changed(object, &Change::Protection(false));
+                        self.journal.record(event);
+                    }
+                    Finalization::Wait | Finalization::Release => {}
                 }
                 let why = format!("table {table} is being deleted");
                 let seen = Seen::Nothing(Reason::TableDeleting, why);
-                self.write(context, object, seen, &[]).await?;
+                self.write(context, object, seen).await?;
                 self.failures = 0;
                 Ok(Some(BUSY))
             }
             Err(error) => {
-                self.report_failure(context, object, &error, &[]).await?;
+                self.report_failure(context, object, &error).await?;
                 Err(error.into())
             }
         }
@@ -257,7 +282,6 @@ impl TableReconciler {
         context: &Context,
         object: &KvTable,
         seen: Seen,
-        changes: &[Change],
     ) -> Result<(), Error> {
         let before = self.written.get().cloned();
         let before = before.or_else(|| object.status.clone());
@@ -270,7 +294,11 @@ impl TableReconciler {
         self.written
             .write(&context.client, &context.metrics, object, &after)
             .await?;
-        publish(context, object, status::events(&before, &after, changes)).await;
+        if let Some(event) = status::origin(&before, &after) {
+            self.journal.record(event);
+        }
+        let (reference, events) = (object.object_ref(&()), status::events(&before, &after));
+        context.publisher.status_changes(&reference, events).await;
         Ok(())
     }
 }
@@ -481,19 +509,10 @@ fn api_of_clusters(context: &Context, object: &KvTable) -> Api<KvCluster> {
     api(context, object)
 }
 
-/// Publishes events. A failure is only logged.
-async fn publish(context: &Context, object: &KvTable, events: Vec<Event>) {
-    let reference = object.object_ref(&());
-    for event in events {
-        let published = context.recorder.publish(&event, &reference);
-        match timeout(TIMEOUT, published).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(
-                error = &error as &dyn std::error::Error,
-                class = class(&error).label(),
-                "failed to publish an event"
-            ),
-            Err(_) => tracing::warn!("publishing an event timed out after 10 s"),
-        }
-    }
+fn changed(object: &KvTable, change: &Change) -> Event {
+    Event::new(
+        Kind::TableChanged,
+        format!("set {change} on table {}", object.table_name()),
+        "the table differed from the KvTable",
+    )
 }

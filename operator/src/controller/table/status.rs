@@ -6,7 +6,8 @@ use kube::runtime::events::{Event, EventType};
 
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
 use crate::crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
-use crate::plan::table::{Change, Declared, ObservedTable, State};
+use crate::model::event::{self as action, Kind};
+use crate::plan::table::{Declared, ObservedTable, State};
 use crate::platform::kubernetes::ACCOUNT;
 
 /// The result of observing a table.
@@ -143,35 +144,32 @@ fn replace(
     }
 }
 
-/// Returns events for a created or adopted table, changed settings and changed conditions.
+/// Returns the action that the status shows for the first time: a creation or an adoption.
 #[must_use]
-pub fn events(before: &KvTableStatus, after: &KvTableStatus, changes: &[Change]) -> Vec<Event> {
+pub fn origin(before: &KvTableStatus, after: &KvTableStatus) -> Option<action::Event> {
     let name = after.table_name.as_deref().unwrap_or_default();
-    let mut events = Vec::new();
     let is_known = before.table_id == after.table_id && before.origin == after.origin;
-    match after.origin.filter(|_| !is_known) {
-        Some(TableOrigin::Created) => {
-            events.push(event(
-                EventType::Normal,
-                "TableCreated",
-                format!("created table {name}"),
-            ));
-        }
-        Some(TableOrigin::Adopted) => events.push(event(
-            EventType::Normal,
-            "TableAdopted",
-            format!("adopted existing table {name}, which has the declared keys"),
-        )),
-        None => {}
-    }
-    for change in changes {
-        let note = format!("set {change} on table {name}");
-        events.push(event(EventType::Normal, "TableChanged", note));
-    }
-    for type_ in [ConditionType::Drifted, ConditionType::Ready] {
-        events.extend(transition(before, after, type_));
-    }
-    events
+    Some(match after.origin.filter(|_| !is_known)? {
+        TableOrigin::Created => action::Event::new(
+            Kind::TableCreated,
+            format!("created table {name}"),
+            "the KvTable declares it and it did not exist",
+        ),
+        TableOrigin::Adopted => action::Event::new(
+            Kind::TableAdopted,
+            format!("adopted existing table {name}"),
+            "it has the declared keys",
+        ),
+    })
+}
+
+/// Returns events for changed conditions.
+#[must_use]
+pub fn events(before: &KvTableStatus, after: &KvTableStatus) -> Vec<Event> {
+    let types = [ConditionType::Drifted, ConditionType::Ready].into_iter();
+    types
+        .filter_map(|type_| transition(before, after, type_))
+        .collect()
 }
 
 fn transition(
@@ -189,7 +187,7 @@ fn transition(
         // The absence of drift is reported only after drift was.
         ConditionType::Drifted if holds => (EventType::Warning, true),
         ConditionType::Drifted => (EventType::Normal, was.is_some()),
-        // `events` reports creation and adoption, and `Drifted` reports different keys.
+        // `origin` reports creation and adoption, and `Drifted` reports different keys.
         _ if holds || now.reason == Reason::KeySchemaMismatch.to_string() => {
             (EventType::Normal, false)
         }
@@ -220,8 +218,7 @@ fn is_trouble(reason: &str) -> bool {
 }
 
 /// Creates an event for a `KvTable`.
-#[must_use]
-pub fn event(type_: EventType, reason: &str, note: String) -> Event {
+fn event(type_: EventType, reason: &str, note: String) -> Event {
     Event {
         type_,
         reason: reason.to_owned(),
@@ -258,11 +255,10 @@ mod tests {
 
     fn after(before: &KvTableStatus, seen: Seen) -> (KvTableStatus, Vec<String>) {
         let after = status(&object(), before, seen, Timestamp::UNIX_EPOCH);
-        let events = events(before, &after, &[]);
-        (
-            after,
-            events.into_iter().map(|event| event.reason).collect(),
-        )
+        let origin =
+            origin(before, &after).map(|event| event.kind().kubernetes_reason().to_owned());
+        let conditions = events(before, &after).into_iter().map(|event| event.reason);
+        (after, origin.into_iter().chain(conditions).collect())
     }
 
     fn reasons(status: &KvTableStatus) -> Vec<(String, String)> {

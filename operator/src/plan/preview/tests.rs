@@ -140,3 +140,13 @@ fn reports_no_wait_unless_a_restart_needs_a_window() {
         (1, 0, None)
     );
 }
+
+#[test]
+fn reports_changed_settings() {
+    let mut fixture = Fixture::of(BEFORE, "2026-11-27T12:00:00Z");
+    fixture.known.settings = Some(cluster(BEFORE).settings);
+    assert!(fixture.preview(BEFORE).settings.is_empty());
+    let changed = fixture.preview("{nodes: 3, background: {guaranteedSharePercent: 50}}");
+    let expected = "spec.background.guaranteedSharePercent: default -> 50";
+    assert_eq!(changed.settings, [expected]);
+}

@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::crd::{Pod, PullSecret, Service};
 use crate::model::tls::Policy;
-use crate::model::{Auth, Cluster, Defaults, Workload};
+use crate::model::{Auth, Cluster, Defaults, RestartSettings, Workload};
 
 /// The zone of all nodes if the spec names none.
 pub const ZONE_DEFAULT: &str = "default";
@@ -45,6 +45,8 @@ pub struct Desired {
     /// Compute resources by node group, for the groups that set their own.
     resources: BTreeMap<String, ResourceRequirements>,
     resources_default: Option<ResourceRequirements>,
+    /// The settings that pods record, by node group.
+    pub restart_settings: BTreeMap<String, RestartSettings>,
     /// Additions to the pod template.
     pub pod: Pod,
     /// Settings of the client Service.
@@ -91,12 +93,18 @@ impl Desired {
             let names = defaults.pull_secrets.iter().cloned();
             pod.image_pull_secrets = Some(names.map(|name| PullSecret { name }).collect());
         }
+        let image = image.unwrap_or_else(|| defaults.image.clone());
+        let restart_settings = cluster.groups.iter().map(|group| {
+            let settings = group.restart_settings.clone().with_image(&image);
+            (group.name.clone(), settings)
+        });
         Self {
+            restart_settings: restart_settings.collect(),
             name: cluster.name.clone(),
             namespace,
             uid,
             owner,
-            image: image.unwrap_or_else(|| defaults.image.clone()),
+            image,
             auth,
             resources,
             resources_default,

@@ -53,7 +53,7 @@ pub struct IdentitySecret {
 #[serde(rename_all = "camelCase", default)]
 struct Rotation {
     is_issuing: bool,
-    #[serde(rename = "turnedFor", skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     rotated_for: Option<String>,
 }
 

@@ -9,11 +9,13 @@ use kube::ResourceExt;
 use kv_ring::NodeId;
 
 use super::objects::NodeRef;
-use super::{Observer, names, objects, pod_state, volumes};
+use super::{Observer, keys, names, objects, pod_state, volumes};
 use crate::crd::Endpoint;
 use crate::crd::condition::Reason;
 use crate::model::tls::Trust;
-use crate::model::{ClusterIdentity, Disk, Inventory, NodeObject, Phase, Resources};
+use crate::model::{
+    ClusterIdentity, Disk, Inventory, NodeObject, Phase, Resources, RestartSettings,
+};
 use crate::mutants::{Mutant, active};
 
 impl Observer {
@@ -51,6 +53,9 @@ impl Observer {
             if self.runs_other_image(&object) {
                 inventory.other_image.insert(id);
             }
+            if let Some(settings) = self.started_with(&object) {
+                inventory.started_with.insert(id, settings);
+            }
             if let Some(kube_node) = kube_node {
                 self.hosts.insert(id, kube_node);
             }
@@ -63,6 +68,12 @@ impl Observer {
         self.volume_deleted.clone_from(&inventory.volume_deleted);
         inventory.resources = Some(self.resources(&inventory));
         inventory
+    }
+
+    /// Returns the settings that are recorded on a node's pod.
+    fn started_with(&self, node: &NodeObject) -> Option<RestartSettings> {
+        let pod = self.cached(&self.caches.pods, &names::pod(&node.name))?;
+        serde_json::from_str(names::annotation(&pod.metadata, names::STARTED_WITH)?).ok()
     }
 
     /// Observes the supporting resources of the nodes in `inventory`.
@@ -79,7 +90,12 @@ impl Observer {
             let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
             pod.is_some_and(|pod| pod_state::is_ready(&pod))
         });
+        let other_keys = ids(&|node| {
+            let revision = node.started_revision.as_deref();
+            revision.is_some_and(keys::are_outdated)
+        });
         Resources {
+            other_keys,
             identity_needs_repair: self.identity_needs_repair(),
             credentials_need_repair: self.credentials_need_repair(),
             overscaled,

@@ -59,6 +59,11 @@ fn digest(salt: &str, keys: &[AccessKey]) -> String {
     text
 }
 
+/// Whether a result of [`Observer::revision_of`] shows that the node's keys have changed.
+pub(super) fn are_outdated(started_revision: &str) -> bool {
+    started_revision.contains('.')
+}
+
 /// Reads the key pair of a credentials Secret. Returns `None` if a part is missing or empty.
 pub(super) fn access_key(secret: &Secret) -> Option<AccessKey> {
     let text = |key: &str| {

@@ -37,6 +37,9 @@ pub const REVISION: &str = "ringkv.dev/revision";
 pub const TEMPLATE: &str = "ringkv.dev/template";
 /// Annotation of a pod: the image that the operator chose, before admission could rewrite it.
 pub const IMAGE: &str = "ringkv.dev/image";
+/// Annotation of a pod: its [`crate::model::RestartSettings`] as JSON, which explain its next
+/// restart.
+pub const STARTED_WITH: &str = "ringkv.dev/started-with";
 /// Annotation of a volume: a node has been started on it.
 pub const USED: &str = "ringkv.dev/used";
 /// Annotation of a pod: the requested size of its volume. Setting it makes the kubelet resize the

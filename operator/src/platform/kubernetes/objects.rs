@@ -259,6 +259,11 @@ fn template(
     let annotations = meta.annotations.get_or_insert_default();
     annotations.insert(names::TEMPLATE.to_owned(), digest);
     annotations.insert(names::IMAGE.to_owned(), desired.image.clone());
+    if let Some(settings) = desired.restart_settings.get(&member.group) {
+        // Serialization cannot fail, because the settings are a map of strings.
+        let json = serde_json::to_string(settings).unwrap_or_default();
+        annotations.insert(names::STARTED_WITH.to_owned(), json);
+    }
     template
 }
 

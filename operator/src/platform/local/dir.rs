@@ -1,13 +1,13 @@
 //! The directory of a local cluster: its layout, its lock, and helpers that read and write files.
 //!
 //! ```text
-//! DIR/lock           held by the command that may change the directory; identifies the operator
-//! DIR/cluster.json   the cluster's identity, written before any node learns it
-//! DIR/status.json    the KvCluster with its applied spec and its status
-//! DIR/orders.json    the operation requests
-//! DIR/retired/<id>/  the files of removed nodes and of reinitialized clusters, by cluster ID
-//! DIR/tls/           the CA and the operator's certificate
-//! DIR/nodes/<name>/  node.json, place.json, TLS files, pid, log, log.1, data/
+//! DIR/lock             held by the command that may change the directory; names the operator
+//! DIR/cluster.json     the cluster's identity, written before any node learns it
+//! DIR/status.json      the KvCluster with its applied spec and its status
+//! DIR/operations.json  the operation requests
+//! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
+//! DIR/tls/             the CA and the operator's certificate
+//! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
 //! ```
 //!
 //! Any other files in these directories are left untouched.
@@ -80,13 +80,13 @@ impl Dir {
     /// The file with the operation requests.
     #[must_use]
     pub fn operations(&self) -> PathBuf {
-        self.root.join("orders.json")
+        self.root.join("operations.json")
     }
 
     /// The lock file that serializes updates of the operation requests.
     #[must_use]
     pub fn operations_lock(&self) -> PathBuf {
-        self.root.join("orders.json.lock")
+        self.root.join("operations.json.lock")
     }
 
     /// The directory for the files of a cluster's removed nodes, or of a reinitialized cluster.
@@ -259,7 +259,7 @@ impl NodeDir {
     /// The operator's metadata about the node.
     #[must_use]
     pub fn meta(&self) -> PathBuf {
-        self.root.join("place.json")
+        self.root.join("meta.json")
     }
 
     /// The node's data directory.
@@ -439,7 +439,7 @@ mod tests {
             "tls/ca.key",
             "tls/operator.crt.new",
             &format!("retired/{id}/rides-2/node.json"),
-            "orders.json",
+            "operations.json",
             "cluster.json",
             "status.json",
             "lock",

@@ -139,7 +139,7 @@ pub enum Error {
 /// Returns the remedy for a corrupt file. Only the identity cannot be recovered without a backup.
 fn remedy(path: &Path) -> &'static str {
     match path.file_name().and_then(|name| name.to_str()) {
-        Some("status.json" | "orders.json" | "place.json") => {
+        Some("status.json" | "operations.json" | "meta.json") => {
             "move it away, and it will be recreated"
         }
         Some("authorities.json") => {
@@ -218,10 +218,10 @@ mod tests {
         };
         for path in [
             "status.json",
-            "orders.json",
+            "operations.json",
             "tls/authorities.json",
             "nodes/rides-1/node.json",
-            "nodes/rides-1/place.json",
+            "nodes/rides-1/meta.json",
         ] {
             let message = message(path);
             assert!(

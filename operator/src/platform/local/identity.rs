@@ -25,7 +25,6 @@ pub struct IdentityFile {
     pub is_formed: bool,
     /// The initial members in the `Bootstrap` call. Empty before that call, and in format 1.
     #[serde(default)]
-    #[serde(rename = "founders")]
     pub initial_members: BTreeSet<u64>,
 }
 
@@ -95,7 +94,7 @@ mod tests {
 
     #[test]
     fn format_2_is_frozen() {
-        let text = "{\n  \"format\": 2,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true,\n  \"founders\": [\n    1,\n    3\n  ]\n}";
+        let text = "{\n  \"format\": 2,\n  \"clusterId\": \"c-1\",\n  \"name\": \"rides\",\n  \"isFormed\": true,\n  \"initialMembers\": [\n    1,\n    3\n  ]\n}";
         let dir = tempfile::tempdir().expect("directory");
         let path = dir.path().join("cluster.json");
         let identity = IdentityFile {

@@ -1,4 +1,4 @@
-//! `place.json`: the operator's metadata about a node. The node does not read it.
+//! `meta.json`: the operator's metadata about a node. The node does not read it.
 
 use std::path::Path;
 
@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Error;
 use super::dir::{read_file, write_file};
-use crate::model::GROUP_DEFAULT;
+use crate::model::{GROUP_DEFAULT, RestartSettings};
 
-/// The content of `place.json`.
+/// The content of `meta.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodeMeta {
@@ -17,6 +17,9 @@ pub struct NodeMeta {
     /// The group's revision when the node was last started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// The settings behind that revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_with: Option<RestartSettings>,
 }
 
 impl NodeMeta {
@@ -30,6 +33,7 @@ impl NodeMeta {
             return Ok(Self {
                 group: GROUP_DEFAULT.to_owned(),
                 revision: None,
+                started_with: None,
             });
         };
         serde_json::from_str(&text).map_err(|source| Error::Corrupt {

@@ -18,8 +18,8 @@ use super::supervisor::Supervisor;
 use super::{Error, Event, dir, identity, launch, log, node_config, ports, tls};
 use crate::model::tls::Policy;
 use crate::model::{
-    Action, Addresses, Certify, ClusterIdentity, Defaults, DesiredMember, Disk, Inventory,
-    NodeObject, Phase,
+    Action, Addresses, Certify, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, Group,
+    Inventory, NodeObject, Phase,
 };
 use crate::platform::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
@@ -54,6 +54,7 @@ pub struct LocalPlatform {
     dir: Dir,
     options: Option<Options>,
     policy: Option<Policy>,
+    groups: Vec<Group>,
     supervisors: BTreeMap<NodeId, Supervisor>,
     events: Vec<Event>,
 }
@@ -66,6 +67,7 @@ impl LocalPlatform {
             dir,
             options: Some(options),
             policy: None,
+            groups: Vec::new(),
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
@@ -78,14 +80,16 @@ impl LocalPlatform {
             dir,
             options: None,
             policy: None,
+            groups: Vec::new(),
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
     }
 
-    /// Sets the certificate policy.
-    pub fn set_policy(&mut self, policy: Policy) {
-        self.policy = Some(policy);
+    /// Sets the certificate policy and the node groups for the next reconcile.
+    pub fn set_desired(&mut self, cluster: &Cluster) {
+        self.policy = Some(cluster.tls.clone());
+        self.groups.clone_from(&cluster.groups);
     }
 
     fn policy(&self) -> Policy {
@@ -411,8 +415,10 @@ impl LocalPlatform {
         // Record the revision before the spawn. Otherwise, if the operator died in between, the new
         // process would appear to run the old revision.
         let meta = NodeMeta::read(&node.meta())?;
+        let group = self.groups.iter().find(|group| group.revision == revision);
         NodeMeta {
             revision: Some(revision.to_owned()),
+            started_with: group.map(|group| group.restart_settings.clone()),
             ..meta
         }
         .write(&node.meta())?;
@@ -448,7 +454,11 @@ impl LocalPlatform {
         meta: NodeMeta,
         phase: Phase,
     ) -> NodeObject {
-        let NodeMeta { group, revision } = meta;
+        let NodeMeta {
+            group,
+            revision,
+            started_with: _,
+        } = meta;
         let Advertise { dynamo, kv, peer } = config.advertise.clone();
         NodeObject {
             id: NodeId(config.node_id),
@@ -499,6 +509,7 @@ impl Observe for LocalPlatform {
             unstartable: BTreeSet::new(),
             volume_deleted: BTreeSet::new(),
             other_image: BTreeSet::new(),
+            started_with: BTreeMap::new(),
             resources: None,
         };
         for (id, config) in self.configs()? {
@@ -509,6 +520,9 @@ impl Observe for LocalPlatform {
                 .or_insert_with(|| Supervisor::new(&config.name, node));
             let phase = supervisor.observe(Instant::now(), &mut self.events);
             let meta = NodeMeta::read(&supervisor.dir.meta())?;
+            if let Some(settings) = &meta.started_with {
+                inventory.started_with.insert(id, settings.clone());
+            }
             inventory
                 .nodes
                 .insert(id, Self::node_object(supervisor, &config, meta, phase));

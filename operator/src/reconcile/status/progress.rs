@@ -7,7 +7,7 @@ use kv_ring::NodeId;
 use crate::crd::condition::{ConditionType, ConditionUpdate, MESSAGE_CHARS_MAX, Reason};
 use crate::crd::{IndexBuildStatus, PlanStatus, UpgradeStatus};
 use crate::model::ClusterView;
-use crate::plan::{Activity, Plan};
+use crate::plan::{Activity, Plan, Step};
 use crate::reconcile::apply::Applied;
 
 /// The maximum number of joining or leaving nodes that `status.plan` lists.
@@ -79,17 +79,27 @@ pub fn step(plan: &Plan, view: &ClusterView) -> String {
         parts.push(format!("{moves} {partitions} to move"));
     }
     parts.extend(plan.certificates.map(str::to_owned));
-    if parts.is_empty() && plan.activity == Some(Activity::OutsideWindow) {
-        parts.push("waiting for a maintenance window".to_owned());
-    }
     if parts.is_empty() {
-        let activity = plan.activity.map_or_else(
-            || "nothing".to_owned(),
-            |activity| format!("{activity:?}").to_lowercase(),
-        );
-        parts.push(activity);
+        return describe_activity(plan).to_owned();
     }
     parts.join(", ")
+}
+
+/// Describes a change that involves no joining or leaving nodes and no replica moves.
+fn describe_activity(plan: &Plan) -> &'static str {
+    let adds_node = |step: &Step| matches!(step, Step::Reserve { .. } | Step::Prepare { .. });
+    match plan.activity {
+        Some(Activity::Replacing) => "replacing nodes",
+        Some(Activity::Scaling) if plan.steps.iter().any(adds_node) => "creating new nodes",
+        Some(Activity::Scaling) => "draining nodes",
+        Some(Activity::Restarting) => "restarting one node at a time",
+        Some(Activity::Configuring) => "updating the cluster metadata",
+        Some(Activity::Certificates) => "renewing certificates",
+        Some(Activity::Upgrading) => "waiting to enable the new version",
+        Some(Activity::Rebalancing) => "splitting partitions",
+        Some(Activity::OutsideWindow) => "waiting for a maintenance window",
+        None => "nothing",
+    }
 }
 
 fn named(names: &[String]) -> String {
@@ -144,7 +154,8 @@ pub fn replica_problem(
     }
     if known.has_all_reports && known.without_quorum > 0 {
         let message = format!(
-            "{} partitions have no quorum; start the nodes that hold them",
+            "{} Raft groups (partitions or the cluster metadata) have no quorum; start the nodes \
+             that hold them",
             known.without_quorum
         );
         return degraded(Reason::QuorumLost, message);
@@ -169,8 +180,8 @@ pub fn replica_problem(
     }
     if known.has_all_reports && known.under_replicated > 0 {
         let message = format!(
-            "{} partitions are under-replicated; start any nodes that are down, or wait for the \
-             repair",
+            "{} Raft groups (partitions or the cluster metadata) are under-replicated; start any \
+             nodes that are down, or wait for the repair",
             known.under_replicated
         );
         return degraded(Reason::UnderReplicated, message);

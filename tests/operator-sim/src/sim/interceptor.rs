@@ -316,13 +316,14 @@ fn pod_stop_violation(
             "node {id} is unreachable, but may still be running"
         ));
     }
-    let has_permit = state
-        .model
-        .restart_lock
-        .is_some_and(|(node, incarnation, expires)| {
-            node == id && incarnation == peer.incarnation && expires > clock::now_ms()
-        });
-    if !has_permit {
+    let holds_restart_lock =
+        state
+            .model
+            .restart_lock
+            .is_some_and(|(node, incarnation, expires)| {
+                node == id && incarnation == peer.incarnation && expires > clock::now_ms()
+            });
+    if !holds_restart_lock {
         return Some(format!("node {id} does not hold the restart lock"));
     }
     if !state.is_outdated(revision_of(pod), STALENESS_MAX) {

@@ -190,7 +190,10 @@ impl DataPlane for Nodes {
         _addresses: &[String],
         request: AcquireRestartLockRequest,
     ) -> Result<AcquireRestartLockResponse, Error> {
-        let what = format!("permit {}/{}", request.node_id, request.incarnation);
+        let what = format!(
+            "acquire restart lock {}/{}",
+            request.node_id, request.incarnation
+        );
         let invoke = |model: &mut Model, context: &CallContext| {
             Ok(model.acquire_restart_lock(&request, &context.up, context.now_ms))
         };
@@ -226,7 +229,10 @@ fn describe(call: &Call) -> (String, &'static str) {
         Call::Remove(request) => (format!("remove {}", request.node_id), "remove"),
         Call::Configure(_) => ("configure".to_owned(), ""),
         Call::ReleaseRestartLock(request) => (
-            format!("return permit {}/{}", request.node_id, request.incarnation),
+            format!(
+                "release restart lock {}/{}",
+                request.node_id, request.incarnation
+            ),
             "",
         ),
         Call::RaiseVersion(request) => (format!("raise version {}", request.version), ""),

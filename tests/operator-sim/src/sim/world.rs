@@ -306,7 +306,7 @@ pub fn tick_nodes(shared: &Shared) {
     let back: Vec<u64> = state.stopped.iter().copied().filter(is_back).collect();
     for id in back {
         // The node has not recovered while the process that holds the restart lock still runs.
-        let has_permit = state
+        let holds_restart_lock = state
             .model
             .restart_lock
             .is_some_and(|(node, incarnation, _)| {
@@ -317,7 +317,7 @@ pub fn tick_nodes(shared: &Shared) {
                         .get(&id)
                         .is_some_and(|peer| peer.incarnation == incarnation)
             });
-        if !has_permit {
+        if !holds_restart_lock {
             state.stopped.remove(&id);
         }
     }

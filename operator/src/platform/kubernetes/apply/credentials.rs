@@ -121,11 +121,12 @@ impl KubernetesPlatform {
         if let Some(created) = self.writer.create(&secret).await? {
             return Ok(created);
         }
+        // The Secret was created concurrently. If it is gone again, the next attempt creates it.
         self.observer
             .reader
             .secret(name)
             .await?
-            .ok_or_else(|| Error::IdentityMissing {
+            .ok_or_else(|| Error::Changed {
                 name: name.to_owned(),
             })
     }

@@ -23,6 +23,8 @@ pub struct KubernetesPlatform {
     pub(super) writer: Writer,
     /// The number of steps that were dropped because their observation was stale.
     pub(super) stale_steps: u64,
+    /// The numbers of writes and of stale steps before the last step.
+    before_step: (u64, u64),
     pub(super) blocked: Option<BlockedEviction>,
     /// The first write of this reconcile that was rejected without failing its step.
     rejection: Option<String>,
@@ -39,6 +41,7 @@ impl KubernetesPlatform {
             observer: Observer::new(caches, writer.reader(), desired),
             writer,
             stale_steps: 0,
+            before_step: (0, 0),
             blocked: None,
             rejection: None,
             delivered: Deliveries::new(),
@@ -120,6 +123,7 @@ impl Observe for KubernetesPlatform {
 
 impl Platform for KubernetesPlatform {
     async fn apply(&mut self, action: &Action) -> Result<(), Error> {
+        self.before_step = (self.writer.writes(), self.stale_steps);
         let result = match action {
             Action::KeepIdentity { cluster_id } => self.keep_identity(cluster_id).await,
             Action::Prepare {
@@ -158,6 +162,7 @@ impl Platform for KubernetesPlatform {
     }
 
     async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
+        self.before_step = (self.writer.writes(), self.stale_steps);
         match step {
             ResourceStep::RepairIdentity => self.repair_identity().await,
             ResourceStep::RepairCredentials => self.repair_credentials().await,
@@ -173,6 +178,11 @@ impl Platform for KubernetesPlatform {
             ResourceStep::ApplyVolume { id, bytes } => self.update_volume(id, bytes).await,
             ResourceStep::ApplyBudget { min_available } => self.apply_budget(min_available).await,
         }
+    }
+
+    fn has_changed(&self) -> bool {
+        let (writes, stale_steps) = self.before_step;
+        self.writer.writes() > writes && self.stale_steps == stale_steps
     }
 
     fn rejected_write(&self) -> Option<&str> {
