@@ -58,7 +58,7 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         unstartable: BTreeSet::new(),
         volume_deleted: BTreeSet::new(),
         other_image: BTreeSet::new(),
-        started_with: std::collections::BTreeMap::new(),
+        started_with: BTreeMap::new(),
         resources: None,
     }
 }
