@@ -325,8 +325,8 @@ pub struct TransferLeader {
     pub replica: u64,
 }
 
-/// A follower's request for a [follower lease](crate::consensus::group::follower_leases), under which it
-/// serves strong reads locally.
+/// A follower's request for a [follower lease](crate::consensus::group::follower_leases), under
+/// which it serves strong reads locally.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FollowerLeaseRequest {
     #[prost(uint64, tag = "1")]

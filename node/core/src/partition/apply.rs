@@ -72,8 +72,8 @@ impl Partition {
             && self.propose_consumer_update(group, ConsumerUpdate::default(), now)
     }
 
-    /// Like [`Self::propose_dedup_eviction`], but as soon as any request ID has expired. A node that
-    /// is short of memory throttles the writes that would otherwise evict them.
+    /// Like [`Self::propose_dedup_eviction`], but as soon as any request ID has expired. A node
+    /// that is short of memory throttles the writes that would otherwise evict them.
     pub fn propose_early_dedup_eviction(&mut self, group: &mut RaftGroup, now: Now) -> bool {
         let time = self.next_timestamp(now);
         self.serving

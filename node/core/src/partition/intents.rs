@@ -358,9 +358,9 @@ impl Partition {
         let commit = match verdict {
             AttemptStatus::Committed => true,
             AttemptStatus::Aborted => false,
-            // Abort the expired attempt here, because `abort_expired_intents` skips rows with a query in
-            // flight, and a contended row always has one. Reads do not wait for the abort, because
-            // the record's partition may serve reads but reject writes.
+            // Abort the expired attempt here, because `abort_expired_intents` skips rows with a
+            // query in flight, and a contended row always has one. Reads do not wait for the abort,
+            // because the record's partition may serve reads but reject writes.
             AttemptStatus::Pending if is_expired && !abort_requested => {
                 self.serve_waiting_reads(row, verdict, fx);
                 self.query_status(row, true, fx);
