@@ -162,8 +162,8 @@ pub struct Write {
     #[prost(uint64, tag = "21")]
     pub expected_version: u64,
     /// Also checks an update against the size of its statement
-    /// (`kv_model::expression::Update::charge`). A leader on an older build checks only the item
-    /// size. That is harmless, so this field needs no version `Feature`.
+    /// (`kv_model::expression::Update::statement_size`). A leader on an older build checks only the
+    /// item size. That is harmless, so this field needs no version `Feature`.
     #[prost(bool, tag = "22")]
     pub check_statement_size: bool,
     /// Skips the item size limit. A transaction record needs this, because it lists all items of

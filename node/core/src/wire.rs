@@ -182,10 +182,10 @@ pub struct ForwardResponse {
     /// far ahead. Nothing was proposed in that case. Otherwise 0.
     #[prost(uint64, tag = "9")]
     pub time: u64,
-    /// With [`Refusal::Throttled`], the overloaded part of the table, if that is the cause.
+    /// With [`Rejection::Throttled`], the overloaded part of the table, if that is the cause.
     #[prost(enumeration = "api::ThrottleReason", optional, tag = "30")]
     pub throttle_reason: Option<i32>,
-    /// With [`Refusal::StaleRoute`], the current partition records as far as the replica knows
+    /// With [`Rejection::StaleRoute`], the current partition records as far as the replica knows
     /// them.
     #[prost(message, repeated, tag = "50")]
     pub records: Vec<crate::meta::records::GroupRecord>,
@@ -194,15 +194,15 @@ pub struct ForwardResponse {
 }
 
 impl ForwardResponse {
-    /// Returns the client error for [`Refusal::Throttled`] or [`Refusal::CollectionFull`].
+    /// Returns the client error for [`Rejection::Throttled`] or [`Rejection::CollectionFull`].
     pub fn into_throttle_error(self) -> api::Error {
         if self.rejection == Some(Rejection::CollectionFull as i32) {
             return api::Error::CollectionFull;
         }
-        let pressed = self
+        let reason = self
             .throttle_reason
             .and_then(|part| api::ThrottleReason::try_from(part).ok());
-        pressed.map_or(api::Error::Throttled(self.message), api::Error::ThrottledBy)
+        reason.map_or(api::Error::Throttled(self.message), api::Error::ThrottledBy)
     }
 }
 
@@ -325,8 +325,8 @@ pub struct TransferLeader {
     pub replica: u64,
 }
 
-/// A follower's request for a [follower lease](crate::consensus::group::follower_leases), under which it
-/// serves strong reads locally.
+/// A follower's request for a [follower lease](crate::consensus::group::follower_leases), under
+/// which it serves strong reads locally.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct FollowerLeaseRequest {
     #[prost(uint64, tag = "1")]
@@ -346,7 +346,7 @@ pub struct FollowerLeaseRequest {
     pub served: Option<crate::heat::ReadStats>,
 }
 
-/// The follower lease that a leader grants for a [`Borrow`]. Rejections are not sent.
+/// A leader's response to a [`FollowerLeaseRequest`]. Rejections are not sent.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct FollowerLeaseGrant {
     #[prost(uint64, tag = "1")]
@@ -665,17 +665,17 @@ mod tests {
 
     #[test]
     fn throttled_response_keeps_its_reason() {
-        let reply = |pressed: Option<i32>| ForwardResponse {
+        let reply = |reason: Option<i32>| ForwardResponse {
             message: "busy".into(),
-            throttle_reason: pressed,
+            throttle_reason: reason,
             ..Default::default()
         };
         let index = reply(Some(api::ThrottleReason::Index as i32)).into_throttle_error();
         assert_eq!(index, api::Error::ThrottledBy(api::ThrottleReason::Index));
         // A reason that only a newer version knows is treated like no reason.
-        for pressed in [None, Some(77)] {
+        for reason in [None, Some(77)] {
             let busy = api::Error::Throttled("busy".into());
-            assert_eq!(reply(pressed).into_throttle_error(), busy);
+            assert_eq!(reply(reason).into_throttle_error(), busy);
         }
     }
 }

@@ -184,7 +184,7 @@ fn v1_replica_state_fields_keep_their_meaning() {
     let positions = state
         .consumers
         .iter()
-        .map(|feed| (feed.id, &feed.checkpoint[..]));
+        .map(|consumer| (consumer.id, &consumer.checkpoint[..]));
     assert_eq!(
         Vec::from_iter(positions),
         [(25, &b"b26"[..]), (43, &b"b44"[..])]

@@ -1,4 +1,4 @@
-//! Memory that is reserved before it is allocated, and refused when there is none left.
+//! Memory that is reserved before it is allocated. A request is rejected when none is left.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -167,14 +167,14 @@ impl Charge {
         Charge { lease, bytes: 0 }
     }
 
-    /// Adds memory for work that can be refused.
+    /// Adds memory for work that can be rejected.
     pub fn try_grow(&mut self, bytes: usize) -> Result<(), Full> {
         self.lease.grow(bytes, false)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// Adds memory for work that cannot be refused any more, even at the cost of active holders.
+    /// Adds memory for work that can no longer be rejected, even at the cost of active holders.
     pub fn force_grow(&mut self, bytes: usize) -> Result<(), Full> {
         self.lease.grow(bytes, true)?;
         self.bytes += bytes;

@@ -37,7 +37,7 @@ struct Shape {
 
 #[derive(Clone, Copy, Debug)]
 enum Field {
-    /// An index into [`Schema::shapes`].
+    /// An index into `Schema::shapes`.
     Message(usize),
     Other,
 }

@@ -413,10 +413,10 @@ impl ReactorTask {
                 log,
                 cut_above,
             } => self.measure(group, range, log, cut_above),
-            Output::SplitInit(birth) => {
+            Output::SplitInit(init) => {
                 let reactors = self.mailboxes.senders.len() as u32;
-                let reactor = kv_core::wire::reactor_of(birth.state.group(), reactors);
-                self.mailboxes.notify(reactor, Input::SplitInit(birth));
+                let reactor = kv_core::wire::reactor_of(init.state.group(), reactors);
+                self.mailboxes.notify(reactor, Input::SplitInit(init));
             }
             Output::Fatal(fatal) => (self.fatal)(match fatal {
                 Fatal::Inconsistent(why) => FatalError::Corrupt(why),

@@ -162,7 +162,7 @@ pub fn bytes_of(result: &ReadResult) -> usize {
     match result {
         ReadResult::Record(record) => length(record),
         ReadResult::Records(records) => size_of_val(&records[..]),
-        ReadResult::Response(answer) => answer.encoded_len(),
+        ReadResult::Response(response) => response.encoded_len(),
         ReadResult::Failed(_) | ReadResult::Invalid(_) => 0,
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 /// The minimum time between two lines of one [`DropLog`].
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// Logs the frames that are dropped for one reason, at most one line per [`INTERVAL`].
+/// Logs the frames that are dropped for one reason, at most one line per `INTERVAL`.
 #[derive(Debug, Default)]
 pub struct DropLog {
     /// When the last line was written, and how many frames were dropped since.

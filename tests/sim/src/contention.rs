@@ -281,8 +281,8 @@ impl World {
         slots
             .flat_map(|slot| slot.reactor.inspect())
             .find_map(|(_, state)| {
-                let feed = state.consumers.iter().find(|feed| feed.id == index)?;
-                (feed.backfill_watermark > state.start).then(|| feed.is_backfilled(&state.end))
+                let consumer = state.consumers.iter().find(|consumer| consumer.id == index)?;
+                (consumer.backfill_watermark > state.start).then(|| consumer.is_backfilled(&state.end))
             })
     }
 

@@ -437,7 +437,7 @@ impl World {
         };
         let summary: String = format!("{result:?}").chars().take(200).collect();
         self.trace.note(self.at_us, &[13, token], || {
-            format!("{token} is answered {summary}")
+            format!("{token} gets the response {summary}")
         });
         let mut is_known = open.token.is_none();
         let end = match result {

@@ -94,7 +94,7 @@ impl World {
         self.counts.restart_locks_requested += 1;
         self.trace
             .note(self.at_us, &[80, contact, node, token], || {
-                format!("somebody asks node {contact} for leave to restart node {node}")
+                format!("an administrator asks node {contact} for the lock to restart node {node}")
             });
         let change = Change::AcquireRestartLock(AcquireRestartLock {
             restart_lock: records::RestartLock {

@@ -48,7 +48,7 @@ impl World {
         }
         let at = self.split_row(group);
         self.trace.note(self.at_us, &[70, contact, id.0], || {
-            format!("somebody asks node {contact} to split {id} at {at:?}")
+            format!("an administrator asks node {contact} to split {id} at {at:?}")
         });
         self.counts.splits_requested += 1;
         let change = Change::BeginSplit(BeginSplit {

@@ -296,8 +296,8 @@ impl Controller {
         Ok(self.charge(kind, bytes))
     }
 
-    /// Charges `bytes` bytes if their class has memory left. A failure does not count as throttling,
-    /// because the caller can drop the object and get it again later.
+    /// Charges `bytes` bytes if their class has memory left. A failure does not count as
+    /// throttling, because the caller can drop the object and get it again later.
     pub fn try_charge(&self, kind: MemoryKind, bytes: usize) -> Option<Charge> {
         (!self.is_full(kind, kind.class_of(bytes))).then(|| self.charge(kind, bytes))
     }

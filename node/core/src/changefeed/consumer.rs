@@ -17,7 +17,7 @@
 //! 3. List them in [`consumer_of`] and [`JobKind`].
 //!
 //! The reactor needs no change. A job that delivers outside the cluster overrides [`Job::send`] to
-//! emit an output of its own, which the runtime answers with
+//! emit an output of its own, to which the runtime responds with
 //! [`Input::Delivered`](crate::context::io::Input::Delivered).
 
 use bytes::Bytes;

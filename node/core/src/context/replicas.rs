@@ -198,7 +198,7 @@ impl Context {
         self.replicas.values().map(|r| r.group.log().bytes()).sum()
     }
 
-    /// Like [`Self::with_partition`], for the metadata replica.
+    /// Calls `act` with the metadata replica, if there is one, and sends the messages that it adds.
     pub fn with_metadata(&mut self, act: impl FnOnce(&mut Metadata, &mut RaftGroup, &mut Sends)) {
         let mut sends = Vec::new();
         let Some(Replica {

@@ -333,17 +333,17 @@ impl Gateway {
         let Some(pending) = self.pending.get_mut(&id) else {
             return;
         };
-        if let Some(mut answer) = reply.response {
-            if matches!(answer, Response::Write(_)) {
+        if let Some(mut response) = reply.response {
+            if matches!(response, Response::Write(_)) {
                 self.routes
                     .set_leader(view, GroupId(reply.group), Some(from));
             }
-            if let Response::Page(paged) = &mut answer
+            if let Response::Page(paged) = &mut response
                 && paged.last.is_none()
             {
                 paged.split_boundary = pending.page_limits.remove(&reply.attempt);
             }
-            return self.complete(id, Ok(answer), actions);
+            return self.complete(id, Ok(response), actions);
         }
         let rejection = reply.rejection.and_then(|r| Rejection::try_from(r).ok());
         // A later attempt is in flight and may still succeed. Only a rejection that the partition

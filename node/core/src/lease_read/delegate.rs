@@ -1,7 +1,7 @@
 //! The read delegate: state that a replica publishes so that other threads can serve reads without
 //! going through its reactor.
 //!
-//! A reader obtains a [`Pass`] before it reads the storage engine, and validates it afterwards. The
+//! A reader obtains a [`ReadGuard`] before it reads the storage engine, and validates it afterwards. The
 //! result is valid only if the lease still holds then, and the replica's role and range have not
 //! changed. The simulator reads through the same code.
 

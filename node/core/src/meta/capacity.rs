@@ -253,14 +253,14 @@ mod tests {
             ..Default::default()
         };
         state.groups.insert(99, elsewhere);
-        let aim = GroupTarget {
+        let target = GroupTarget {
             group: 99,
             nodes: vec![1],
             member_version: 0,
         };
         apply(
             &mut state,
-            Change::SetTargets(SetTargets { targets: vec![aim] }),
+            Change::SetTargets(SetTargets { targets: vec![target] }),
         );
         assert_eq!(state.groups[&99].target.len(), 1);
     }

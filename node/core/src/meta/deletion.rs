@@ -7,8 +7,8 @@
 //!                                                      or too many deleted      and partitions)
 //! ```
 //! A `Deleted` table has no name, no indexes and no enabled stream. Its partitions drop their items
-//! ([`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty)) but keep their change
-//! logs.
+//! ([`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty)) but keep their
+//! change logs.
 
 use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};

@@ -56,9 +56,9 @@ pub struct MetaState {
 
 pub(super) type Result<T> = std::result::Result<T, Outcome>;
 
-pub(super) fn reject<T>(refusal: MetaRejection, message: impl Into<String>) -> Result<T> {
+pub(super) fn reject<T>(rejection: MetaRejection, message: impl Into<String>) -> Result<T> {
     Err(Outcome {
-        rejection: refusal as i32,
+        rejection: rejection as i32,
         message: message.into(),
         ..Default::default()
     })
@@ -376,7 +376,7 @@ impl MetaState {
                 value,
                 ..Default::default()
             },
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
         if edit.changed.is_empty() {
             outcome.revision = self.revision();

@@ -255,16 +255,16 @@ impl Edit<'_> {
         Ok(0)
     }
 
-    pub(super) fn set_targets(&mut self, aims: &SetTargets) -> Result<u64> {
+    pub(super) fn set_targets(&mut self, change: &SetTargets) -> Result<u64> {
         let mut set = 0;
-        for aim in &aims.targets {
-            let Some(group) = self.state.groups.get(&aim.group) else {
+        for requested in &change.targets {
+            let Some(group) = self.state.groups.get(&requested.group) else {
                 continue;
             };
-            let distinct: BTreeSet<u64> = aim.nodes.iter().copied().collect();
-            if group.member_version != aim.member_version
+            let distinct: BTreeSet<u64> = requested.nodes.iter().copied().collect();
+            if group.member_version != requested.member_version
                 || group.valid_split().is_some()
-                || distinct.len() != aim.nodes.len()
+                || distinct.len() != requested.nodes.len()
                 || distinct.is_empty()
             {
                 continue;
@@ -275,7 +275,7 @@ impl Edit<'_> {
             // cancelled, and its node then ignores that id.
             let voters = group.members.iter().filter(|m| m.role() == Role::Voter);
             let known: Vec<Member> = voters.chain(&group.target).copied().collect();
-            let target: Vec<Member> = aim
+            let target: Vec<Member> = requested
                 .nodes
                 .iter()
                 .map(|&node| {
@@ -744,7 +744,7 @@ mod tests {
                 role: Role::Learner as i32,
             },
         ];
-        let aims = SetTargets {
+        let change = SetTargets {
             targets: vec![GroupTarget {
                 group: 1,
                 member_version: group.member_version,
@@ -752,7 +752,7 @@ mod tests {
             }],
         };
         state.groups.insert(1, group);
-        apply(&mut state, Change::SetTargets(aims));
+        apply(&mut state, Change::SetTargets(change));
         let wanted: Vec<u64> = state.groups[&1].target.iter().map(|m| m.replica).collect();
         assert_eq!(wanted, [1, cancelled + 1]);
     }

@@ -40,13 +40,13 @@ impl View {
     /// Returns the view of a new state. Partitions that exist in this view keep their read
     /// delegates.
     pub fn next(&self, state: MetaState, meta_leader: Option<NodeId>) -> View {
-        let making = state.tables.values().filter(|table| {
+        let pending_tables = state.tables.values().filter(|table| {
             matches!(table.state(), TableState::Creating | TableState::Updating)
                 || table.indexes.iter().any(Index::is_in_backfill_phase)
         });
-        let making = making.map(|table| table.id).collect();
+        let pending_tables = pending_tables.map(|table| table.id).collect();
         let mut next = View {
-            pending_tables: making,
+            pending_tables,
             state: Arc::new(state),
             meta_leader,
             ..self.clone()

@@ -56,9 +56,9 @@ impl MetadataClient {
 
     pub fn tick_watch(&mut self, cx: &mut Context) {
         let now_us = cx.now.mono_us;
-        if let Some((source, heard_us)) = self.watch.source
+        if let Some((source, last_message_us)) = self.watch.source
             && self.watch.download.is_active()
-            && now_us < heard_us + SOURCE_SILENT_US
+            && now_us < last_message_us + SOURCE_SILENT_US
         {
             if now_us >= self.watch.asked_at_us + PAGE_RETRY_US {
                 self.request_events(cx, source);

@@ -56,14 +56,14 @@ impl Default for IndexPhases {
 
 impl Metadata {
     /// Records which new indexes and streams are ready in the partitions that a node leads.
-    pub fn on_consumers_ready(&mut self, feeds: &[ConsumerReport]) {
-        for report in feeds {
+    pub fn on_consumers_ready(&mut self, reports: &[ConsumerReport]) {
+        for report in reports {
             // A report from after a split covers only part of the recorded range, and the other
             // part is not known here yet.
             let known = self.state.groups.get(&report.group);
             if known.is_some_and(|group| report.range_version <= group.range_version) {
                 self.housekept_at = None;
-                let ready = report.ready.iter().map(|feed| (report.group, *feed));
+                let ready = report.ready.iter().map(|id| (report.group, *id));
                 self.ready_consumers.extend(ready);
             }
         }

@@ -508,11 +508,11 @@ fn is_caught_up(page: &MetaEvents) -> bool {
     !page.partial && page.revision >= page.latest
 }
 
-fn rejection_with_message(id: RequestId, refusal: MetaRejection, message: String) -> PeerMessage {
+fn rejection_with_message(id: RequestId, reason: MetaRejection, message: String) -> PeerMessage {
     PeerMessage::MetaResponse(MetaResponse {
         id,
         outcome: Outcome {
-            rejection: refusal as i32,
+            rejection: reason as i32,
             message,
             ..Default::default()
         },
@@ -520,11 +520,11 @@ fn rejection_with_message(id: RequestId, refusal: MetaRejection, message: String
     })
 }
 
-fn rejection(id: RequestId, refusal: MetaRejection, leader: u64) -> PeerMessage {
+fn rejection(id: RequestId, reason: MetaRejection, leader: u64) -> PeerMessage {
     PeerMessage::MetaResponse(MetaResponse {
         id,
         outcome: Outcome {
-            rejection: refusal as i32,
+            rejection: reason as i32,
             ..Default::default()
         },
         leader,

@@ -110,21 +110,21 @@ impl Metadata {
         let Ok(ring) = self.state.ring() else {
             return;
         };
-        let aims: Vec<GroupTarget> = plan::next_targets(&self.state, &ring, &self.reports, now)
+        let planned: Vec<GroupTarget> = plan::next_targets(&self.state, &ring, &self.reports, now)
             .into_iter()
-            .filter(|aim| !self.balance.holds(&self.state, aim.group))
-            .map(|aim| GroupTarget {
-                group: aim.group,
-                nodes: aim.nodes,
-                member_version: aim.member_version,
+            .filter(|target| !self.balance.holds(&self.state, target.group))
+            .map(|target| GroupTarget {
+                group: target.group,
+                nodes: target.nodes,
+                member_version: target.member_version,
             })
             .collect();
         let targets = || self.state.groups.values().any(|g| !g.target.is_empty());
-        if aims.is_empty() && !targets() {
+        if planned.is_empty() && !targets() {
             self.progress.reset();
         }
-        if !aims.is_empty() {
-            self.propose_own(group, Change::SetTargets(SetTargets { targets: aims }));
+        if !planned.is_empty() {
+            self.propose_own(group, Change::SetTargets(SetTargets { targets: planned }));
         }
     }
 
@@ -258,15 +258,15 @@ impl Metadata {
         };
         let mut changes = Vec::new();
         for node in self.state.nodes.values() {
-            let heard = self.reports.node(node.id).is_some_and(|h| {
+            let is_reporting = self.reports.node(node.id).is_some_and(|h| {
                 now.mono_us < h.at_us + DOWN_US && h.incarnation == node.incarnation
             });
             let event = match node.state() {
-                NodeState::Up | NodeState::Draining if !heard && node.down_since_ms == 0 => {
+                NodeState::Up | NodeState::Draining if !is_reporting && node.down_since_ms == 0 => {
                     NodeEvent::Unreachable
                 }
                 NodeState::Down | NodeState::Draining
-                    if heard && node.down_since_ms > 0 && !node.failed =>
+                    if is_reporting && node.down_since_ms > 0 && !node.failed =>
                 {
                     NodeEvent::Reachable
                 }
@@ -438,8 +438,8 @@ mod tests {
         let is_lost_after = |state: &MetaState, gap_us: u64, end_us: u64| {
             let mut metadata = Metadata::new(ReplicaState::default(), state.clone());
             let noon = start + day_us / 2;
-            let heard = |from, to| (from..=to).step_by(10_000_000);
-            for mono_us in heard(start, noon).chain(heard(noon + gap_us, end_us)) {
+            let report_times = |from, to| (from..=to).step_by(10_000_000);
+            for mono_us in report_times(start, noon).chain(report_times(noon + gap_us, end_us)) {
                 metadata.note_leader_present(at(mono_us));
             }
             metadata.served_from = end_us - DOWN_US;

@@ -72,8 +72,8 @@ impl Partition {
             && self.propose_consumer_update(group, ConsumerUpdate::default(), now)
     }
 
-    /// Like [`Self::propose_dedup_eviction`], but as soon as any request ID has expired. A node that
-    /// is short of memory throttles the writes that would otherwise evict them.
+    /// Like [`Self::propose_dedup_eviction`], but as soon as any request ID has expired. A node
+    /// that is short of memory throttles the writes that would otherwise evict them.
     pub fn propose_early_dedup_eviction(&mut self, group: &mut RaftGroup, now: Now) -> bool {
         let time = self.next_timestamp(now);
         self.serving
@@ -191,7 +191,7 @@ impl Partition {
         &mut self,
         group: GroupId,
         id: RequestId,
-        stamp: u64,
+        timestamp: u64,
         write: RowWrite,
         entry: &Entry,
         fx: &mut Effects,
@@ -203,7 +203,7 @@ impl Partition {
             let change = ChangeRecord {
                 format: 1,
                 id: Some(id),
-                timestamp: stamp,
+                timestamp,
                 origin: 0,
                 cause: write.cause,
                 row: write.row.clone(),
@@ -220,7 +220,7 @@ impl Partition {
             Some(record) => fx.batch.put(Keyspace::Data, write.row, record),
             None => {
                 if self.serving {
-                    self.deletes.record_delete(&write.row, stamp);
+                    self.deletes.record_delete(&write.row, timestamp);
                 }
                 fx.batch.delete(Keyspace::Data, write.row);
             }

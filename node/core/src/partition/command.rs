@@ -98,7 +98,7 @@ pub struct RowWrite {
     /// The local index entries that the write adds or removes.
     #[prost(message, repeated, tag = "30")]
     pub entries: Vec<RowChange>,
-    /// The cause of the write. See [`Change::cause`].
+    /// The cause of the write. See [`ChangeRecord::cause`].
     #[prost(uint32, tag = "31")]
     pub cause: u32,
     /// The resulting changes to the item and index entry counts.
@@ -205,7 +205,7 @@ pub struct ReplicaState {
     #[prost(uint64, tag = "16")]
     pub timestamp: u64,
     /// Named consumers of the change log, which have no checkpoint and prevent trimming. The log is
-    /// not written if both this list and `feeds` are empty.
+    /// not written if both this list and `consumers` are empty.
     #[prost(string, repeated, tag = "17")]
     pub named_consumers: Vec<String>,
     /// The consumers of the change log that have checkpoints.

@@ -51,19 +51,19 @@ const CLOSED_UNREAD_MAX: usize = 256;
 /// Returns whether a parent partition has sent its indexes all changes up to the end of range
 /// version `version`, and whether its ancestors have too.
 pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
-    parent.consumers.iter().all(|feed| match feed.kind() {
+    parent.consumers.iter().all(|consumer| match consumer.kind() {
         // The index started after the split, so it has no earlier changes to send.
-        ConsumerKind::Index if feed.start_version > version => true,
+        ConsumerKind::Index if consumer.start_version > version => true,
         ConsumerKind::Index => {
-            let mut closed = feed.closed.iter();
+            let mut closed = consumer.closed.iter();
             let end = closed.find(|closed| closed.range_version == version);
             // A closed version is dropped only after many splits. The oldest retained one ends
             // later, so it is a safe substitute.
             let later = |closed: &&ClosedVersion| closed.range_version > version;
-            let end = end.or(feed.closed.first().filter(later));
-            end.is_some_and(|end| feed.logged_bytes >= end.logged_bytes)
+            let end = end.or(consumer.closed.first().filter(later));
+            end.is_some_and(|end| consumer.logged_bytes >= end.logged_bytes)
         }
-        ConsumerKind::TombstoneGc => feed.parent_group == 0,
+        ConsumerKind::TombstoneGc => consumer.parent_group == 0,
         ConsumerKind::Stream => true,
     })
 }
@@ -116,7 +116,7 @@ impl Partition {
             .consumers
             .iter()
             .filter(|f| f.kind() == ConsumerKind::Index);
-        let slowest = indexes.map(|feed| feed.logged_bytes).min();
+        let slowest = indexes.map(|consumer| consumer.logged_bytes).min();
         slowest.map_or(0, |logged| self.state.logged_bytes.saturating_sub(logged))
     }
 
@@ -149,7 +149,7 @@ impl Partition {
         self.state
             .consumers
             .iter()
-            .map(|feed| &feed.checkpoint)
+            .map(|consumer| &consumer.checkpoint)
             .min()
     }
 
@@ -161,7 +161,7 @@ impl Partition {
         definition: &TableDefinition,
         next_id: u64,
     ) -> Option<ConsumerUpdate> {
-        let (record, feeds) = (&definition.record, &self.state.consumers);
+        let (record, consumers) = (&definition.record, &self.state.consumers);
         let empty = self.needs_emptying(definition);
         if empty && self.has_intents() {
             return None;
@@ -173,20 +173,20 @@ impl Partition {
         let mut wanted: Vec<(u64, ConsumerKind)> =
             record.change_log_consumers().map(of_reader).collect();
         // An ended stream remains readable.
-        let has_ended = |feed: &Consumer| {
+        let has_ended = |consumer: &Consumer| {
             let mut streams = record.streams.iter();
-            streams.any(|stream| stream.id == feed.id && stream.ended_ms > 0)
+            streams.any(|stream| stream.id == consumer.id && stream.ended_ms > 0)
         };
-        let others = feeds
+        let others = consumers
             .iter()
-            .filter(|feed| feed.id >= next_id || has_ended(feed));
-        wanted.extend(others.map(|feed| (feed.id, feed.kind())));
+            .filter(|consumer| consumer.id >= next_id || has_ended(consumer));
+        wanted.extend(others.map(|consumer| (consumer.id, consumer.kind())));
         if wanted.iter().any(|(_, kind)| *kind == ConsumerKind::Index) {
             wanted.push((TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc));
         }
-        let is_new = |(id, _): &&(u64, ConsumerKind)| !feeds.iter().any(|feed| feed.id == *id);
-        let is_gone = |feed: &&Consumer| !wanted.iter().any(|(id, _)| *id == feed.id);
-        let ends = |feed: &&Consumer| feed.end_position.is_empty() && has_ended(feed);
+        let is_new = |(id, _): &&(u64, ConsumerKind)| !consumers.iter().any(|consumer| consumer.id == *id);
+        let is_gone = |consumer: &&Consumer| !wanted.iter().any(|(id, _)| *id == consumer.id);
+        let ends = |consumer: &&Consumer| consumer.end_position.is_empty() && has_ended(consumer);
         let new = wanted.iter().filter(is_new).map(|(id, kind)| Consumer {
             id: *id,
             kind: *kind as i32,
@@ -194,8 +194,8 @@ impl Partition {
         });
         let change = ConsumerUpdate {
             set: new.collect(),
-            drop: feeds.iter().filter(is_gone).map(|feed| feed.id).collect(),
-            end: feeds.iter().filter(ends).map(|feed| feed.id).collect(),
+            drop: consumers.iter().filter(is_gone).map(|consumer| consumer.id).collect(),
+            end: consumers.iter().filter(ends).map(|consumer| consumer.id).collect(),
             empty,
             ..Default::default()
         };
@@ -212,11 +212,11 @@ impl Partition {
         if !self.serving || !group.may_propose() || self.is_splitting() {
             return false;
         }
-        let stamp = self.next_timestamp(now);
+        let timestamp = self.next_timestamp(now);
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            timestamp: stamp.0,
+            timestamp: timestamp.0,
             kind: Some(CommandKind::UpdateConsumers(change)),
             ..Default::default()
         };
@@ -244,8 +244,8 @@ impl Partition {
             self.empty(fx);
         }
         let here = log_position(self.state.range_version, entry.index, 0);
-        for mut feed in change.set {
-            let is_new = self.state.consumers.iter().all(|old| old.id != feed.id);
+        for mut consumer in change.set {
+            let is_new = self.state.consumers.iter().all(|old| old.id != consumer.id);
             // The leader proposes the consumer again at each tick.
             if is_new && !self.can_add_consumers() {
                 continue;
@@ -254,40 +254,40 @@ impl Partition {
                 .state
                 .consumers
                 .iter_mut()
-                .find(|old| old.id == feed.id)
+                .find(|old| old.id == consumer.id)
             {
                 Some(old) => {
-                    if feed.checkpoint > old.checkpoint {
-                        (old.checkpoint, old.logged_bytes) = (feed.checkpoint, feed.logged_bytes);
+                    if consumer.checkpoint > old.checkpoint {
+                        (old.checkpoint, old.logged_bytes) = (consumer.checkpoint, consumer.logged_bytes);
                     }
                     old.backfill_watermark =
-                        old.backfill_watermark.clone().max(feed.backfill_watermark);
+                        old.backfill_watermark.clone().max(consumer.backfill_watermark);
                 }
                 None => {
-                    (feed.checkpoint, feed.start_position) = (here.clone(), here.clone());
-                    feed.logged_bytes = self.state.logged_bytes;
-                    feed.backfill_watermark = self.state.start.clone();
-                    feed.start_version = self.state.range_version;
-                    self.state.consumers.push(feed);
+                    (consumer.checkpoint, consumer.start_position) = (here.clone(), here.clone());
+                    consumer.logged_bytes = self.state.logged_bytes;
+                    consumer.backfill_watermark = self.state.start.clone();
+                    consumer.start_version = self.state.range_version;
+                    self.state.consumers.push(consumer);
                 }
             }
         }
-        for feed in &mut self.state.consumers {
-            if change.end.contains(&feed.id) && feed.end_position.is_empty() {
-                feed.end_position = here.clone();
+        for consumer in &mut self.state.consumers {
+            if change.end.contains(&consumer.id) && consumer.end_position.is_empty() {
+                consumer.end_position = here.clone();
             }
         }
         if change.parents_drained {
-            let sweeps = self
+            let collectors = self
                 .state
                 .consumers
                 .iter_mut()
-                .filter(|feed| feed.id == TOMBSTONE_GC_ID);
-            sweeps.for_each(|feed| feed.parent_group = 0);
+                .filter(|consumer| consumer.id == TOMBSTONE_GC_ID);
+            collectors.for_each(|consumer| consumer.parent_group = 0);
         }
         self.state
             .consumers
-            .retain(|feed| !change.drop.contains(&feed.id));
+            .retain(|consumer| !change.drop.contains(&consumer.id));
         if change.trim || !change.drop.is_empty() {
             self.trim(fx);
         }
@@ -339,36 +339,36 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
         false => parent.consumers.clone(),
     };
     // An ended stream continues in neither partition.
-    child.consumers.retain(|feed| feed.end_position.is_empty());
-    for feed in &mut child.consumers {
-        feed.parent_started_at = feed
+    child.consumers.retain(|consumer| consumer.end_position.is_empty());
+    for consumer in &mut child.consumers {
+        consumer.parent_started_at = consumer
             .closed
             .last()
-            .map_or(feed.started_at, |last| last.timestamp);
-        feed.started_at = parent.timestamp;
-        feed.checkpoint = Bytes::new();
-        feed.start_position = Bytes::new();
-        feed.logged_bytes = 0;
-        feed.start_version = new_version;
-        (feed.parent_group, feed.parent_version) = (parent.group, old_version);
-        feed.closed.clear();
-        feed.backfill_watermark = feed.backfill_watermark.clone().max(child.start.clone());
+            .map_or(consumer.started_at, |last| last.timestamp);
+        consumer.started_at = parent.timestamp;
+        consumer.checkpoint = Bytes::new();
+        consumer.start_position = Bytes::new();
+        consumer.logged_bytes = 0;
+        consumer.start_version = new_version;
+        (consumer.parent_group, consumer.parent_version) = (parent.group, old_version);
+        consumer.closed.clear();
+        consumer.backfill_watermark = consumer.backfill_watermark.clone().max(child.start.clone());
     }
     let continuing = parent.consumers.iter_mut();
-    for feed in continuing.filter(|feed| feed.end_position.is_empty()) {
-        feed.closed.push(ClosedVersion {
+    for consumer in continuing.filter(|consumer| consumer.end_position.is_empty()) {
+        consumer.closed.push(ClosedVersion {
             range_version: old_version,
             end: match active(Mutant::StreamShardClosedEarly) {
-                true => feed.checkpoint.clone(),
+                true => consumer.checkpoint.clone(),
                 false => log_position(old_version, index, u32::MAX),
             },
             timestamp: parent.timestamp,
             next: new_version,
             logged_bytes: parent.logged_bytes,
         });
-        let excess = excess_closed(feed);
-        if let Some(last) = feed.closed.drain(..excess).next_back() {
-            feed.started_at = last.timestamp;
+        let excess = excess_closed(consumer);
+        if let Some(last) = consumer.closed.drain(..excess).next_back() {
+            consumer.started_at = last.timestamp;
         }
     }
 }
@@ -380,7 +380,7 @@ mod tests {
     use crate::partition::intents::Intent;
     use crate::store::Op;
 
-    fn feed(id: u64, kind: ConsumerKind) -> Consumer {
+    fn consumer(id: u64, kind: ConsumerKind) -> Consumer {
         Consumer {
             id,
             kind: kind as i32,
@@ -390,12 +390,12 @@ mod tests {
         }
     }
 
-    fn partition(feeds: Vec<Consumer>) -> Partition {
+    fn partition(consumers: Vec<Consumer>) -> Partition {
         Partition::new(ReplicaState {
             group: 4,
             table: 1,
             range_version: 1,
-            consumers: feeds,
+            consumers,
             ..Default::default()
         })
     }
@@ -440,7 +440,7 @@ mod tests {
 
     #[test]
     fn empties_deleted_table_after_intents_resolve() {
-        let mut partition = partition(vec![feed(9, ConsumerKind::Stream)]);
+        let mut partition = partition(vec![consumer(9, ConsumerKind::Stream)]);
         let mut deleted = definition(&[], &[(9, 5)]);
         std::sync::Arc::make_mut(&mut deleted.record).set_state(TableState::Deleted);
         let change = partition.consumer_update(&deleted, 10).unwrap();
@@ -482,8 +482,8 @@ mod tests {
 
     #[test]
     fn trims_to_lowest_checkpoint() {
-        let feeds = vec![feed(8, ConsumerKind::Index), feed(9, ConsumerKind::Stream)];
-        let mut partition = partition(feeds);
+        let consumers = vec![consumer(8, ConsumerKind::Index), consumer(9, ConsumerKind::Stream)];
+        let mut partition = partition(consumers);
         let trim = || ConsumerUpdate {
             trim: true,
             ..Default::default()
@@ -512,11 +512,11 @@ mod tests {
 
     #[test]
     fn keeps_consumer_unknown_to_stale_metadata() {
-        let feeds = vec![
-            feed(TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
-            feed(9, ConsumerKind::Index),
+        let consumers = vec![
+            consumer(TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc),
+            consumer(9, ConsumerKind::Index),
         ];
-        let partition = partition(feeds);
+        let partition = partition(consumers);
         let without = definition(&[], &[]);
         assert_eq!(partition.consumer_update(&without, 9), None);
         let change = partition.consumer_update(&without, 10);
@@ -529,7 +529,7 @@ mod tests {
 
     #[test]
     fn disabled_stream_ends_and_is_not_inherited() {
-        let mut partition = partition(vec![feed(9, ConsumerKind::Stream)]);
+        let mut partition = partition(vec![consumer(9, ConsumerKind::Stream)]);
         let disabled = definition(&[], &[(9, 1)]);
         let change = partition
             .consumer_update(&disabled, 10)
@@ -552,7 +552,7 @@ mod tests {
 
     #[test]
     fn child_inherits_consumers() {
-        let feed = Consumer {
+        let consumer = Consumer {
             id: 9,
             checkpoint: log_position(1, 7, 0),
             logged_bytes: 70,
@@ -567,7 +567,7 @@ mod tests {
             timestamp: 900,
             start: Bytes::from_static(b"a"),
             end: Bytes::from_static(b"p"),
-            consumers: vec![feed],
+            consumers: vec![consumer],
             logged_bytes: 100,
             ..Default::default()
         };
@@ -617,7 +617,7 @@ mod tests {
         let mut parent = ReplicaState {
             group: 4,
             range_version: 1,
-            consumers: vec![feed(8, ConsumerKind::Index), feed(9, ConsumerKind::Stream)],
+            consumers: vec![consumer(8, ConsumerKind::Index), consumer(9, ConsumerKind::Stream)],
             ..Default::default()
         };
         let mut split_all = |versions: std::ops::Range<u64>, trimmed: u64| {
@@ -630,7 +630,7 @@ mod tests {
             let oldest = parent
                 .consumers
                 .iter()
-                .map(|feed| feed.closed[0].range_version);
+                .map(|consumer| consumer.closed[0].range_version);
             oldest.collect::<Vec<_>>()
         };
         assert_eq!(split_all(1..101, 1), [37, 1]);

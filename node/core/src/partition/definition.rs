@@ -94,7 +94,7 @@ impl TableDefinition {
         row: &[u8],
         old: Option<&Bytes>,
         new: Option<&Bytes>,
-        stamp: HlcTimestamp,
+        timestamp: HlcTimestamp,
         counts: &mut Vec<Count>,
     ) -> Result<Vec<RowChange>, EncodingError> {
         let mut changes = Vec::new();
@@ -117,7 +117,7 @@ impl TableDefinition {
                 && before.as_ref() != Some(&after)
             {
                 changes.push(RowChange {
-                    record: Some(encode_record(stamp, &after.item)),
+                    record: Some(encode_record(timestamp, &after.item)),
                     row: after.row.into(),
                 });
             }

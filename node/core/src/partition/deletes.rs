@@ -20,16 +20,16 @@ fn hash(row: &[u8]) -> usize {
 }
 
 impl DeleteVersions {
-    pub fn begin(&mut self, stamp: u64) {
+    pub fn begin(&mut self, timestamp: u64) {
         *self = DeleteVersions {
-            since: stamp,
+            since: timestamp,
             last: Vec::new(),
         };
     }
 
-    pub fn record_delete(&mut self, row: &Bytes, stamp: u64) {
+    pub fn record_delete(&mut self, row: &Bytes, timestamp: u64) {
         self.last.resize(HASHES, 0);
-        self.last[hash(row)] = stamp;
+        self.last[hash(row)] = timestamp;
     }
 
     pub fn version_of(&self, row: &Bytes) -> u64 {

@@ -270,7 +270,7 @@ impl Partition {
         let Some(number) = self.entries.reads.remove(&read) else {
             return;
         };
-        let stamp = self.next_timestamp(now);
+        let timestamp = self.next_timestamp(now);
         let Some(pending) = self.entries.requests.get(&number) else {
             return;
         };
@@ -287,7 +287,7 @@ impl Partition {
             let reply = self.response(forward, Response::Write(WriteResponse::default()));
             return self.finish_entries(number, reply, fx);
         }
-        if let Some(reply) = check_deadline(forward, stamp) {
+        if let Some(reply) = check_deadline(forward, timestamp) {
             return self.finish_entries(number, reply, fx);
         }
         // As with writes, wait for the split or leader transfer, which finishes shortly.
@@ -300,7 +300,7 @@ impl Partition {
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            timestamp: stamp.0,
+            timestamp: timestamp.0,
             deadline: forward.deadline,
             kind: Some(CommandKind::WriteEntries(changes)),
             ..Default::default()
@@ -536,11 +536,11 @@ mod tests {
 
     /// Returns the error of the first response.
     fn first_error(fx: &Effects) -> Option<Rejection> {
-        let mut answers = fx.list.iter().filter_map(|effect| match effect {
+        let mut replies = fx.list.iter().filter_map(|effect| match effect {
             Effect::Reply(_, reply) => Some(reply.rejection()),
             _ => None,
         });
-        answers.next()
+        replies.next()
     }
 
     #[test]
@@ -549,14 +549,14 @@ mod tests {
             reject_writes: true,
             ..Default::default()
         };
-        for (class, refusal) in [
+        for (class, rejection) in [
             (RequestClass::Backfill, Some(Rejection::Throttled)),
             (RequestClass::Index, None),
         ] {
             let mut fx = Effects::default();
             let forward = request(&["a"], class);
             partition().on_entries(forward, TO, admission_state, Now::default(), &mut fx);
-            assert_eq!(first_error(&fx), refusal, "{class:?}");
+            assert_eq!(first_error(&fx), rejection, "{class:?}");
         }
     }
 
@@ -573,7 +573,7 @@ mod tests {
 
     #[test]
     fn throttles_record_updates_on_full_disk() {
-        for (reject_entries, refusal) in [(false, None), (true, Some(Rejection::Throttled))] {
+        for (reject_entries, rejection) in [(false, None), (true, Some(Rejection::Throttled))] {
             let admission_state = AdmissionState {
                 reject_writes: true,
                 reject_entries,
@@ -587,7 +587,7 @@ mod tests {
                 Now::default(),
                 &mut fx,
             );
-            assert_eq!(first_error(&fx), refusal);
+            assert_eq!(first_error(&fx), rejection);
         }
     }
 

@@ -53,7 +53,7 @@ impl Parsed {
 pub struct Mutation {
     /// The encoded new item, or `None` if the row ends up without an item.
     pub new: Option<Bytes>,
-    /// The encoded attributes that [`Returns`] selects.
+    /// The encoded attributes that [`ReturnValues`] selects.
     pub attributes: Option<Bytes>,
     /// The old item's size in bytes, by DynamoDB's item size rules. 0 if there is no item.
     pub old_size: u64,

@@ -207,12 +207,12 @@ impl Resolutions {
 }
 
 /// Rewrites the records of an intent's write with the commit timestamp.
-fn with_timestamp(write: RowWrite, stamp: u64) -> RowWrite {
+fn with_timestamp(write: RowWrite, timestamp: u64) -> RowWrite {
     let restamp = |record: Bytes| match Record::parse(&record) {
         Ok(parsed) => {
             let mut out = Vec::with_capacity(record.len());
             Record {
-                clock: stamp,
+                clock: timestamp,
                 ..parsed
             }
             .encode_into(&mut out);
@@ -341,7 +341,7 @@ impl Partition {
         group: &mut RaftGroup,
         row: &Bytes,
         number: u64,
-        verdict: AttemptStatus,
+        status: AttemptStatus,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -355,19 +355,19 @@ impl Partition {
             return self.retry_waiters(row, fx);
         };
         let (attempt, is_expired) = (intent.attempt.clone(), intent.is_expired(time));
-        let commit = match verdict {
+        let commit = match status {
             AttemptStatus::Committed => true,
             AttemptStatus::Aborted => false,
-            // Abort the expired attempt here, because `abort_expired_intents` skips rows with a query in
-            // flight, and a contended row always has one. Reads do not wait for the abort, because
-            // the record's partition may serve reads but reject writes.
+            // Abort the expired attempt here, because `abort_expired_intents` skips rows with a
+            // query in flight, and a contended row always has one. Reads do not wait for the abort,
+            // because the record's partition may serve reads but reject writes.
             AttemptStatus::Pending if is_expired && !abort_requested => {
-                self.serve_waiting_reads(row, verdict, fx);
+                self.serve_waiting_reads(row, status, fx);
                 self.query_status(row, true, fx);
                 return;
             }
             AttemptStatus::Pending | AttemptStatus::Unknown => {
-                return self.reject_waiters(group, row, &attempt, verdict, now, fx);
+                return self.reject_waiters(group, row, &attempt, status, now, fx);
             }
         };
         let finish = Finish {
@@ -393,7 +393,7 @@ impl Partition {
         group: &mut RaftGroup,
         row: &Bytes,
         attempt: &Attempt,
-        verdict: AttemptStatus,
+        status: AttemptStatus,
         now: Now,
         fx: &mut Effects,
     ) {
@@ -415,7 +415,7 @@ impl Partition {
             let reply = rejection(&writing.forward, why, "");
             self.reject_write(group, id, row.clone(), reply, now, fx);
         }
-        self.serve_waiting_reads(row, verdict, fx);
+        self.serve_waiting_reads(row, status, fx);
         let query = self.resolutions.queries.get(row);
         if query.is_some_and(|query| !query.late_reads.is_empty()) {
             self.query_status(row, false, fx);
@@ -425,14 +425,14 @@ impl Partition {
     }
 
     /// Responds to the reads that arrived before a query that found no decision.
-    fn serve_waiting_reads(&mut self, row: &Bytes, verdict: AttemptStatus, fx: &mut Effects) {
+    fn serve_waiting_reads(&mut self, row: &Bytes, status: AttemptStatus, fx: &mut Effects) {
         let Some(query) = self.resolutions.queries.get_mut(row) else {
             return;
         };
         for (forward, to, leased) in std::mem::take(&mut query.reads) {
             let transactional =
                 matches!(&forward.operation, Some(Operation::Get(get)) if get.transactional);
-            if verdict == AttemptStatus::Unknown {
+            if status == AttemptStatus::Unknown {
                 // The attempt may have committed. This error makes the gateway retry.
                 fx.reply(to, rejection(&forward, Rejection::Storage, ""));
             } else if transactional {
@@ -493,11 +493,11 @@ impl Partition {
     }
 
     fn propose_finish(&mut self, group: &mut RaftGroup, finish: Finish, now: Now) -> Option<u64> {
-        let stamp = self.next_timestamp(now);
+        let timestamp = self.next_timestamp(now);
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            timestamp: stamp.0,
+            timestamp: timestamp.0,
             kind: Some(CommandKind::Finish(finish)),
             ..Default::default()
         };

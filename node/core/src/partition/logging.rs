@@ -26,8 +26,8 @@ pub(super) enum Needed {
 impl Partition {
     /// Returns whether the change log is being written.
     pub(super) fn is_logged(&self) -> bool {
-        let mut feeds = self.state.consumers.iter();
-        !self.state.named_consumers.is_empty() || feeds.any(|feed| feed.end_position.is_empty())
+        let mut consumers = self.state.consumers.iter();
+        !self.state.named_consumers.is_empty() || consumers.any(|consumer| consumer.end_position.is_empty())
     }
 
     /// Returns what the consumers need of this write. Every consumer that exists when the write is
@@ -43,8 +43,8 @@ impl Partition {
         let Some(definition) = &self.definition else {
             return Needed::OldAndNew;
         };
-        let is_known = |feed: &Consumer| match feed.kind() {
-            ConsumerKind::Index => definition.index(feed.id).is_some(),
+        let is_known = |consumer: &Consumer| match consumer.kind() {
+            ConsumerKind::Index => definition.index(consumer.id).is_some(),
             ConsumerKind::TombstoneGc => true,
             ConsumerKind::Stream => false,
         };
@@ -130,15 +130,15 @@ mod tests {
     }
 
     /// Returns what a leader with these consumers logs for a write to an existing item.
-    fn logged(table: &Table, feeds: &[(u64, ConsumerKind)], action: Action) -> Needed {
-        let feed = |(id, kind): &(u64, ConsumerKind)| Consumer {
+    fn logged(table: &Table, consumers: &[(u64, ConsumerKind)], action: Action) -> Needed {
+        let consumer = |(id, kind): &(u64, ConsumerKind)| Consumer {
             id: *id,
             kind: *kind as i32,
             ..Default::default()
         };
         let mut partition = Partition::new(ReplicaState {
             table: 1,
-            consumers: feeds.iter().map(feed).collect(),
+            consumers: consumers.iter().map(consumer).collect(),
             ..Default::default()
         });
         partition.update_definition(Some(&table.clone().into()), 1);
@@ -174,8 +174,8 @@ mod tests {
         assert_eq!(logged(&keys, &[], put("indexed")), Needed::OldAndNew);
         // An earlier leader had newer metadata.
         for kind in [ConsumerKind::Index, ConsumerKind::Stream] {
-            let feeds = [OWN[0], (10, kind)];
-            assert_eq!(logged(&keys, &feeds, put("other")), Needed::OldAndNew);
+            let consumers = [OWN[0], (10, kind)];
+            assert_eq!(logged(&keys, &consumers, put("other")), Needed::OldAndNew);
         }
         let streamed = Table {
             streams: vec![Stream::default()],

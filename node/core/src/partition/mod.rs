@@ -185,9 +185,9 @@ pub struct Partition {
 }
 
 /// Encodes a row's record: a header with the HLC timestamp, followed by the item.
-pub(crate) fn encode_record(stamp: HlcTimestamp, item: &[u8]) -> Bytes {
+pub(crate) fn encode_record(timestamp: HlcTimestamp, item: &[u8]) -> Bytes {
     let record = record::Record {
-        clock: stamp.0,
+        clock: timestamp.0,
         origin: 0,
         tombstone: false,
         intent: false,
@@ -201,9 +201,9 @@ pub(crate) fn encode_record(stamp: HlcTimestamp, item: &[u8]) -> Bytes {
 }
 
 /// Encodes a tombstone, the record of a deleted row.
-pub(crate) fn encode_tombstone(stamp: HlcTimestamp) -> Bytes {
+pub(crate) fn encode_tombstone(timestamp: HlcTimestamp) -> Bytes {
     let record = record::Record {
-        clock: stamp.0,
+        clock: timestamp.0,
         origin: 0,
         tombstone: true,
         intent: false,
@@ -431,7 +431,7 @@ impl Partition {
         if self.entries.is_read(read) {
             let found = match result {
                 ReadResult::Records(records) => Ok(records),
-                ReadResult::Failed(words) | ReadResult::Invalid(words) => Err(words),
+                ReadResult::Failed(message) | ReadResult::Invalid(message) => Err(message),
                 ReadResult::Record(_) | ReadResult::Response(_) => {
                     Err("unexpected read result: expected raw records".into())
                 }

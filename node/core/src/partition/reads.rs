@@ -72,7 +72,7 @@ impl Partition {
                 };
                 self.response(forward, Response::Get(got))
             }
-            ReadResult::Response(answer) => self.response(forward, answer),
+            ReadResult::Response(response) => self.response(forward, response),
             ReadResult::Invalid(message) => rejection(forward, Rejection::Validation, message),
             ReadResult::Failed(message) => rejection(forward, Rejection::Storage, message),
             ReadResult::Record(_) | ReadResult::Records(_) => rejection(
@@ -96,12 +96,12 @@ impl Partition {
         }
     }
 
-    pub(super) fn response(&self, forward: &Forward, answer: Response) -> ForwardResponse {
+    pub(super) fn response(&self, forward: &Forward, response: Response) -> ForwardResponse {
         ForwardResponse {
             id: forward.id,
             group: forward.group,
             range_version: self.state.range_version,
-            response: Some(answer),
+            response: Some(response),
             ..Default::default()
         }
     }

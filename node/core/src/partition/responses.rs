@@ -43,13 +43,13 @@ pub(super) fn check_deadline(forward: &Forward, time: HlcTimestamp) -> Option<Fo
 /// Builds an error response to `forward`.
 pub(super) fn rejection(
     forward: &Forward,
-    refusal: Rejection,
+    rejection: Rejection,
     message: impl Into<String>,
 ) -> ForwardResponse {
     ForwardResponse {
         id: forward.id,
         group: forward.group,
-        rejection: Some(refusal as i32),
+        rejection: Some(rejection as i32),
         message: message.into(),
         ..Default::default()
     }

@@ -158,7 +158,7 @@ impl Partition {
         if self.is_splitting() {
             return self.defer_write(id, fx);
         }
-        let stamp = self.next_timestamp(now);
+        let timestamp = self.next_timestamp(now);
         let Some(writing) = self.writes.get(&id) else {
             return;
         };
@@ -168,7 +168,7 @@ impl Partition {
         };
         let decided = match result {
             ReadResult::Record(old) => {
-                self.evaluate_write(forward, write, old, group.term(), stamp)
+                self.evaluate_write(forward, write, old, group.term(), timestamp)
             }
             ReadResult::Failed(message) | ReadResult::Invalid(message) => {
                 Err(rejection(forward, Rejection::Storage, message))
@@ -196,14 +196,14 @@ impl Partition {
         now: Now,
         fx: &mut Effects,
     ) {
-        let stamp = self.next_timestamp(now);
+        let timestamp = self.next_timestamp(now);
         let Some(writing) = self.writes.get(&id) else {
             return;
         };
         if !depends_on_read(&reply) {
             self.finish(id, &row, reply, fx);
         } else if writing.forward.attempt > 0 {
-            let command = self.rejection_command(&writing.forward, &reply, group.term(), stamp);
+            let command = self.rejection_command(&writing.forward, &reply, group.term(), timestamp);
             self.propose(group, id, row, command, reply, now, fx);
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
@@ -221,7 +221,7 @@ impl Partition {
         write: &Write,
         old: Option<Bytes>,
         term: u64,
-        stamp: HlcTimestamp,
+        timestamp: HlcTimestamp,
     ) -> Result<(Command, ForwardResponse), ForwardResponse> {
         let parsed = match old.as_deref().map(record::Record::parse).transpose() {
             Ok(parsed) => parsed,
@@ -261,11 +261,11 @@ impl Partition {
                 write,
                 old_item.as_ref(),
                 mutation.new.as_ref(),
-                stamp,
+                timestamp,
                 &mut counts,
             )
             .map_err(|message| rejection(forward, Rejection::Validation, message))?;
-        if let Some(reply) = check_deadline(forward, stamp) {
+        if let Some(reply) = check_deadline(forward, timestamp) {
             return Err(reply);
         }
         let billed = |item: Option<&Bytes>, size| match &self.definition {
@@ -281,7 +281,7 @@ impl Partition {
             attributes: mutation.attributes,
             old_size: old_size.map_err(unreadable)?,
             new_size: new_size.map_err(unreadable)?,
-            version: stamp.0,
+            version: timestamp.0,
             indexes,
             collection_bytes: self.collections.bytes_of(&write.row),
         };
@@ -304,7 +304,7 @@ impl Partition {
         let lacks_old = old.is_some() && !is_read;
         let what = RowWrite {
             row: write.row.clone(),
-            record: mutation.new.map(|item| encode_record(stamp, &item)),
+            record: mutation.new.map(|item| encode_record(timestamp, &item)),
             old: old.filter(|_| needed == Needed::OldAndNew),
             outcome: Outcome {
                 written: Some(written.clone()),
@@ -333,7 +333,7 @@ impl Partition {
                         attempt: attempt.clone(),
                         write: (!checks).then_some(write),
                         id: Some(forward.id),
-                        expires_at: stamp.0 + (ATTEMPT_TIMEOUT_MS << 16),
+                        expires_at: timestamp.0 + (ATTEMPT_TIMEOUT_MS << 16),
                         lacks_old: lacks_old && !checks,
                     },
                 })
@@ -342,7 +342,7 @@ impl Partition {
         let command = Command {
             term,
             range_version: self.state.range_version,
-            timestamp: stamp.0,
+            timestamp: timestamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
             kind: Some(what),
@@ -357,7 +357,7 @@ impl Partition {
         write: &Write,
         old: Option<&Bytes>,
         new: Option<&Bytes>,
-        stamp: HlcTimestamp,
+        timestamp: HlcTimestamp,
         counts: &mut Vec<Count>,
     ) -> Result<(Vec<RowChange>, Vec<IndexCapacity>), String> {
         let Some(definition) = &self.definition else {
@@ -366,7 +366,7 @@ impl Partition {
         definition
             .check(new, write.action.as_ref())
             .map_err(|error| error.to_string())?;
-        let entries = definition.local_entries(&write.row, old, new, stamp, counts);
+        let entries = definition.local_entries(&write.row, old, new, timestamp, counts);
         let counted = match write.return_index_capacity {
             true => definition.index_capacity(&write.row, old, new),
             false => Ok(Vec::new()),
@@ -443,7 +443,7 @@ impl Partition {
         forward: &Forward,
         reply: &ForwardResponse,
         term: u64,
-        stamp: HlcTimestamp,
+        timestamp: HlcTimestamp,
     ) -> Command {
         let outcome = Outcome {
             written: None,
@@ -454,7 +454,7 @@ impl Partition {
         Command {
             term,
             range_version: self.state.range_version,
-            timestamp: stamp.0,
+            timestamp: timestamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
             kind: Some(CommandKind::Reject(outcome.encode_to_vec().into())),
@@ -516,14 +516,14 @@ mod tests {
         reader: Option<ConsumerKind>,
         admission_state: AdmissionState,
     ) -> bool {
-        let feed = |kind| Consumer {
+        let consumer = |kind| Consumer {
             id: 9,
             kind: kind as i32,
             ..Default::default()
         };
         let mut partition = Partition::new(ReplicaState {
             table: 1,
-            consumers: reader.map(feed).into_iter().collect(),
+            consumers: reader.map(consumer).into_iter().collect(),
             ..Default::default()
         });
         partition.update_definition(Some(&Table::default().into()), 1);

@@ -167,8 +167,8 @@ impl Reactor {
                 if had_intents || partition.has_intents() || partition.is_serving() != served {
                     *guarded_at = Some(steps);
                 }
-                // These include the duplicates that were answered without the log since the last
-                // apply.
+                // These include the duplicates that got a response without a log entry since the
+                // last apply.
                 self.cx.counts.not_applied += std::mem::take(&mut partition.not_applied);
                 self.cx.counts.duplicate_requests += std::mem::take(&mut partition.duplicates);
                 self.cx.counts.clock_skew_rejections +=

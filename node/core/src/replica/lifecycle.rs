@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::partition::command::{
     Command, CommandKind, ReplicaLocation, ReplicaState, replica_key, replica_ranges,
 };
-use crate::store::{Batch, DISMISSED, Keyspace, LogWrite, RecoveredLog};
+use crate::store::{Batch, CANCELLED, Keyspace, LogWrite, RecoveredLog};
 use crate::time::Now;
 use crate::wire::RaftMessage;
 
@@ -216,7 +216,7 @@ impl Lifecycle {
         self.replica_tombstones.insert(replica, cx.now.mono_us);
         LogWrite {
             replica,
-            reset: Some(DISMISSED),
+            reset: Some(CANCELLED),
             ..Default::default()
         }
     }

@@ -49,7 +49,7 @@ impl Lifecycle {
                 self.metadata_tombstone = self.metadata_tombstone.max(Some(log.replica));
                 continue;
             }
-            if log.base == store::DISMISSED {
+            if log.base == store::CANCELLED {
                 self.replica_tombstones.insert(log.replica, cx.now.mono_us);
                 continue;
             }

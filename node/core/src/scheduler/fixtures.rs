@@ -99,10 +99,10 @@ pub fn reports_with_leaders(state: &MetaState) -> Reports {
 }
 
 /// Makes a group's members equal to the target, as if the move had completed.
-fn carry_out(state: &mut MetaState, aim: &Target) {
+fn carry_out(state: &mut MetaState, target: &Target) {
     let mut next = state.cluster.next_replica;
-    let group = state.groups.get_mut(&aim.group).unwrap();
-    let members = aim
+    let group = state.groups.get_mut(&target.group).unwrap();
+    let members = target
         .nodes
         .iter()
         .map(|&node| {
@@ -131,14 +131,14 @@ pub fn settle(state: &mut MetaState) -> usize {
             mono_us: 0,
             wall_ms: 1_000_000,
         };
-        let aims = plan::next_targets(state, &ring, &reports_with_leaders(state), now);
-        if aims.is_empty() {
+        let targets = plan::next_targets(state, &ring, &reports_with_leaders(state), now);
+        if targets.is_empty() {
             return moves;
         }
-        for aim in aims {
-            assert!(aim.nodes.len() >= 3 || aim.group == 1);
+        for target in targets {
+            assert!(target.nodes.len() >= 3 || target.group == 1);
             moves += 1;
-            carry_out(state, &aim);
+            carry_out(state, &target);
         }
     }
     panic!("the planner did not converge");

@@ -481,7 +481,7 @@ mod tests {
     struct Cluster {
         state: MetaState,
         reports: Reports,
-        relief: LoadScheduler,
+        scheduler: LoadScheduler,
         /// The leader's node and the load of each group.
         led: BTreeMap<u64, (u64, f64)>,
         now_us: u64,
@@ -517,7 +517,7 @@ mod tests {
             Cluster {
                 state,
                 reports: Reports::default(),
-                relief: LoadScheduler::default(),
+                scheduler: LoadScheduler::default(),
                 led: led.map(|(n, led)| (10 + n as u64, *led)).collect(),
                 now_us: SECOND,
                 cut: Bytes::new(),
@@ -569,7 +569,7 @@ mod tests {
                 self.reports.record(report, &self.state, self.now_us);
             }
             let steps = self
-                .relief
+                .scheduler
                 .steps(&self.state, &self.reports, 500.0, self.now_us);
             for step in &steps {
                 if let Step::TransferLeader { group, to, .. } = step {
@@ -642,11 +642,11 @@ mod tests {
         cluster.state.groups.get_mut(&10).unwrap().target = vec![Member::default()];
         cluster.schedule(|load| load);
         cluster.state.groups.get_mut(&10).unwrap().target.clear();
-        assert!(cluster.relief.is_following_moves());
+        assert!(cluster.scheduler.is_following_moves());
         for _ in 0..10 {
             cluster.schedule(|load| load);
         }
-        assert!(!cluster.relief.is_following_moves());
+        assert!(!cluster.scheduler.is_following_moves());
         assert_eq!(cluster.loads(), [20.0; 3]);
     }
 
@@ -708,7 +708,7 @@ mod tests {
         for _ in 0..6 {
             assert_eq!(cluster.schedule(|load| load), []);
         }
-        assert_eq!(cluster.relief.hot_keys[&10], "key");
+        assert_eq!(cluster.scheduler.hot_keys[&10], "key");
     }
 
     #[test]
@@ -735,7 +735,7 @@ mod tests {
         (cluster.cut, cluster.hot_key_group) = ("half".into(), Some(10));
         let is_split =
             (0..7).any(|_| matches!(cluster.schedule(|load| load)[..], [Step::Split { .. }]));
-        assert!(is_split && cluster.relief.hot_keys.contains_key(&10));
+        assert!(is_split && cluster.scheduler.hot_keys.contains_key(&10));
     }
 
     #[test]
@@ -775,7 +775,7 @@ mod tests {
             }
         }
         assert!((3..=10).contains(&splits), "{splits} in an hour");
-        let named: Vec<u64> = cluster.relief.hot_keys.keys().copied().collect();
+        let named: Vec<u64> = cluster.scheduler.hot_keys.keys().copied().collect();
         assert_eq!(named, [100 + splits]);
     }
 

@@ -15,6 +15,7 @@
 //! | [`load`] | Transfers leaders and splits partitions to even out load. |
 //! | [`reports`] | Holds the latest reports of the nodes and group leaders. |
 //! | [`split_size`] | Computes the size at which a partition splits. |
+//! | [`step`] | Computes the next membership change that takes a group toward its target. |
 
 pub mod balance;
 pub mod fallback;

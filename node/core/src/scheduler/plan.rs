@@ -65,20 +65,20 @@ pub fn next_targets(state: &MetaState, ring: &Ring, reports: &Reports, now: Now)
         set => set,
     };
     let mut wanted: Vec<(u32, Target)> = Vec::new();
-    wanted.extend(meta_target(state, now.wall_ms).map(|aim| (0, aim)));
+    wanted.extend(meta_target(state, now.wall_ms).map(|target| (0, target)));
     let fallback_ring = ring_with_space(ring, reports);
     for group in led().filter(|g| g.id != GroupId::META.0) {
-        let aim = partition_target(state, ring, fallback_ring.as_ref(), group, reports, now);
-        wanted.extend(aim);
+        let target = partition_target(state, ring, fallback_ring.as_ref(), group, reports, now);
+        wanted.extend(target);
     }
-    wanted.sort_by_key(|(priority, aim)| (*priority, aim.group));
-    let mut aims = Vec::new();
-    for (_, aim) in wanted {
-        let Some(group) = state.groups.get(&aim.group) else {
+    wanted.sort_by_key(|(priority, target)| (*priority, target.group));
+    let mut targets = Vec::new();
+    for (_, target) in wanted {
+        let Some(group) = state.groups.get(&target.group) else {
             continue;
         };
         let is_member = |node: &&u64| group.members.iter().any(|m| m.node == **node);
-        let new: Vec<u64> = { aim.nodes.iter() }
+        let new: Vec<u64> = { target.nodes.iter() }
             .filter(|node| !is_member(node))
             .copied()
             .collect();
@@ -89,12 +89,12 @@ pub fn next_targets(state: &MetaState, ring: &Ring, reports: &Reports, now: Now)
         for node in new {
             *load.entry(node).or_default() += 1;
         }
-        aims.push(aim);
-        if aims.len() == TARGETS_MAX {
+        targets.push(target);
+        if targets.len() == TARGETS_MAX {
             break;
         }
     }
-    aims
+    targets
 }
 
 /// Returns the number of partitions that are moving or are not placed as desired.
@@ -211,7 +211,7 @@ fn partition_target(
     }
     let rf = state.cluster.replication_factor as usize;
     let desired = desired(ring, group, rf);
-    let aim = |nodes: Vec<u64>| Target {
+    let target = |nodes: Vec<u64>| Target {
         group: group.id,
         nodes,
         member_version: group.member_version,
@@ -219,11 +219,11 @@ fn partition_target(
     let voters = voters_of(group);
     if !group.target.is_empty() {
         let cancels = should_cancel(state, &desired, fallback_ring, group, reports, now);
-        return cancels.then(|| (0, aim(voters)));
+        return cancels.then(|| (0, target(voters)));
     }
     if group.members.iter().any(|m| m.role() == Role::Learner) {
         // The learner is left over from a move that was cancelled during its first step.
-        return Some((0, aim(voters)));
+        return Some((0, target(voters)));
     }
     let mut swap = swap_with_space(state, &desired, fallback_ring, group, reports);
     if swap.is_empty() && fallback_ring.is_some() && needs_repair(state, group) {
@@ -247,7 +247,7 @@ fn partition_target(
     let mut nodes = voters;
     nodes.retain(|node| !out.contains(node));
     nodes.extend(new);
-    Some((priority, aim(nodes)))
+    Some((priority, target(nodes)))
 }
 
 /// Returns the next change that adds replicas only on nodes with space. Repairs and drains use
@@ -442,7 +442,7 @@ fn meta_target(state: &MetaState, now_ms: u64) -> Option<Target> {
         }
         _ => false,
     };
-    let aim = |nodes: Vec<u64>| {
+    let target = |nodes: Vec<u64>| {
         Some(Target {
             group: group.id,
             nodes,
@@ -451,12 +451,12 @@ fn meta_target(state: &MetaState, now_ms: u64) -> Option<Target> {
     };
     if !group.target.is_empty() {
         return is_obsolete(state, group, |new| is_up(state, new.node))
-            .then(|| aim(votes))
+            .then(|| target(votes))
             .flatten();
     }
     if group.members.iter().any(|m| m.role() == Role::Learner) {
         // The learner is left over from a move that was cancelled during its first step.
-        return aim(votes);
+        return target(votes);
     }
     let desired = voters::voters(state.nodes.values(), &votes, fit);
     // The number of voters shrinks only when nodes leave, and not when they are down.
@@ -493,7 +493,7 @@ fn meta_target(state: &MetaState, now_ms: u64) -> Option<Target> {
     let mut nodes = votes;
     nodes.retain(|n| !out.contains(n));
     nodes.extend(new);
-    aim(nodes)
+    target(nodes)
 }
 
 #[cfg(test)]

@@ -98,21 +98,21 @@ impl Reports {
 
     /// Returns whether a node rejects leaders. A node that has not reported does.
     pub fn evicts_leaders(&self, node: u64) -> bool {
-        self.node(node).is_none_or(|heard| heard.evicts_leaders)
+        self.node(node).is_none_or(|report| report.evicts_leaders)
     }
 
     /// Returns whether a node is low on space and accepts new replicas only for repairs.
     pub fn low_space(&self, node: u64) -> bool {
-        self.node(node).is_some_and(|heard| heard.low_space)
+        self.node(node).is_some_and(|report| report.low_space)
     }
 
     pub fn any_low_space(&self) -> bool {
-        self.nodes.values().any(|heard| heard.low_space)
+        self.nodes.values().any(|report| report.low_space)
     }
 
     /// Returns whether a node accepts no new replicas at all.
     pub fn full(&self, node: u64) -> bool {
-        self.node(node).is_some_and(|heard| heard.full)
+        self.node(node).is_some_and(|report| report.full)
     }
 
     /// Returns the node that leads a group and its report, regardless of the report's age.
@@ -133,7 +133,7 @@ impl Reports {
     /// Returns each node's CPU time per second, in microseconds.
     pub fn cpu_us(&self) -> BTreeMap<u64, u64> {
         let nodes = self.nodes.iter();
-        nodes.map(|(node, heard)| (*node, heard.cpu_us)).collect()
+        nodes.map(|(node, report)| (*node, report.cpu_us)).collect()
     }
 
     /// Returns the number of partition leaders on each node.

@@ -223,7 +223,7 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
 /// voted and must never be reused.
 pub const LEFT: (u64, u64) = (1 << 62, 0);
 /// Like [`LEFT`], for a partition replica that was cancelled before it received anything.
-pub const DISMISSED: (u64, u64) = (1 << 62, 1);
+pub const CANCELLED: (u64, u64) = (1 << 62, 1);
 
 /// The changes that one append makes to one replica's log. They apply in this order: reset,
 /// entries, hard state, truncation. `remove` is not combined with the others.

@@ -323,7 +323,7 @@ fn expiry_s(committed: HlcTimestamp) -> u64 {
     committed.wall_ms() / 1000 + TOKEN_TTL_S
 }
 
-/// Like [`closed`], but returns a conditional write, for callers that do not know the record's
+/// Like [`close_entry`], but returns a conditional write, for callers that do not know the record's
 /// version.
 pub fn close(
     table: u64,
@@ -410,7 +410,7 @@ mod tests {
         }
     }
 
-    fn verdict(record: &Option<Bytes>, id: u8) -> AttemptStatus {
+    fn status(record: &Option<Bytes>, id: u8) -> AttemptStatus {
         match record {
             Some(record) => Record::parse(record).unwrap().status(&[id]),
             None => AttemptStatus::Pending,
@@ -447,7 +447,7 @@ mod tests {
                 };
                 apply(&mut record, &write);
                 for id in 0..3 {
-                    let now = verdict(&record, id);
+                    let now = status(&record, id);
                     if let Some(before) = decided[id as usize] {
                         let same = now == before
                             || before == AttemptStatus::Aborted && now == AttemptStatus::Pending;
@@ -475,7 +475,7 @@ mod tests {
         assert!(!apply(&mut record, &commit_of(1)) && !apply(&mut record, &commit_of(2)));
         assert!(apply(&mut record, &commit_of(3)));
         assert!(!apply(&mut record, &abort(&named(4), 1000)));
-        assert_eq!(verdict(&record, 3), AttemptStatus::Committed);
+        assert_eq!(status(&record, 3), AttemptStatus::Committed);
     }
 
     #[test]
@@ -513,7 +513,7 @@ mod tests {
         let expires = item::get(record.as_ref().unwrap(), EXPIRES).unwrap();
         assert_eq!(expires, Some(number(605)));
         assert!(apply(&mut record, &touch(&named(4))));
-        assert_eq!(verdict(&record, 3), AttemptStatus::Committed);
+        assert_eq!(status(&record, 3), AttemptStatus::Committed);
         // Both ways of closing a record give the same result.
         let entry = close_entry(
             &named(3),

@@ -72,7 +72,7 @@ impl Heartbeat {
 pub struct HeartbeatFrame(BytesMut);
 
 impl HeartbeatFrame {
-    /// See [`Beats`] for the meaning of `sent_at` and `echo`.
+    /// See [`Heartbeats`] for the meaning of `sent_at` and `echo`.
     pub fn new(wall_ms: u64, sent_at: u64, echo: u64) -> HeartbeatFrame {
         let mut out = header(crate::version::FIRST as u8, KIND, wall_ms, 512);
         out.put_u64(sent_at);

@@ -27,7 +27,7 @@ async fn create_with_stream(server: &Server) -> Value {
 }
 
 /// Returns the stream's consumer state in a partition, starting at `at`.
-fn feed(at: Bytes) -> Consumer {
+fn consumer(at: Bytes) -> Consumer {
     Consumer {
         id: 1,
         kind: ConsumerKind::Stream as i32,
@@ -38,19 +38,19 @@ fn feed(at: Bytes) -> Consumer {
     }
 }
 
-fn log(feed: Consumer, range_version: u64) -> ChangeLogState {
+fn log(consumer: Consumer, range_version: u64) -> ChangeLogState {
     ChangeLogState {
         range_version,
-        consumers: vec![feed],
+        consumers: vec![consumer],
         applied: log_position(range_version, 9_999, u32::MAX),
         ..Default::default()
     }
 }
 
 /// Gives the table the single partition 7, with this consumer state.
-fn set_consumer(server: &Server, feed: Consumer) {
+fn set_consumer(server: &Server, consumer: Consumer) {
     *server.database.logged.lock() = Logged {
-        logs: [(7, log(feed, 1))].into(),
+        logs: [(7, log(consumer, 1))].into(),
         known: vec![(7, 1)],
         newest: vec![(7, 1)],
     };
@@ -62,7 +62,7 @@ fn set_partitions(server: &Server, count: u64) {
     let known: Vec<(u64, u64)> = groups().map(|group| (group, 1)).collect();
     *server.database.logged.lock() = Logged {
         logs: groups()
-            .map(|group| (group, log(feed(log_position(1, 3, 0)), 1)))
+            .map(|group| (group, log(consumer(log_position(1, 3, 0)), 1)))
             .collect(),
         known: known.clone(),
         newest: known,
@@ -119,14 +119,14 @@ async fn lists_both_children_of_a_split() {
     };
     let parent = Consumer {
         closed: vec![closed],
-        ..feed(log_position(1, 3, 0))
+        ..consumer(log_position(1, 3, 0))
     };
     let child = Consumer {
         start_version: 2,
         parent_group: 7,
         parent_version: 1,
         started_at: split_at,
-        ..feed(Bytes::new())
+        ..consumer(Bytes::new())
     };
     let is_behind = || server.database.logged.lock().known = vec![(7, 1)];
     *server.database.logged.lock() = Logged {
@@ -151,7 +151,7 @@ async fn skips_changes_from_before_the_stream() {
     let server = Server::start().await;
     let stream = create_with_stream(&server).await;
     write(&server, (1..=2_501).map(|index| (index, CREATED_MS)));
-    set_consumer(&server, feed(log_position(1, 2_500, 0)));
+    set_consumer(&server, consumer(log_position(1, 2_500, 0)));
     let shard = &shards(&server, &stream).await[0];
     let mut iterator = oldest(&server, &stream, shard).await;
     assert_eq!(records(&server, &mut iterator, 1_000).await, ["2501"]);
@@ -165,7 +165,7 @@ async fn trim_horizon_starts_ahead_of_trimming() {
     write(&server, (4..).zip(created));
     let trimmed = |index| Consumer {
         checkpoint: log_position(1, index, 0),
-        ..feed(log_position(1, 3, 0))
+        ..consumer(log_position(1, 3, 0))
     };
     set_consumer(&server, trimmed(3));
     let ahead_ms = &server.database.ahead_ms;
@@ -189,7 +189,7 @@ async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
     write(&server, (4..=7).map(|index| (index, CREATED_MS)));
     let trimmed = Consumer {
         checkpoint: log_position(1, 6, 0),
-        ..feed(log_position(1, 3, 0))
+        ..consumer(log_position(1, 3, 0))
     };
     for ended in [Bytes::new(), log_position(1, 8, 0)] {
         set_consumer(
@@ -256,7 +256,7 @@ async fn reports_an_unknown_shard() {
 async fn a_forged_iterator_is_a_validation_error() {
     let server = Server::start().await;
     let stream = create_with_stream(&server).await;
-    set_consumer(&server, feed(log_position(1, 3, 0)));
+    set_consumer(&server, consumer(log_position(1, 3, 0)));
     let arn = stream.as_str().expect("an ARN");
     let request = |shard_ms: u64, group: u64, version: u64, made_ms: u64| {
         let fields = format!("shardId-{shard_ms:020}-{group:08x}{version:08x}||{made_ms}");
@@ -312,16 +312,16 @@ async fn a_stream_is_disabling_until_all_of_its_shards_are_closed() {
     });
     for (closed, status) in [(7, "DISABLING"), (8, "DISABLED")] {
         let ended = log_position(1, 9, 0);
-        let feed = Consumer {
+        let consumer = Consumer {
             end_position: ended,
-            ..feed(log_position(1, 3, 0))
+            ..consumer(log_position(1, 3, 0))
         };
         server
             .database
             .logged
             .lock()
             .logs
-            .insert(closed, log(feed, 1));
+            .insert(closed, log(consumer, 1));
         let described = server
             .call("DescribeStream", json!({"StreamArn": stream}))
             .await;

@@ -8,9 +8,10 @@
 //!
 //! - `files`: the file system layer below raft-engine.
 //! - `recycle`: spare files that new log files overwrite.
-//! - `synced`: the sync watermark, which records how much of the log is durable.
 //! - `scan`: recovery before raft-engine opens the files, after which every batch must be valid.
-//! - `verify` and `record`: checking and parsing the bytes of a log file.
+//!
+//! [`kv_disk::log`] parses and verifies log files. It also holds the sync watermark, which records
+//! how much of the log is durable.
 //!
 //! Invariants:
 //! - The data of a synced append is present at the next open, or the open fails with

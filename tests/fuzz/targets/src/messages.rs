@@ -60,7 +60,7 @@ pub fn frame(bytes: &[u8]) {
             heartbeats
                 .heartbeats
                 .iter()
-                .for_each(|beat| frame.push(beat));
+                .for_each(|heartbeat| frame.push(heartbeat));
             assert_eq!(frame.finish(version), bytes);
         }
         Err(_) => {}

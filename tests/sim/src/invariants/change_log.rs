@@ -121,7 +121,7 @@ fn replay<'a>(
 ) -> Result {
     let mut rows: BTreeMap<&Bytes, &Bytes> = BTreeMap::new();
     let mut ids = BTreeSet::new();
-    let mut stamps: BTreeMap<u64, &Bytes> = BTreeMap::new();
+    let mut rows_by_timestamp: BTreeMap<u64, &Bytes> = BTreeMap::new();
     let mut last = 0;
     for change in changes {
         if change.timestamp <= last {
@@ -140,7 +140,7 @@ fn replay<'a>(
                 change.timestamp
             ));
         }
-        stamps.insert(change.timestamp, &change.row);
+        rows_by_timestamp.insert(change.timestamp, &change.row);
         match &change.new {
             Some(new) => drop(rows.insert(&change.row, new)),
             None => drop(rows.remove(&change.row)),
@@ -153,7 +153,7 @@ fn replay<'a>(
     {
         return Err("replaying the log does not reproduce the data".to_owned());
     }
-    match acknowledged.find(|(version, row)| stamps.get(version) != Some(row)) {
+    match acknowledged.find(|(version, row)| rows_by_timestamp.get(version) != Some(row)) {
         Some((version, _)) => Err(format!(
             "the acknowledged write of version {version} is missing"
         )),

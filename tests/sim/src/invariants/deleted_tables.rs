@@ -36,7 +36,7 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
             .filter(|f| f.kind() == ConsumerKind::Stream);
         // A leader with stale metadata may have started a stream since. The next leader ends it.
         if streams
-            .any(|feed| feed.end_position.is_empty() && feed.logged_bytes < state.logged_bytes)
+            .any(|consumer| consumer.end_position.is_empty() && consumer.logged_bytes < state.logged_bytes)
         {
             return Err(format!(
                 "group {} was emptied but its stream is still open",

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use kv_core::ids::ReplicaId;
-use kv_core::store::{DISMISSED, LEFT, LogWrite};
+use kv_core::store::{CANCELLED, LEFT, LogWrite};
 
 use super::Result;
 
@@ -34,7 +34,7 @@ impl RemovedAreSilent {
     }
 
     pub fn on_synced(&mut self, write: &LogWrite) -> Result {
-        if write.remove || matches!(write.reset, Some(LEFT | DISMISSED)) {
+        if write.remove || matches!(write.reset, Some(LEFT | CANCELLED)) {
             self.removed.insert(write.replica);
             return Ok(());
         }

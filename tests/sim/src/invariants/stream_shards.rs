@@ -17,7 +17,7 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
             .consumers
             .iter()
             .filter(|f| f.kind() == ConsumerKind::Stream);
-        for closed in streams.flat_map(|feed| &feed.closed) {
+        for closed in streams.flat_map(|consumer| &consumer.closed) {
             let behind = KeyRange {
                 keyspace: Keyspace::ChangeLog,
                 start: key_after(group.id, &closed.end),

@@ -185,7 +185,7 @@ impl World {
         };
         self.trace.note(self.at_us, &[9, node, token], || {
             format!(
-                "node {node} answers {token}: {}",
+                "node {node} responds to {token}: {}",
                 abbreviate(&format!("{result:?}"))
             )
         });

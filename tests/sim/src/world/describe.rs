@@ -11,10 +11,10 @@ pub(super) fn describe_frame(frame: &Bytes) -> String {
         Ok(wire::Frame::Raft { messages, .. }) => {
             let parts = messages.iter().map(|raft| {
                 let m = &raft.message;
-                let (kind, refused) = (m.get_msg_type(), if m.reject { format!(" refused, has {}", m.reject_hint) } else { String::new() });
+                let (kind, rejected) = (m.get_msg_type(), if m.reject { format!(" rejected, has {}", m.reject_hint) } else { String::new() });
                 let entries: Vec<_> = m.entries.iter().map(|e| (e.index, e.term)).collect();
                 let context = if m.context.is_empty() { "" } else { " with context" };
-                format!("[group {} {kind:?} {}→{} term {} at {}@{} {entries:?} commit {}{refused}{context}]", raft.group, m.from, m.to, m.term, m.index, m.log_term, m.commit)
+                format!("[group {} {kind:?} {}→{} term {} at {}@{} {entries:?} commit {}{rejected}{context}]", raft.group, m.from, m.to, m.term, m.index, m.log_term, m.commit)
             });
             parts.collect()
         }

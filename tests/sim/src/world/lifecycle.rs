@@ -147,14 +147,14 @@ impl World {
         let now = node.clock.now(at);
         let inputs = node.take_inputs(reactor, at);
         let numbers = [4, id, u64::from(reactor), inputs.len() as u64];
-        let words = self
+        let inputs_text = self
             .trace
             .has_text()
             .then(|| inputs.iter().map(describe_input).collect::<Vec<_>>());
         let slot = &mut self.node(id).slots[reactor as usize];
         slot.outputs = slot.reactor.step(inputs, now).into();
         self.trace.note(at, &numbers, || {
-            format!("node {id}.{reactor} steps on {words:?}")
+            format!("node {id}.{reactor} steps on {inputs_text:?}")
         });
         if !self.execute_all(id, reactor) {
             return;

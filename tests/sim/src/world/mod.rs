@@ -155,7 +155,7 @@ pub(super) enum Event {
     Operator,
     /// A node restarts under a granted restart lock.
     Restart(RestartLock),
-    /// [`World::run_until`] returns.
+    /// `World::run_until` returns.
     Pause,
     Sample,
 }

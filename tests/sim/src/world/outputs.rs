@@ -156,9 +156,9 @@ impl World {
                 let after = self.random.below(50 * MILLISECOND);
                 self.push_at(after, id, LocalEvent::Input { reactor, input });
             }
-            Output::SplitInit(birth) => {
-                let reactor = wire::reactor_of(birth.state.group(), REACTORS);
-                self.deliver(id, reactor, Input::SplitInit(birth));
+            Output::SplitInit(init) => {
+                let reactor = wire::reactor_of(init.state.group(), REACTORS);
+                self.deliver(id, reactor, Input::SplitInit(init));
             }
             Output::Fatal(Fatal::Removed(_)) if self.operator.has_requested_removal(id) => {
                 self.retire(id)

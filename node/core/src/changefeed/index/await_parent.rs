@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::partition::Partition;
 use crate::partition::consumers::{ConsumerUpdate, TOMBSTONE_GC_ID, parent_is_drained};
 
-/// Handles the responses to [`ChangefeedWorker::query_parent`]. It reads no local rows.
+/// Handles the responses to `ChangefeedWorker::query_parent`. It reads no local rows.
 pub struct AwaitParent;
 
 impl Job for AwaitParent {

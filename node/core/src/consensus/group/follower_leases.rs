@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   follower (whole log applied)                   leader (whole log applied, holds its lease)
-//!   Borrow{term, index} ─────────────────────────►
-//!   serves reads while its log ends at index ◄──── Loan{for_us}
+//!   FollowerLeaseRequest{term, index} ───────────►
+//!   serves reads while its log ends at index ◄──── FollowerLeaseGrant{duration_us}
 //!
 //!   its log grows, which ends its lease ◄───────── append of an entry after index
 //!   append response ─────────────────────────────► withholds all responses from Raft until
@@ -79,7 +79,7 @@ impl RaftGroup {
             index: self.last_index(),
         };
         self.held_lease.requested = Some((request, now.mono_us));
-        let borrow = FollowerLeaseRequest {
+        let message = FollowerLeaseRequest {
             group: self.id.0,
             replica: self.replica.0,
             number: request.number,
@@ -87,17 +87,17 @@ impl RaftGroup {
             index: request.index,
             served: None,
         };
-        Some((leader, borrow))
+        Some((leader, message))
     }
 
     /// Accepts a lease from the leader. It counts from when the request was sent, and is shortened
     /// to allow for clock drift.
-    pub fn accept_follower_lease(&mut self, loan: &FollowerLeaseGrant) {
+    pub fn accept_follower_lease(&mut self, grant: &FollowerLeaseGrant) {
         let requested = self.held_lease.requested;
         if let Some((request, at_us)) =
-            requested.filter(|(requested, _)| requested.number == loan.number)
+            requested.filter(|(requested, _)| requested.number == grant.number)
         {
-            let for_us = loan.duration_us.min(FOLLOWER_LEASE_US);
+            let for_us = grant.duration_us.min(FOLLOWER_LEASE_US);
             let drift_us = (for_us * DRIFT_US).div_ceil(TICK_US * ELECTION_TICKS as u64);
             self.held_lease.granted = Some((request, at_us + for_us - drift_us));
         }
@@ -106,7 +106,7 @@ impl RaftGroup {
     /// Returns the end of this follower's lease in monotonic µs, or 0 if it has none.
     pub fn follower_lease_until(&self) -> u64 {
         match self.held_lease.granted {
-            Some((loan, until)) if (loan.term, loan.index) == (self.term(), self.last_index()) => {
+            Some((grant, until)) if (grant.term, grant.index) == (self.term(), self.last_index()) => {
                 until
             }
             _ => 0,
@@ -125,7 +125,7 @@ impl RaftGroup {
     /// which the leader itself may serve strong reads, in monotonic µs.
     pub fn grant_follower_lease(
         &mut self,
-        borrow: &FollowerLeaseRequest,
+        request: &FollowerLeaseRequest,
         lease_until: u64,
         now: Now,
     ) -> Option<FollowerLeaseGrant> {
@@ -134,22 +134,22 @@ impl RaftGroup {
             .min(FOLLOWER_LEASE_US);
         let allowed = for_us > 0
             && self.may_propose()
-            && (borrow.term, borrow.index) == (self.term(), self.last_index())
+            && (request.term, request.index) == (self.term(), self.last_index())
             && self.has_applied_all()
             && !self.is_changing_membership()
-            && borrow.replica != self.replica.0
-            && self.voters().contains(&borrow.replica);
+            && request.replica != self.replica.0
+            && self.voters().contains(&request.replica);
         if !allowed {
             return None;
         }
         // Leases at an earlier index have ended, or this index would not be committed.
-        self.granted_leases.index = borrow.index;
-        let until = self.granted_leases.until.entry(ReplicaId(borrow.replica));
+        self.granted_leases.index = request.index;
+        let until = self.granted_leases.until.entry(ReplicaId(request.replica));
         let until = until.or_default();
         *until = (now.mono_us + for_us).max(*until);
         Some(FollowerLeaseGrant {
             group: self.id.0,
-            number: borrow.number,
+            number: request.number,
             duration_us: for_us,
         })
     }
@@ -274,8 +274,8 @@ mod tests {
                 let timestamped = messages
                     .into_iter()
                     .map(|m| (group.lease_timestamps(&m, self.now), m));
-                for (stamps, message) in timestamped.collect::<Vec<_>>() {
-                    self.deliver(stamps, message);
+                for (timestamps, message) in timestamped.collect::<Vec<_>>() {
+                    self.deliver(timestamps, message);
                 }
             }
         }
@@ -294,12 +294,12 @@ mod tests {
         }
 
         /// Requests a lease for the third replica.
-        fn borrow(&mut self) -> Option<FollowerLeaseGrant> {
-            let (_, borrow) = self.groups[2].request_follower_lease(self.now)?;
+        fn acquire_lease(&mut self) -> Option<FollowerLeaseGrant> {
+            let (_, request) = self.groups[2].request_follower_lease(self.now)?;
             let lease = self.groups[0].lease_until();
-            let loan = self.groups[0].grant_follower_lease(&borrow, lease, self.now)?;
-            self.groups[2].accept_follower_lease(&loan);
-            Some(loan)
+            let grant = self.groups[0].grant_follower_lease(&request, lease, self.now)?;
+            self.groups[2].accept_follower_lease(&grant);
+            Some(grant)
         }
 
         fn write(&mut self) -> u64 {
@@ -320,7 +320,7 @@ mod tests {
     #[test]
     fn write_revokes_a_lease_without_delay() {
         let mut cluster = Cluster::new();
-        cluster.borrow().unwrap();
+        cluster.acquire_lease().unwrap();
         let until = cluster.now.mono_us + FOLLOWER_LEASE_US * 9 / 10;
         assert_eq!(cluster.groups[2].follower_lease_until(), until);
         let index = cluster.write();
@@ -331,12 +331,12 @@ mod tests {
     #[test]
     fn write_waits_until_an_unreachable_lease_expires() {
         let mut cluster = Cluster::new();
-        cluster.borrow().unwrap();
+        cluster.acquire_lease().unwrap();
         cluster.is_isolated = true;
         let index = cluster.write();
         cluster.advance(FOLLOWER_LEASE_US - 1);
         assert_eq!(cluster.groups[0].committed(), index - 1);
-        assert!(cluster.borrow().is_none(), "the log lacks the write");
+        assert!(cluster.acquire_lease().is_none(), "the log lacks the write");
         cluster.advance(1);
         assert_eq!(cluster.groups[0].committed(), index);
     }
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn leader_transfer_waits_for_follower_leases() {
         let mut cluster = Cluster::new();
-        cluster.borrow().unwrap();
+        cluster.acquire_lease().unwrap();
         cluster.is_isolated = true;
         cluster.groups[0].transfer_leader(ReplicaId(2));
         cluster.advance(FOLLOWER_LEASE_US - 1);
@@ -357,15 +357,15 @@ mod tests {
     fn follower_lease_ends_within_the_leader_lease() {
         let mut cluster = Cluster::new();
         cluster.now.mono_us += LEASE_US - 1000;
-        assert_eq!(cluster.borrow().unwrap().duration_us, 1000);
+        assert_eq!(cluster.acquire_lease().unwrap().duration_us, 1000);
         cluster.now.mono_us += 1000;
-        assert!(cluster.borrow().is_none());
+        assert!(cluster.acquire_lease().is_none());
     }
 
     #[test]
     fn ignores_the_response_to_an_earlier_request() {
         let mut cluster = Cluster::new();
-        let late = cluster.borrow().unwrap();
+        let late = cluster.acquire_lease().unwrap();
         let until = cluster.groups[2].follower_lease_until();
         cluster.now.mono_us += TICK_US;
         cluster.groups[2]
@@ -378,7 +378,7 @@ mod tests {
     #[test]
     fn deposed_leader_withholds_its_vote_until_leases_expire() {
         let mut cluster = Cluster::new();
-        cluster.borrow().unwrap();
+        cluster.acquire_lease().unwrap();
         let receive = |cluster: &mut Cluster, kind, term| {
             let mut message = Message {
                 from: 2,

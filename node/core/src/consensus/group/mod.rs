@@ -39,7 +39,7 @@ const CAUGHT_UP_LAG_MAX: u64 = 256;
 pub struct Ready {
     /// Messages that may be sent immediately.
     pub messages: Vec<Message>,
-    /// Entries to append to the log. Call [`Group::persisted`] once they are durable.
+    /// Entries to append to the log. Call [`RaftGroup::persisted`] once they are durable.
     pub entries: Vec<Entry>,
     pub hard_state: Option<HardState>,
     /// Whether the append must be synced.
@@ -609,7 +609,7 @@ impl RaftGroup {
         Ok(state)
     }
 
-    /// Starts a ReadIndex request. Its result arrives in [`Work::reads`].
+    /// Starts a ReadIndex request. Its result arrives in [`Ready::reads`].
     pub fn read_index(&mut self, context: u64) {
         self.quiesced_at = None;
         self.raw.read_index(context.to_be_bytes().to_vec());
@@ -712,7 +712,7 @@ impl RaftGroup {
         Some(work)
     }
 
-    /// Suspends readies until [`Group::installed`] is called, while the group's initial state is
+    /// Suspends readies until [`RaftGroup::installed`] is called, while the group's initial state is
     /// written to the storage engine.
     pub fn await_installation(&mut self) {
         self.installing = true;
@@ -752,7 +752,7 @@ impl RaftGroup {
         messages
     }
 
-    /// Whether [`Group::ready`] would return work.
+    /// Whether [`RaftGroup::ready`] would return work.
     pub fn has_ready(&self) -> bool {
         !self.installing && self.raw.has_ready()
     }

@@ -23,11 +23,11 @@ impl Partition {
         {
             return false;
         }
-        let stamp = self.next_timestamp(now);
+        let timestamp = self.next_timestamp(now);
         let command = Command {
             term: group.term(),
             range_version: self.state.range_version,
-            timestamp: stamp.0,
+            timestamp: timestamp.0,
             kind: Some(CommandKind::Split(split.clone())),
             ..Default::default()
         };

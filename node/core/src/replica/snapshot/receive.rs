@@ -23,7 +23,7 @@ pub struct IncomingSnapshot {
     /// Chunks that arrived out of order, by number. There are fewer than the window size.
     early: BTreeMap<u64, SnapshotChunk>,
     pub stage: u64,
-    heard_at: u64,
+    last_message_us: u64,
     /// The rows that the core also keeps in memory: the dedup table and the intents.
     pub kept: Vec<(Keyspace, Bytes, Bytes)>,
     /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
@@ -124,7 +124,7 @@ impl Receivers {
                 next: 0,
                 early: BTreeMap::new(),
                 stage,
-                heard_at: now.mono_us,
+                last_message_us: now.mono_us,
                 kept: Vec::new(),
                 metadata: MetaState::default(),
                 state: None,
@@ -134,7 +134,7 @@ impl Receivers {
         let Some(receiving) = self.receiving.get_mut(&group) else {
             return Received::Ignored;
         };
-        receiving.heard_at = now.mono_us;
+        receiving.last_message_us = now.mono_us;
         if chunk.number > receiving.next {
             if chunk.number < receiving.next + WINDOW as u64 {
                 receiving.early.insert(chunk.number, chunk);
@@ -181,7 +181,7 @@ impl Receivers {
         let late: Vec<GroupId> = self
             .receiving
             .iter()
-            .filter(|(_, r)| now.mono_us > r.heard_at + TIMEOUT_US)
+            .filter(|(_, r)| now.mono_us > r.last_message_us + TIMEOUT_US)
             .map(|(g, _)| *g)
             .collect();
         for group in late {

@@ -47,7 +47,7 @@ struct OutgoingSnapshot {
     last: bool,
     /// When a chunk was last sent or acknowledged, in monotonic µs.
     progressed_at: u64,
-    heard_at: u64,
+    last_message_us: u64,
     /// Whether the receiver is a partition's learner. Such transfers share a bandwidth limit.
     /// Transfers to lagging replicas are not limited.
     is_move: bool,
@@ -223,7 +223,7 @@ impl Senders {
             reading: true,
             last: false,
             progressed_at: now.mono_us,
-            heard_at: now.mono_us,
+            last_message_us: now.mono_us,
             is_move,
             is_exempt: false,
             acknowledged: 0,
@@ -327,7 +327,7 @@ impl Senders {
         let Some(sending) = self.sending.get_mut(&ack.transfer) else {
             return Vec::new();
         };
-        sending.heard_at = now.mono_us;
+        sending.last_message_us = now.mono_us;
         if ack.rejected {
             return Vec::from_iter(self.end(ack.transfer, true, out));
         }
@@ -407,7 +407,7 @@ impl Senders {
             // This side is the silent one, so the transfer must not time out.
             let sending = self.sending.get_mut(transfer);
             if let Some(sending) = sending.filter(|s| s.chunks.is_empty()) {
-                sending.heard_at = now.mono_us;
+                sending.last_message_us = now.mono_us;
             }
         }
     }
@@ -430,7 +430,7 @@ impl Senders {
         let mut sent = Vec::new();
         let mut ended = Vec::new();
         for (transfer, sending) in &mut self.sending {
-            if now.mono_us > sending.heard_at + TIMEOUT_US || !leads(sending.group) {
+            if now.mono_us > sending.last_message_us + TIMEOUT_US || !leads(sending.group) {
                 ended.push(*transfer);
             } else if now.mono_us > sending.progressed_at + RESEND_US {
                 sending.in_flight = 0;

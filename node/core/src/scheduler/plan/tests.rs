@@ -55,9 +55,9 @@ fn limits_moves_per_node_and_drains_while_paused() {
         .unwrap()
         .set_state(NodeState::Draining);
     let mut per_node: BTreeMap<u64, u32> = BTreeMap::new();
-    for aim in planned(&state).iter().filter(|a| a.group != 1) {
-        let members = &state.groups[&aim.group].members;
-        for node in aim
+    for target in planned(&state).iter().filter(|a| a.group != 1) {
+        let members = &state.groups[&target.group].members;
+        for node in target
             .nodes
             .iter()
             .filter(|n| !members.iter().any(|m| m.node == **n))
@@ -124,9 +124,9 @@ fn planned_nodes(
         mono_us: 0,
         wall_ms,
     };
-    let aims = next_targets(state, &state.ring().unwrap(), reports, now);
-    let aim = aims.into_iter().find(|aim| aim.group == group);
-    aim.map(|aim| aim.nodes)
+    let targets = next_targets(state, &state.ring().unwrap(), reports, now);
+    let target = targets.into_iter().find(|target| target.group == group);
+    target.map(|target| target.nodes)
 }
 
 /// Returns reports in which all groups have leaders, one node is low on space, and the `healthy`
@@ -343,7 +343,7 @@ fn leaderless_groups_use_no_move_slots() {
     let ring = stuck.ring().unwrap();
     let planned_nodes = next_targets(&stuck, &ring, &reports_with_leaders(&alive), Now::default());
     assert!(!planned_nodes.is_empty());
-    assert!(planned_nodes.iter().all(|aim| !dead.contains(&aim.group)));
+    assert!(planned_nodes.iter().all(|target| !dead.contains(&target.group)));
 }
 
 #[test]
@@ -353,8 +353,8 @@ fn skips_two_replicas_between_one_and_three() {
     let mut to = |replication_factor: u32, members: &[Member]| {
         state.cluster.replication_factor = replication_factor;
         state.groups.get_mut(&10).unwrap().members = members.to_vec();
-        let aims = planned(&state);
-        aims.iter().find(|aim| aim.group == 10).unwrap().nodes.len()
+        let targets = planned(&state);
+        targets.iter().find(|target| target.group == 10).unwrap().nodes.len()
     };
     assert_eq!(to(3, &three[..1]), 3);
     assert_eq!(to(3, &three[..2]), 3);
@@ -369,8 +369,8 @@ fn single_replica_waits_for_two_nodes() {
     let away = state.groups[&10].members[0].node % 3 + 1;
     let node = state.nodes.get_mut(&away).unwrap();
     node.set_state(NodeState::Down);
-    let aims = planned(&state);
-    assert!(aims.iter().all(|aim| aim.group != 10), "{aims:?}");
+    let targets = planned(&state);
+    assert!(targets.iter().all(|target| target.group != 10), "{targets:?}");
 }
 
 #[test]
@@ -381,8 +381,8 @@ fn removes_lost_replica_before_live_one() {
     let group = state.groups.get_mut(&10).unwrap();
     group.target = members[1..].to_vec();
     let cancelled = |state: &MetaState| {
-        let mut aims = planned(state).into_iter();
-        aims.find(|aim| aim.group == 10)
+        let mut targets = planned(state).into_iter();
+        targets.find(|target| target.group == 10)
     };
     assert_eq!(cancelled(&state), None);
     let gone = state.nodes.get_mut(&members[2].node).unwrap();

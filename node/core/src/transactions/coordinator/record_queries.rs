@@ -35,17 +35,17 @@ impl Coordinator {
         query: RecordQuery,
         result: Result<Response, Error>,
     ) {
-        let verdict = |item: Option<Bytes>| match item.as_deref().map(Record::parse) {
+        let status_of = |item: Option<Bytes>| match item.as_deref().map(Record::parse) {
             None => AttemptStatus::Pending,
             Some(Ok(record)) => record.status(&query.attempt.id),
             Some(Err(_)) => AttemptStatus::Unknown,
         };
-        let verdict = match result {
-            Ok(Response::Get(got)) => verdict(got.item),
+        let status = match result {
+            Ok(Response::Get(got)) => status_of(got.item),
             Ok(Response::Write(_)) => AttemptStatus::Aborted,
             // The condition returns the existing record. Only an administrator can delete the table
             // of records.
-            Err(Error::ConditionFailed { item }) => match verdict(item) {
+            Err(Error::ConditionFailed { item }) => match status_of(item) {
                 AttemptStatus::Pending => {
                     let touch = Operation::Write(record::touch(&query.attempt));
                     let deadline_us = cx.now.mono_us + QUERY_TIMEOUT_US;
@@ -53,11 +53,11 @@ impl Coordinator {
                     let caller = Caller::default();
                     return self.send(cx, purpose, caller, touch, deadline_us, None);
                 }
-                verdict => verdict,
+                status => status,
             },
             _ => AttemptStatus::Unknown,
         };
-        self.deliver_verdict(cx, query, verdict);
+        self.deliver_status(cx, query, status);
     }
 
     /// Another attempt owns the record. This attempt can no longer commit once the HLC of the
@@ -68,17 +68,17 @@ impl Coordinator {
         query: RecordQuery,
         result: Result<Response, Error>,
     ) {
-        let verdict = match result {
+        let status = match result {
             Ok(Response::Write(written)) if written.version > query.attempt.expires => {
                 AttemptStatus::Aborted
             }
             Ok(_) => AttemptStatus::Pending,
             Err(_) => AttemptStatus::Unknown,
         };
-        self.deliver_verdict(cx, query, verdict);
+        self.deliver_status(cx, query, status);
     }
 
-    fn deliver_verdict(&mut self, cx: &mut Context, query: RecordQuery, verdict: AttemptStatus) {
+    fn deliver_status(&mut self, cx: &mut Context, query: RecordQuery, status: AttemptStatus) {
         let RecordQuery {
             group,
             row,
@@ -86,11 +86,11 @@ impl Coordinator {
             abort,
             ..
         } = query;
-        if abort && matches!(verdict, AttemptStatus::Committed | AttemptStatus::Aborted) {
+        if abort && matches!(status, AttemptStatus::Committed | AttemptStatus::Aborted) {
             cx.counts.intents_resolved += 1;
         }
         self.call_partition(cx, group, |partition, group, now, fx| {
-            partition.on_transaction_status(group, &row, number, verdict, now, fx);
+            partition.on_transaction_status(group, &row, number, status, now, fx);
         });
     }
 }

@@ -168,9 +168,9 @@ async fn start(
                 .parse()
                 .map_err(|_| Error::validation("Invalid SequenceNumber"))?;
             let begin = number_of(&shard.began).unwrap_or(0);
-            let feed = log.consumers.iter().find(|feed| feed.id == found.stream.id);
-            let trimmed = feed
-                .and_then(|feed| number_of(&feed.checkpoint))
+            let consumer = log.consumers.iter().find(|consumer| consumer.id == found.stream.id);
+            let trimmed = consumer
+                .and_then(|consumer| number_of(&consumer.checkpoint))
                 .unwrap_or(0);
             let after = match kind {
                 "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
@@ -199,8 +199,8 @@ async fn at_time(
     if from_ms <= found.stream.created_ms {
         return Ok(Bytes::new());
     }
-    let feed = log.consumers.iter().find(|feed| feed.id == found.stream.id);
-    let trimmed = feed.map(|feed| feed.checkpoint.clone()).unwrap_or_default();
+    let consumer = log.consumers.iter().find(|consumer| consumer.id == found.stream.id);
+    let trimmed = consumer.map(|consumer| consumer.checkpoint.clone()).unwrap_or_default();
     let ended = shard.ended.unwrap_or_else(|| log.applied.clone());
     let range = (shard.began.max(trimmed), ended.min(log.applied.clone()));
     seek(context, shard.id.group, range, from_ms).await

@@ -272,33 +272,33 @@ async fn logs_of(
 
 /// Returns the shards of one partition, oldest first.
 fn shards_of(group: u64, log: &ChangeLogState, stream: &Stream) -> Vec<Shard> {
-    let Some(feed) = log.consumers.iter().find(|feed| feed.id == stream.id) else {
+    let Some(consumer) = log.consumers.iter().find(|consumer| consumer.id == stream.id) else {
         return Vec::new();
     };
-    let created_ms = |born| match born {
+    let created_ms = |started_at| match started_at {
         0 => stream.created_ms,
-        born => HlcTimestamp(born).wall_ms(),
+        started_at => HlcTimestamp(started_at).wall_ms(),
     };
-    let parent = (feed.parent_group > 0).then_some(ShardId {
-        created_ms: created_ms(feed.parent_started_at),
-        group: feed.parent_group,
-        version: feed.parent_version,
+    let parent = (consumer.parent_group > 0).then_some(ShardId {
+        created_ms: created_ms(consumer.parent_started_at),
+        group: consumer.parent_group,
+        version: consumer.parent_version,
     });
     let mut shards = Vec::new();
-    let mut born = feed.started_at;
-    let mut next = (feed.start_version, parent, begin_of(feed));
-    for closed in &feed.closed {
+    let mut started_at = consumer.started_at;
+    let mut next = (consumer.start_version, parent, begin_of(consumer));
+    for closed in &consumer.closed {
         let version = closed.range_version;
         if version != next.0 {
             // The earlier shards have expired.
             next = (version, None, log_position(version, 0, 0));
         }
         let id = ShardId {
-            created_ms: created_ms(born),
+            created_ms: created_ms(started_at),
             group,
             version,
         };
-        born = closed.timestamp;
+        started_at = closed.timestamp;
         shards.push(Shard {
             id,
             parent: next.1,
@@ -309,21 +309,21 @@ fn shards_of(group: u64, log: &ChangeLogState, stream: &Stream) -> Vec<Shard> {
     }
     shards.push(Shard {
         id: ShardId {
-            created_ms: created_ms(born),
+            created_ms: created_ms(started_at),
             group,
             version: next.0,
         },
         parent: next.1,
         began: next.2,
-        ended: Some(feed.end_position.clone()).filter(|ended| !ended.is_empty()),
+        ended: Some(consumer.end_position.clone()).filter(|ended| !ended.is_empty()),
     });
     shards
 }
 
-fn begin_of(feed: &Consumer) -> Bytes {
-    match feed.start_position.is_empty() {
-        true => log_position(feed.start_version, 0, 0),
-        false => feed.start_position.clone(),
+fn begin_of(consumer: &Consumer) -> Bytes {
+    match consumer.start_position.is_empty() {
+        true => log_position(consumer.start_version, 0, 0),
+        false => consumer.start_position.clone(),
     }
 }
 
@@ -440,7 +440,7 @@ mod tests {
 
     fn log(closed: Vec<ClosedVersion>, ended: Bytes) -> ChangeLogState {
         let first = closed.first().map_or(1, |first| first.range_version);
-        let feed = Consumer {
+        let consumer = Consumer {
             id: 5,
             start_version: 1,
             started_at: HlcTimestamp::from_wall(first - 1).0,
@@ -449,7 +449,7 @@ mod tests {
             ..Default::default()
         };
         ChangeLogState {
-            consumers: vec![feed],
+            consumers: vec![consumer],
             ..Default::default()
         }
     }

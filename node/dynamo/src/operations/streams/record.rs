@@ -29,9 +29,9 @@ pub fn is_visible(change: &ChangeRecord) -> bool {
 
 /// Returns a record's `eventID`, which has 32 hex digits. It is the same on every read, and differs
 /// between any two records, including those of different partitions.
-fn event_id(stream: u64, group: GroupId, position: &[u8], stamp: u64) -> String {
+fn event_id(stream: u64, group: GroupId, position: &[u8], timestamp: u64) -> String {
     let mut hasher = Sha256::new();
-    for number in [stream, group.0, stamp] {
+    for number in [stream, group.0, timestamp] {
         hasher.update(number.to_be_bytes());
     }
     hex::encode(&hasher.chain_update(position).finalize()[..16])

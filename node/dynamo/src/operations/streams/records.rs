@@ -62,15 +62,15 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     };
     let mut read = read_from(from.clone()).await?;
     let log = read.log.take().unwrap_or_default();
-    let mut feeds = log.consumers.iter();
-    let feed = feeds.find(|feed| feed.id == found.stream.id);
+    let mut consumers = log.consumers.iter();
+    let consumer = consumers.find(|consumer| consumer.id == found.stream.id);
     // The stream has just expired.
-    let feed = feed.ok_or_else(|| no_stream(&found.arn))?;
+    let consumer = consumer.ok_or_else(|| no_stream(&found.arn))?;
     // The log can contain changes before the stream's start, kept for other consumers or not yet
     // trimmed.
-    let is_before = |row: &Row| row.key[POSITION_AT..] <= feed.checkpoint[..];
+    let is_before = |row: &Row| row.key[POSITION_AT..] <= consumer.checkpoint[..];
     let from = match iterator.after.is_empty() && read.rows.first().is_some_and(is_before) {
-        true => key_after(group, &feed.checkpoint),
+        true => key_after(group, &consumer.checkpoint),
         false => from,
     };
     let shards = shards_of(group.0, &log, &found.stream);
@@ -83,8 +83,8 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         });
     };
     if !iterator.after.is_empty()
-        && iterator.after < feed.checkpoint
-        && feed.checkpoint > feed.start_position
+        && iterator.after < consumer.checkpoint
+        && consumer.checkpoint > consumer.start_position
     {
         return Err(iterator::trimmed());
     }
