@@ -133,8 +133,8 @@ def cli(programs):
 #: The metrics that a scrape lacks until they have a series, as (name, name in the `register` call,
 #: type, labels). Their help comes from that call.
 ABSENT_AT_START = (
-    ("ringkv_dynamo_errors", "errors", "counter", "error operation"),
-    ("ringkv_kv_errors", "errors", "counter", "error operation"),
+    ("ringkv_dynamo_errors", "dynamo_errors", "counter", "error operation"),
+    ("ringkv_kv_errors", "kv_errors", "counter", "error operation"),
     ("ringkv_index_build_done_ratio", "index_build_done", "gauge", "account index table"),
     (
         "ringkv_index_build_remaining_seconds",

@@ -106,7 +106,7 @@ impl ExitStatus {
             }
             ExitStatus::Temporary => "Restart the node later.",
             ExitStatus::WrongIdentity => {
-                "Start it with the disk, certificate and build that belong together, or with an empty disk under a new node id."
+                "Start the node with its own disk and certificate and a build that supports the cluster version, or with an empty disk under a new node id."
             }
             ExitStatus::DiskFull => {
                 "Free space on the data directory's disk or enlarge it, then start the node again."

@@ -55,6 +55,6 @@ impl Feature {
 /// Returns the error message for a build that is older than the cluster version.
 pub fn build_too_old_message(cluster: u32, build: u32) -> String {
     format!(
-        "the cluster writes version {cluster}, and this build can write version {build} at most; this node cannot join the cluster until you start the newer build again"
+        "the cluster version is {cluster}, but this build can write version {build} at most: run a newer build on this node"
     )
 }

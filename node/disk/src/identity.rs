@@ -41,7 +41,7 @@ pub struct Incarnation {
 /// Why an identity cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("format {0} of a newer version")]
+    #[error("the identity file has format {0}, which requires a newer build")]
     Newer(u32),
     #[error("damaged identity")]
     Damaged,

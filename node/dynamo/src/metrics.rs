@@ -50,36 +50,37 @@ impl Drop for Serving<'_> {
 impl Metrics {
     /// Registers the metrics of the DynamoDB API (`dynamo_…`).
     pub fn new(registry: &mut Registry) -> Self {
-        Self::of(registry.sub_registry_with_prefix("dynamo"))
+        let metrics = Self::of(registry.sub_registry_with_prefix("dynamo"), "DynamoDB API");
+        registry.register("dynamo_errors", "DynamoDB API requests that returned an error", metrics.errors.clone());
+        metrics
     }
 
     /// Registers the metrics of the gRPC API (`kv_…`), labelled with the equivalent DynamoDB
     /// operations.
     pub fn grpc(registry: &mut Registry) -> Self {
-        Self::of(registry.sub_registry_with_prefix("kv"))
+        let metrics = Self::of(registry.sub_registry_with_prefix("kv"), "gRPC API");
+        registry.register("kv_errors", "gRPC API requests that returned an error", metrics.errors.clone());
+        metrics
     }
 
-    fn of(registry: &mut Registry) -> Self {
+    /// Registers all metrics except `errors`. That one has no series until the first error, so
+    /// `scripts/generate_reference.py` reads its help from a literal in the caller.
+    fn of(registry: &mut Registry, api: &str) -> Self {
         let requests = Family::<OperationLabel, Counter>::default();
         let latency =
             Family::<OperationLabel, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         let errors = Family::<ErrorLabels, Counter>::default();
         let connections = Gauge::default();
         let in_flight = Gauge::default();
-        registry.register("requests", "Completed requests", requests.clone());
+        registry.register("requests", format!("Completed {api} requests"), requests.clone());
         registry.register_with_unit(
             "request_duration",
-            "Time from a request's last byte to its response",
+            format!("Time from the last byte of a {api} request to its response"),
             Unit::Seconds,
             latency.clone(),
         );
-        registry.register(
-            "errors",
-            "Requests that returned an exception",
-            errors.clone(),
-        );
-        registry.register("connections", "Open connections", connections.clone());
-        registry.register("in_flight", "Requests being served", in_flight.clone());
+        registry.register("connections", format!("Open client connections to the {api}"), connections.clone());
+        registry.register("in_flight", format!("{api} requests in progress"), in_flight.clone());
         let operations = Operation::ALL
             .iter()
             .map(|operation| {

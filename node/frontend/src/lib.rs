@@ -140,19 +140,19 @@ impl Limits {
         ];
         registry.register_with_unit(
             "client_memory",
-            "Memory that is reserved for clients",
+            "Memory reserved for client connections and requests",
             Unit::Bytes,
             ByBudget(used),
         );
         registry.register_with_unit(
             "client_memory_limit",
-            "Most memory that may be reserved for clients",
+            "Limit on the memory for client connections and requests",
             Unit::Bytes,
             ByBudget(limit),
         );
         registry.register(
             "client_evictions",
-            "Connections and uploads that were ended to free memory for newer ones",
+            "Connections and uploads that were closed to free memory for newer ones",
             ByBudget(evictions),
         );
     }

@@ -49,7 +49,7 @@ pub(super) struct Principal {
 pub(super) struct Authority {
     keys: HashMap<String, AccessKey>,
     default_account: String,
-    /// Set if each access key and region has its own tables.
+    /// See `Config::isolated_region`.
     isolated_region: Option<String>,
     clock: Arc<WallClock>,
     metrics: Arc<Metrics>,

@@ -123,13 +123,13 @@ pub enum ControlError {
     #[error("this call must go to the metadata leader, {}", leader_text(*leader))]
     NotLeader { leader: Option<NodeId> },
     /// `UNAVAILABLE`: retry on a node that has a replica of the partition.
-    #[error("the partition has no replica on this node; ask its leader, {}", leader_text(*node))]
+    #[error("the partition has no replica on this node; send the call to its leader, {}", leader_text(*node))]
     NoLocalReplica { node: Option<NodeId> },
     /// `DEADLINE_EXCEEDED`: the outcome is unknown.
-    #[error("the metadata group did not respond in time")]
+    #[error("the metadata group did not respond in time, so the outcome is unknown; check that a majority of its voters is running, and retry")]
     Timeout,
     /// `ALREADY_EXISTS`: the cluster was bootstrapped with different values.
-    #[error("the cluster was bootstrapped with other values: {what} differs")]
+    #[error("the cluster is already bootstrapped with other values: {what} differs")]
     Conflict { what: &'static str },
     /// `INVALID_ARGUMENT`: a field of the request is invalid.
     #[error("{field}: {problem}")]
@@ -148,14 +148,14 @@ pub enum ControlError {
     #[error("{0}")]
     Rejected(String),
     /// `UNAVAILABLE`: the node is shutting down.
-    #[error("this node is shutting down")]
+    #[error("this node is shutting down; retry on another node")]
     ShuttingDown,
 }
 
 fn leader_text(leader: Option<NodeId>) -> String {
     match leader {
         Some(NodeId(id)) => format!("which is node {id}"),
-        None => "but none is known".to_owned(),
+        None => "but none is known; retry after the election".to_owned(),
     }
 }
 

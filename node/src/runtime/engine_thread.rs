@@ -81,7 +81,7 @@ pub fn run(
             Ok((reactor, input)) => mailboxes.notify(reactor, input),
             Err(Error::Full(why)) => {
                 if retries.is_empty() {
-                    tracing::error!(%why, "the disk is full: a flush or an install waits for space");
+                    tracing::error!(%why, "the disk is full: a flush or a snapshot installation waits for space; free space or enlarge the volume");
                 }
                 space_waiter.report_full();
                 retries.push_back(job);

@@ -81,7 +81,7 @@ impl Inbound for PeerInbound {
             terminate(&Failure::new(
                 ExitStatus::WrongIdentity,
                 format!(
-                    "node {} reports a cluster version above {}, the highest that this build supports: start the newer build again",
+                    "node {} reports a cluster version above {}, the highest that this build supports: run a newer build on this node",
                     peer.0,
                     kv_core::version::NEWEST
                 ),
@@ -104,6 +104,6 @@ pub(super) async fn start_gossip(control: &NodeControl, transport: &Arc<Transpor
             gossip.publish(Hint::Version, env!("CARGO_PKG_VERSION"));
             let _ = control.gossip.set(gossip);
         }
-        Err(error) => tracing::warn!(error = error_chain(&error), "continuing without gossip"),
+        Err(error) => tracing::warn!(error = error_chain(&error), "continuing without gossip; failed nodes may be detected later"),
     }
 }

@@ -109,15 +109,15 @@ impl NodeMetrics {
             "Elections won by replicas of this node",
             &self.elections,
         );
-        count("raft_entries_applied", "Log entries applied", &self.applied);
+        count("raft_entries_applied", "Raft log entries applied by replicas on this node", &self.applied);
         count(
             "raft_snapshots_sent",
-            "Snapshot transfers started",
+            "Snapshots that this node started to send to other nodes",
             &self.snapshots_sent,
         );
         count(
             "raft_snapshots_installed",
-            "Snapshots installed",
+            "Snapshots that this node received and installed",
             &self.snapshots_installed,
         );
         count(
@@ -127,22 +127,22 @@ impl NodeMetrics {
         );
         count(
             "raft_read_indexes",
-            "Reads that used ReadIndex instead of a lease",
+            "Strongly consistent reads that needed a quorum round trip (ReadIndex) instead of a lease",
             &self.read_indexes,
         );
         count(
             "raft_follower_leases",
-            "Follower leases granted, ten per second to each follower that serves strong reads",
+            "Leases that leaders on this node granted or renewed so that followers can serve strongly consistent reads (ten per second per such follower)",
             &self.follower_leases,
         );
         count(
             "raft_expired_leases",
-            "Leases that expired",
+            "Times that a leader on this node lost its lease",
             &self.expired_leases,
         );
         count(
             "stale_routes",
-            "Requests rejected because of a stale route",
+            "Forwarded requests rejected because the sender's partition metadata was outdated",
             &self.stale_routes,
         );
         count(
@@ -182,7 +182,7 @@ impl NodeMetrics {
         );
         count(
             "intents_resolved",
-            "Intents resolved by leaders on this node because their coordinator was late or had failed",
+            "Uncommitted transaction writes (intents) resolved by leaders on this node because their coordinator was late or had failed",
             &self.intents_resolved,
         );
     }
@@ -196,7 +196,7 @@ impl NodeMetrics {
         );
         registry.register_with_unit(
             "clock_offset",
-            "How far the wall clocks of most nodes are ahead of this one's",
+            "Median wall clock time of the nodes minus this node's; positive if this node's clock is behind",
             Unit::Seconds,
             self.clock_offset.clone(),
         );
@@ -224,12 +224,12 @@ impl NodeMetrics {
         );
         register_gauge(
             "core_requests_in_flight",
-            "Requests in flight in the core",
+            "Requests and transactions that this node is routing, coordinating or executing",
             &self.requests_in_flight,
         );
         register_gauge(
             "reactor_queue_events",
-            "Events queued in the mailboxes of the reactors",
+            "Events waiting for the reactors (the event loops, one per core)",
             &self.queued_events,
         );
         register_gauge(

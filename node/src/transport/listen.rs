@@ -102,7 +102,7 @@ async fn handshake(
     match timeout(HANDSHAKE_TIMEOUT, tls_handshake).await {
         Ok(Ok(stream)) => {
             let Ok(slot) = slots.try_acquire_owned() else {
-                return tracing::warn!(%address, "too many connections; one was dropped");
+                return tracing::warn!(%address, "too many inbound peer connections; one was dropped");
             };
             let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
             let caller = Caller {

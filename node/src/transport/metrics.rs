@@ -104,54 +104,54 @@ impl Metrics {
         let registry = registry.sub_registry_with_prefix("peer");
         registry.register(
             "sent_messages",
-            "Messages written to peers",
+            "Messages sent to other nodes, by traffic class (lane: small for Raft and requests, bulk for snapshots, or gossip)",
             self.sent_messages.clone(),
         );
         registry.register(
             "sent_frames",
-            "Frames written to peers; messages per frame shows how well they are batched",
+            "Batches of messages sent to other nodes, by traffic class",
             self.sent_frames.clone(),
         );
         registry.register_with_unit(
             "sent",
-            "Payload written to peers",
+            "Bytes of messages sent to other nodes, by traffic class",
             Unit::Bytes,
             self.sent_bytes.clone(),
         );
         registry.register(
             "received_messages",
-            "Messages read from peers",
+            "Messages received from other nodes, by traffic class (lane: small for Raft and requests, bulk for snapshots, or gossip)",
             self.received_messages.clone(),
         );
         registry.register_with_unit(
             "received",
-            "Payload read from peers",
+            "Bytes of messages received from other nodes, by traffic class",
             Unit::Bytes,
             self.received_bytes.clone(),
         );
         registry.register(
             "dropped_messages",
-            "Messages dropped before they were sent",
+            "Messages to other nodes that were dropped before sending, by traffic class and reason",
             self.dropped.clone(),
         );
         registry.register(
             "rejections",
-            "Streams from peers that this node rejected",
+            "Connections from other nodes that this node rejected",
             self.rejected.clone(),
         );
         registry.register(
             "rejected_by_peers",
-            "Streams from this node that peers rejected",
+            "Connections from this node that other nodes rejected",
             self.rejected_by_peers.clone(),
         );
         registry.register(
             "links",
-            "Connections to peers that are open for sending",
+            "Open outbound connections to other nodes, at most two per node (one is for snapshots)",
             self.links.clone(),
         );
         registry.register(
             "sessions",
-            "Open inbound streams from peers",
+            "Open inbound connections from other nodes, at most two per node (one is for snapshots)",
             self.sessions.clone(),
         );
         registry.register(
@@ -161,12 +161,12 @@ impl Metrics {
         );
         registry.register(
             "certificate_expiry_timestamp_seconds",
-            "When the node's certificate expires",
+            "Unix time at which the node's certificate expires",
             self.certificate_expiry.clone(),
         );
         registry.register(
             "certificate_reload_failures",
-            "Times that changed certificates could not be used",
+            "Failed attempts to load changed certificate files",
             self.certificate_reload_failures.clone(),
         );
     }

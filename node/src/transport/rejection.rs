@@ -2,14 +2,14 @@
 //! and a message for people.
 //!
 //! On the wire, a rejection is a `FAILED_PRECONDITION` status with that message, and with the code
-//! in the metadata entry `ringkv-refusal`. A code that this build does not know is read as
+//! in the metadata entry `ringkv-rejection`. A code that this build does not know is read as
 //! [`Reason::Other`].
 
 use kv_core::ids::NodeId;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 
-const METADATA_KEY: &str = "ringkv-refusal";
+const METADATA_KEY: &str = "ringkv-rejection";
 
 /// Why a stream was rejected, with the details that an administrator needs to fix the cause.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum Rejection {
         local_cluster: String,
         peer_cluster: String,
     },
-    #[error("this is node {}, not node {}: the address used for node {} is wrong", here.0, intended.0, intended.0)]
+    #[error("this is node {}, not node {}: the address used for node {} is wrong; check its DNS name and the seed addresses", here.0, intended.0, intended.0)]
     WrongNode { intended: NodeId, here: NodeId },
     #[error("the certificate is not valid for node {}: it names {certificate}", claimed.0)]
     ForeignIdentity {
@@ -30,7 +30,7 @@ pub enum Rejection {
     },
     #[error("node {} was removed from the cluster; its id is never used again: start it with an empty disk under a new id", node.0)]
     Removed { node: NodeId },
-    #[error("incarnation {presented} of node {} is older than {known}, the latest known: its disk was rolled back or cloned", node.0)]
+    #[error("incarnation {presented} of node {} is older than {known}, the latest known: its disk was rolled back or cloned; replace the node", node.0)]
     LowerIncarnation {
         node: NodeId,
         presented: u64,
@@ -41,7 +41,7 @@ pub enum Rejection {
     )]
     NewerWireVersion { presented: u32, readable: u32 },
     #[error(
-        "the cluster writes version {written}, and the build of node {} can write version {presented} at most: start the newer build there", node.0
+        "the cluster version is {written}, but the build of node {} can write version {presented} at most: upgrade that node", node.0
     )]
     OldBuild {
         node: NodeId,

@@ -102,7 +102,7 @@ impl Edit<'_> {
         else {
             return reject(
                 MetaRejection::NotFound,
-                format!("there is no partition {}", request.group),
+                format!("partition {} does not exist", request.group),
             );
         };
         if request.range_version > 0
@@ -112,7 +112,7 @@ impl Edit<'_> {
             return reject(
                 MetaRejection::Stale,
                 format!(
-                    "partition {} has changed since the split was planned",
+                    "partition {} has changed since the split was planned: retry the split",
                     group.id
                 ),
             );
@@ -123,14 +123,14 @@ impl Edit<'_> {
             }
             return reject(
                 MetaRejection::InUse,
-                format!("partition {} is being split", group.id),
+                format!("partition {} is being split: retry when that split has finished", group.id),
             );
         }
         let Some(at) = self.state.split_point(group, &request.at) else {
             return reject(
                 MetaRejection::Invalid,
                 format!(
-                    "partition {} can't be split there: one side would have no rows (a table with local indexes is split only between partition keys)",
+                    "partition {} cannot be split at this key because one side would have no rows: choose another key (a table with local indexes is split only between partition keys)",
                     group.id
                 ),
             );
@@ -140,7 +140,7 @@ impl Edit<'_> {
         if !table.is_some_and(|table| is_live(table.state())) {
             return reject(
                 MetaRejection::InUse,
-                "the table is being created or deleted",
+                format!("the table of partition {} is being created or deleted: only an active table can be split", group.id),
             );
         }
         if self.state.groups_of(group.table).count() >= PARTITIONS_MAX {
@@ -153,7 +153,7 @@ impl Edit<'_> {
         if nodes.len() != group.members.len() {
             return reject(
                 MetaRejection::InUse,
-                format!("members of partition {} are being changed", group.id),
+                format!("the replicas of partition {} are being changed: retry when the change has finished", group.id),
             );
         }
         self.state.check_split(group)?;

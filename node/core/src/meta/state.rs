@@ -368,7 +368,7 @@ impl MetaState {
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
             None => reject(
                 MetaRejection::Invalid,
-                "this version does not support the command",
+                "this build does not support the metadata command: upgrade all nodes first",
             ),
         };
         let mut outcome = match result {

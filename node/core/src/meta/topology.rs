@@ -103,7 +103,7 @@ impl Edit<'_> {
             return reject(
                 MetaRejection::Stale,
                 format!(
-                    "the change was planned at ring epoch {}, but the current epoch is {epoch}",
+                    "the change was planned at ring epoch {}, but the current epoch is {epoch}: plan it again",
                     change.expected_epoch
                 ),
             );
@@ -224,7 +224,7 @@ impl Edit<'_> {
         if groups > 0 {
             return reject(
                 MetaRejection::FailedPrecondition,
-                format!("node {} still holds {groups} replicas", node.id),
+                format!("node {} still holds {groups} replicas: wait until its drain has finished", node.id),
             );
         }
         Ok(())
@@ -375,7 +375,7 @@ impl Edit<'_> {
             return reject(
                 MetaRejection::FailedPrecondition,
                 format!(
-                    "raise the cluster to version {} first",
+                    "cluster versions cannot be skipped: raise the cluster to version {} first",
                     cluster.cluster_version + 1
                 ),
             );

@@ -55,7 +55,7 @@ impl MetadataClient {
                 rejection: MetaRejection::Invalid as i32,
                 message: format!(
                     "the metadata change has {bytes} bytes, but the limit is {CHANGE_BYTES_MAX}; \
-                     make it in several steps"
+                     split it into several smaller changes"
                 ),
                 ..Default::default()
             };

@@ -324,7 +324,7 @@ impl Partition {
                     rejection(
                         &forward,
                         Rejection::Validation,
-                        "this version does not support the operation",
+                        "the build of the partition's leader does not support the operation: upgrade all nodes first",
                     ),
                 );
             }

@@ -29,7 +29,7 @@ pub(super) fn check_deadline(forward: &Forward, time: HlcTimestamp) -> Option<Fo
     let (why, message) = if time > deadline {
         (Rejection::Expired, "the deadline has passed")
     } else if deadline.wall_ms() > time.wall_ms() + DEADLINE_MAX_MS {
-        let message = "the clock of the node that forwarded this is far ahead";
+        let message = "the clock of the node that forwarded the request is far ahead of the leader's: synchronize the nodes' clocks";
         (Rejection::Throttled, message)
     } else {
         return None;

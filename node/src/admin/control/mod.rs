@@ -141,7 +141,7 @@ impl NodeControl {
         }
         match view.node(self.node) {
             Some(node) if node.incarnation == self.incarnation => None,
-            _ => Some("this incarnation of the node is not registered yet"),
+            _ => Some("this node has not registered its latest start with the metadata leader yet"),
         }
     }
 }

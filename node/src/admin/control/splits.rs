@@ -16,7 +16,7 @@ use crate::admin::ControlError;
 const KEY_JSON_LEN_MAX: usize = 64 << 10;
 pub const NO_TABLE: ControlError = ControlError::Invalid {
     field: "table",
-    problem: "there is no table of that name in that account",
+    problem: "the account has no table with this name; check the table name and the account",
 };
 
 /// Builds the metadata command for a manual split.
@@ -35,7 +35,7 @@ pub fn plan(
     if request.key_json.len() > KEY_JSON_LEN_MAX {
         return Err(ControlError::Invalid {
             field: "key_json",
-            problem: "is too long",
+            problem: "must be at most 64 KiB long",
         });
     }
     let at = match request.key_json.is_empty() {
