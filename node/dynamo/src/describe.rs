@@ -114,7 +114,7 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     indexes(o, table, view);
     stream(o, table, region);
     o.bool("DeletionProtectionEnabled", table.deletion_protection);
-    extras(o, table, view);
+    write_settings(o, table, view);
 }
 
 /// Writes the members of the `TableDescription` of a table that is being deleted. DynamoDB omits
@@ -130,7 +130,7 @@ pub fn deleted(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     o.string("TableId", &table.uuid);
     stream(o, table, region);
     o.bool("DeletionProtectionEnabled", table.deletion_protection);
-    extras(o, table, view);
+    write_settings(o, table, view);
 }
 
 /// Returns DynamoDB's name for a status.
@@ -143,28 +143,28 @@ pub fn status(status: TableStatus) -> &'static str {
     }
 }
 
-fn extras(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
-    let extras = &table.settings;
-    if extras.has_class() {
+fn write_settings(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
+    let settings = &table.settings;
+    if settings.has_class() {
         o.object("TableClassSummary", |o| {
-            let class = match extras.infrequent {
+            let class = match settings.infrequent {
                 true => "STANDARD_INFREQUENT_ACCESS",
                 false => "STANDARD",
             };
             o.string("TableClass", class);
             // The class that a table was created with has no update time.
-            if extras.class_changed_ms > table.created_ms {
-                o.float("LastUpdateDateTime", seconds(extras.class_changed_ms));
+            if settings.class_changed_ms > table.created_ms {
+                o.float("LastUpdateDateTime", seconds(settings.class_changed_ms));
             }
         });
     }
-    on_demand(o, extras.on_demand);
+    on_demand(o, settings.on_demand);
     warm(
         o,
-        effective_warm(table.billing, extras.warm),
+        effective_warm(table.billing, settings.warm),
         view.warm.of(""),
     );
-    if let Some(encryption) = &extras.encryption {
+    if let Some(encryption) = &settings.encryption {
         o.object("SSEDescription", |o| {
             o.string("Status", "ENABLED");
             o.string("SSEType", "KMS");

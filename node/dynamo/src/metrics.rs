@@ -51,7 +51,11 @@ impl Metrics {
     /// Registers the metrics of the DynamoDB API (`dynamo_…`).
     pub fn new(registry: &mut Registry) -> Self {
         let metrics = Self::of(registry.sub_registry_with_prefix("dynamo"), "DynamoDB API");
-        registry.register("dynamo_errors", "DynamoDB API requests that returned an error", metrics.errors.clone());
+        registry.register(
+            "dynamo_errors",
+            "DynamoDB API requests that returned an error",
+            metrics.errors.clone(),
+        );
         metrics
     }
 
@@ -59,7 +63,11 @@ impl Metrics {
     /// operations.
     pub fn grpc(registry: &mut Registry) -> Self {
         let metrics = Self::of(registry.sub_registry_with_prefix("kv"), "gRPC API");
-        registry.register("kv_errors", "gRPC API requests that returned an error", metrics.errors.clone());
+        registry.register(
+            "kv_errors",
+            "gRPC API requests that returned an error",
+            metrics.errors.clone(),
+        );
         metrics
     }
 
@@ -72,15 +80,27 @@ impl Metrics {
         let errors = Family::<ErrorLabels, Counter>::default();
         let connections = Gauge::default();
         let in_flight = Gauge::default();
-        registry.register("requests", format!("Completed {api} requests"), requests.clone());
+        registry.register(
+            "requests",
+            format!("Completed {api} requests"),
+            requests.clone(),
+        );
         registry.register_with_unit(
             "request_duration",
             format!("Time from the last byte of a {api} request to its response"),
             Unit::Seconds,
             latency.clone(),
         );
-        registry.register("connections", format!("Open client connections to the {api}"), connections.clone());
-        registry.register("in_flight", format!("{api} requests in progress"), in_flight.clone());
+        registry.register(
+            "connections",
+            format!("Open client connections to the {api}"),
+            connections.clone(),
+        );
+        registry.register(
+            "in_flight",
+            format!("{api} requests in progress"),
+            in_flight.clone(),
+        );
         let operations = Operation::ALL
             .iter()
             .map(|operation| {

@@ -278,12 +278,12 @@ impl Database for Memory {
                 .collect(),
             ttl: None,
             settings: {
-                let (mut extras, mut change) = (TableSettings::default(), new.settings);
+                let (mut settings, mut change) = (TableSettings::default(), new.settings);
                 if let Some(class) = &mut change.class {
                     class.at_ms = CREATED_MS;
                 }
-                extras.apply(&change).expect("a new table has no policy");
-                extras
+                settings.apply(&change).expect("a new table has no policy");
+                settings
             },
         });
         tables.insert(key, Arc::clone(&table));
@@ -298,8 +298,8 @@ impl Database for Memory {
         _: Instant,
     ) -> Result<Arc<Table>, Error> {
         self.change(&caller.account, name, |table| {
-            if let Some(extras) = &change.settings {
-                let applied = table.settings.apply(extras);
+            if let Some(settings) = &change.settings {
+                let applied = table.settings.apply(settings);
                 applied.map_err(|PolicyMismatch { current }| Error::PolicyMismatch { current })?;
             }
             if let Some(billing) = change.billing {

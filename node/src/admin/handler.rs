@@ -126,7 +126,9 @@ pub enum ControlError {
     #[error("the partition has no replica on this node; send the call to its leader, {}", leader_text(*node))]
     NoLocalReplica { node: Option<NodeId> },
     /// `DEADLINE_EXCEEDED`: the outcome is unknown.
-    #[error("the metadata group did not respond in time, so the outcome is unknown; check that a majority of its voters is running, and retry")]
+    #[error(
+        "the metadata group did not respond in time, so the outcome is unknown; check that a majority of its voters is running, and retry"
+    )]
     Timeout,
     /// `ALREADY_EXISTS`: the cluster was bootstrapped with different values.
     #[error("the cluster is already bootstrapped with other values: {what} differs")]

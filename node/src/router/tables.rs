@@ -50,7 +50,7 @@ pub fn create(caller: &Caller, new: NewTable, created_ms: u64) -> CreateTable {
         partitions,
         indexes,
         stream,
-        settings: extras,
+        settings,
     } = new;
     let (read_units, write_units) = units(billing);
     CreateTable {
@@ -66,8 +66,8 @@ pub fn create(caller: &Caller, new: NewTable, created_ms: u64) -> CreateTable {
         consumers: Vec::new(),
         indexes: indexes.into_iter().map(index).collect(),
         stream: stream.map(|view| new_stream(view, created_ms)),
-        settings: (extras != TableSettingsChange::default())
-            .then(|| with_timestamps(extras, created_ms)),
+        settings: (settings != TableSettingsChange::default())
+            .then(|| with_timestamps(settings, created_ms)),
         ttl: None,
     }
 }
@@ -80,7 +80,7 @@ pub fn update(caller: &Caller, name: &str, change: TableChange, at_ms: u64) -> U
         index_units,
         stream,
         ttl: expiry,
-        settings: extras,
+        settings,
     } = change;
     let mut index = index.map(index_change);
     if !index_units.is_empty() {
@@ -116,23 +116,23 @@ pub fn update(caller: &Caller, name: &str, change: TableChange, at_ms: u64) -> U
             enabled,
             changed_ms: at_ms,
         }),
-        settings: extras.map(|extras| with_timestamps(extras, at_ms)),
+        settings: settings.map(|settings| with_timestamps(settings, at_ms)),
     }
 }
 
 /// Sets the timestamps of changes to the table class and to contributor insights.
-fn with_timestamps(mut extras: TableSettingsChange, at_ms: u64) -> TableSettingsChange {
-    if let Some(class) = &mut extras.class {
+fn with_timestamps(mut settings: TableSettingsChange, at_ms: u64) -> TableSettingsChange {
+    if let Some(class) = &mut settings.class {
         class.at_ms = at_ms;
     }
-    for insights in extras
+    for insights in settings
         .indexes
         .iter_mut()
         .filter_map(|p| p.insights.as_mut())
     {
         insights.at_ms = at_ms;
     }
-    extras
+    settings
 }
 
 fn new_stream(view: StreamView, created_ms: u64) -> records::Stream {

@@ -104,6 +104,9 @@ pub(super) async fn start_gossip(control: &NodeControl, transport: &Arc<Transpor
             gossip.publish(Hint::Version, env!("CARGO_PKG_VERSION"));
             let _ = control.gossip.set(gossip);
         }
-        Err(error) => tracing::warn!(error = error_chain(&error), "continuing without gossip; failed nodes may be detected later"),
+        Err(error) => tracing::warn!(
+            error = error_chain(&error),
+            "continuing without gossip; failed nodes may be detected later"
+        ),
     }
 }

@@ -169,7 +169,10 @@ impl SpaceMonitor {
             }
             _ => state.ballast_held = false,
         }
-        tracing::warn!(bytes = self.config.ballast_bytes, "the disk is nearly full: released the space of the ballast file; free space or enlarge the volume");
+        tracing::warn!(
+            bytes = self.config.ballast_bytes,
+            "the disk is nearly full: released the space of the ballast file; free space or enlarge the volume"
+        );
         Ok(())
     }
 

@@ -109,7 +109,11 @@ impl NodeMetrics {
             "Elections won by replicas of this node",
             &self.elections,
         );
-        count("raft_entries_applied", "Raft log entries applied by replicas on this node", &self.applied);
+        count(
+            "raft_entries_applied",
+            "Raft log entries applied by replicas on this node",
+            &self.applied,
+        );
         count(
             "raft_snapshots_sent",
             "Snapshots that this node started to send to other nodes",

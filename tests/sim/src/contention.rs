@@ -281,8 +281,12 @@ impl World {
         slots
             .flat_map(|slot| slot.reactor.inspect())
             .find_map(|(_, state)| {
-                let consumer = state.consumers.iter().find(|consumer| consumer.id == index)?;
-                (consumer.backfill_watermark > state.start).then(|| consumer.is_backfilled(&state.end))
+                let consumer = state
+                    .consumers
+                    .iter()
+                    .find(|consumer| consumer.id == index)?;
+                (consumer.backfill_watermark > state.start)
+                    .then(|| consumer.is_backfilled(&state.end))
             })
     }
 

@@ -373,14 +373,14 @@ impl World {
         let node = &self.nodes[node as usize - 1];
         let now = node.clock.now(self.at_us);
         let route = node.view.route(&get.row)?;
-        let pass = route
+        let guard = route
             .read_delegate
             .begin_strong_read(route.group.range_version, now)?;
         let got = read::get(&node.disk.store, get).ok()?;
         route.read_delegate.meter.record_read(&get.row, 0);
         route
             .read_delegate
-            .validate_strong_read(pass, now)
+            .validate_strong_read(guard, now)
             .then_some(got)
     }
 

@@ -242,9 +242,9 @@ impl Gateway {
         if members.is_empty() {
             return self.back_off(id, now);
         }
-        let turn = NodeId(members[pending.attempts as usize % members.len()].node);
+        let next_member = NodeId(members[pending.attempts as usize % members.len()].node);
         let known = leader.filter(|_| pending.attempts % 3 != 2);
-        let mut target = pending.leader_hint.take().or(known).unwrap_or(turn);
+        let mut target = pending.leader_hint.take().or(known).unwrap_or(next_member);
         if pending.attempts == 0 && self.suspects.contains(&target) {
             let mut others = members.iter().map(|member| NodeId(member.node));
             if let Some(other) = others.find(|node| !self.suspects.contains(node)) {

@@ -1,9 +1,9 @@
 //! The read delegate: state that a replica publishes so that other threads can serve reads without
 //! going through its reactor.
 //!
-//! A reader obtains a [`ReadGuard`] before it reads the storage engine, and validates it afterwards. The
-//! result is valid only if the lease still holds then, and the replica's role and range have not
-//! changed. The simulator reads through the same code.
+//! A reader obtains a [`ReadGuard`] before it reads the storage engine, and validates it
+//! afterwards. The result is valid only if the lease still holds then, and the replica's role and
+//! range have not changed. The simulator reads through the same code.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -48,13 +48,13 @@ impl ReadDelegate {
     /// be served locally.
     pub fn begin_strong_read(&self, range_version: u64, now: Now) -> Option<ReadGuard> {
         self.strong_reads.fetch_add(1, Ordering::Relaxed);
-        let pass = ReadGuard(self.generation.load(Ordering::Acquire));
+        let guard = ReadGuard(self.generation.load(Ordering::Acquire));
         // Check `needs_reactor` last. The reactor sets it before the lease, and this thread may be
         // suspended between any two of these loads.
         let allowed = self.has_range_version(range_version)
             && self.has_lease(now)
             && !self.needs_reactor.load(Ordering::Acquire);
-        allowed.then_some(pass)
+        allowed.then_some(guard)
     }
 
     /// The range is set before the generation is incremented, so a reader that has loaded the new
@@ -63,9 +63,9 @@ impl ReadDelegate {
         self.range_version.load(Ordering::Acquire) == range_version
     }
 
-    /// Whether the result of a read under `pass` is linearizable.
-    pub fn validate_strong_read(&self, pass: ReadGuard, now: Now) -> bool {
-        self.has_lease(now) && self.generation.load(Ordering::Acquire) == pass.0
+    /// Whether the result of a read under `guard` is linearizable.
+    pub fn validate_strong_read(&self, guard: ReadGuard, now: Now) -> bool {
+        self.has_lease(now) && self.generation.load(Ordering::Acquire) == guard.0
     }
 
     fn has_lease(&self, now: Now) -> bool {
@@ -76,17 +76,17 @@ impl ReadDelegate {
     /// Starts an eventually consistent read that was routed with `range_version`. Returns `None` if
     /// the read cannot be served locally.
     pub fn begin_eventual_read(&self, range_version: u64, now: Now) -> Option<ReadGuard> {
-        let pass = ReadGuard(self.generation.load(Ordering::Acquire));
+        let guard = ReadGuard(self.generation.load(Ordering::Acquire));
         let fresh = self.caught_up_at.load(Ordering::Acquire);
         (fresh > 0
             && self.has_range_version(range_version)
             && now.mono_us < fresh.saturating_add(STALENESS_MAX_US))
-        .then_some(pass)
+        .then_some(guard)
     }
 
-    /// Whether the replica stayed unchanged during the read under `pass`.
-    pub fn validate_eventual_read(&self, pass: ReadGuard) -> bool {
-        self.generation.load(Ordering::Acquire) == pass.0
+    /// Whether the replica stayed unchanged during the read under `guard`.
+    pub fn validate_eventual_read(&self, guard: ReadGuard) -> bool {
+        self.generation.load(Ordering::Acquire) == guard.0
     }
 
     /// Whether the global indexes contain all of this partition's writes. Meaningful only on the

@@ -260,7 +260,9 @@ mod tests {
         };
         apply(
             &mut state,
-            Change::SetTargets(SetTargets { targets: vec![target] }),
+            Change::SetTargets(SetTargets {
+                targets: vec![target],
+            }),
         );
         assert_eq!(state.groups[&99].target.len(), 1);
     }

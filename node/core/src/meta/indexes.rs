@@ -349,16 +349,16 @@ impl Edit<'_> {
 /// Drops the settings of indexes that no longer exist.
 pub(super) fn prune_index_settings(table: &mut Table) {
     let indexes = &table.indexes;
-    if let Some(extras) = &mut table.settings {
-        extras.retain_index_settings(|name| indexes.iter().any(|index| index.name == name));
+    if let Some(settings) = &mut table.settings {
+        settings.retain_index_settings(|name| indexes.iter().any(|index| index.name == name));
     }
 }
 
 /// Drops the policies of streams that no longer exist.
 fn prune_stream_policies(table: &mut Table) {
-    if let Some(extras) = &mut table.settings {
+    if let Some(settings) = &mut table.settings {
         let streams = &table.streams;
-        extras.retain_policies(|id| streams.iter().any(|stream| stream.id == id));
+        settings.retain_policies(|id| streams.iter().any(|stream| stream.id == id));
     }
 }
 

@@ -56,7 +56,10 @@ impl Edit<'_> {
                 .map(|node| node.0)
                 .collect();
             if nodes.is_empty() {
-                return reject(MetaRejection::Invalid, "no node can hold replicas: add a node, or cancel a drain");
+                return reject(
+                    MetaRejection::Invalid,
+                    "no node can hold replicas: add a node, or cancel a drain",
+                );
             }
             self.state.add_fallback_nodes(&mut nodes, replicas);
             let mut members = Vec::with_capacity(nodes.len());

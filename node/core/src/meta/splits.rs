@@ -123,7 +123,10 @@ impl Edit<'_> {
             }
             return reject(
                 MetaRejection::InUse,
-                format!("partition {} is being split: retry when that split has finished", group.id),
+                format!(
+                    "partition {} is being split: retry when that split has finished",
+                    group.id
+                ),
             );
         }
         let Some(at) = self.state.split_point(group, &request.at) else {
@@ -140,7 +143,10 @@ impl Edit<'_> {
         if !table.is_some_and(|table| is_live(table.state())) {
             return reject(
                 MetaRejection::InUse,
-                format!("the table of partition {} is being created or deleted: only an active table can be split", group.id),
+                format!(
+                    "the table of partition {} is being created or deleted: only an active table can be split",
+                    group.id
+                ),
             );
         }
         if self.state.groups_of(group.table).count() >= PARTITIONS_MAX {
@@ -153,7 +159,10 @@ impl Edit<'_> {
         if nodes.len() != group.members.len() {
             return reject(
                 MetaRejection::InUse,
-                format!("the replicas of partition {} are being changed: retry when the change has finished", group.id),
+                format!(
+                    "the replicas of partition {} are being changed: retry when the change has finished",
+                    group.id
+                ),
             );
         }
         self.state.check_split(group)?;

@@ -558,11 +558,11 @@ impl Edit<'_> {
                 ),
             );
         }
-        let extras = new.settings.as_ref().map(|change| {
-            let mut extras = TableSettings::default();
-            apply_extras(&mut extras, change).map(|()| extras)
+        let settings = new.settings.as_ref().map(|change| {
+            let mut settings = TableSettings::default();
+            apply_settings(&mut settings, change).map(|()| settings)
         });
-        let extras = extras.transpose()?;
+        let settings = settings.transpose()?;
         let mut cluster = self.state.cluster.clone();
         let id = cluster.next_table;
         cluster.next_table += 1;
@@ -596,7 +596,7 @@ impl Edit<'_> {
             indexes,
             streams,
             ttl: new.ttl.clone(),
-            settings: extras,
+            settings,
         }));
         Ok(id)
     }
@@ -652,8 +652,8 @@ impl Edit<'_> {
         if let Some(expiry) = &change.ttl {
             table.ttl = Some(expiry.clone());
         }
-        if let Some(extras) = &change.settings {
-            apply_extras(table.settings.get_or_insert_default(), extras)?;
+        if let Some(settings) = &change.settings {
+            apply_settings(table.settings.get_or_insert_default(), settings)?;
         }
         if let Some(index) = &change.index {
             self.change_indexes(&mut table, index)?;
@@ -695,8 +695,8 @@ impl Edit<'_> {
 
 /// Applies a settings change. On a policy revision mismatch, the rejection carries the current
 /// revision.
-fn apply_extras(extras: &mut TableSettings, change: &TableSettingsChange) -> Result<()> {
-    extras.apply(change).map_err(|mismatch| Outcome {
+fn apply_settings(settings: &mut TableSettings, change: &TableSettingsChange) -> Result<()> {
+    settings.apply(change).map_err(|mismatch| Outcome {
         rejection: MetaRejection::Stale as i32,
         message: mismatch.to_string(),
         value: mismatch.current,

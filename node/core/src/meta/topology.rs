@@ -224,7 +224,10 @@ impl Edit<'_> {
         if groups > 0 {
             return reject(
                 MetaRejection::FailedPrecondition,
-                format!("node {} still holds {groups} replicas: wait until its drain has finished", node.id),
+                format!(
+                    "node {} still holds {groups} replicas: wait until its drain has finished",
+                    node.id
+                ),
             );
         }
         Ok(())

@@ -217,7 +217,7 @@ impl MetadataClient {
         // stale, asking this node is pointless, even if it was the leader once.
         let is_stale = cx.config.reactor == 0 && !has_live_metadata_replica(cx);
         let hint = self.leader_hint.filter(|leader| *leader != me || !is_stale);
-        let turn = match hint {
+        let rotation = match hint {
             Some(leader) if tries % 3 != 2 => return Some(leader),
             Some(_) => tries / 3,
             None => tries,
@@ -230,8 +230,8 @@ impl MetadataClient {
             known.retain(|node| *node != me);
         }
         // Different nodes start with different candidates.
-        let turn = turn as usize + me.0 as usize;
-        (!known.is_empty()).then(|| known[turn % known.len()])
+        let rotation = rotation as usize + me.0 as usize;
+        (!known.is_empty()).then(|| known[rotation % known.len()])
     }
 
     /// The metadata leader according to the local replica, or else the hint. A late response from a

@@ -24,7 +24,7 @@ pub(super) struct Watch {
     download: Download,
     /// The node that sent the last page, and when, in monotonic µs.
     source: Option<(NodeId, u64)>,
-    asked_at_us: u64,
+    requested_at_us: u64,
 }
 
 impl MetadataClient {
@@ -60,24 +60,24 @@ impl MetadataClient {
             && self.watch.download.is_active()
             && now_us < last_message_us + SOURCE_SILENT_US
         {
-            if now_us >= self.watch.asked_at_us + PAGE_RETRY_US {
+            if now_us >= self.watch.requested_at_us + PAGE_RETRY_US {
                 self.request_events(cx, source);
             }
             return;
         }
-        let turn = match cx.ticks % WATCH_TICKS {
+        let attempt = match cx.ticks % WATCH_TICKS {
             1 => cx.ticks / WATCH_TICKS,
             _ if !cx.view.state.is_loaded() => cx.ticks,
             _ => return,
         };
-        let target = self.target(cx, turn as u32);
+        let target = self.target(cx, attempt as u32);
         if let Some(to) = target.filter(|to| *to != cx.config.node) {
             self.request_events(cx, to);
         }
     }
 
     fn request_events(&mut self, cx: &mut Context, to: NodeId) {
-        self.watch.asked_at_us = cx.now.mono_us;
+        self.watch.requested_at_us = cx.now.mono_us;
         let request = PeerMessage::MetaWatch(self.watch.download.request(&cx.view.state));
         cx.send(to, Target::Group(GroupId::META), Lane::Small, request);
     }

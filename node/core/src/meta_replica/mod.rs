@@ -233,9 +233,9 @@ impl Metadata {
             };
             return sends.push((to, PeerMessage::MetaResponse(reply)));
         }
-        if let Some(Change::AcquireRestartLock(ask)) = &mut request.change {
-            ask.now_ms = now.wall_ms;
-            if let Err(why) = self.check_restart_lock(ask, now) {
+        if let Some(Change::AcquireRestartLock(acquire)) = &mut request.change {
+            acquire.now_ms = now.wall_ms;
+            if let Err(why) = self.check_restart_lock(acquire, now) {
                 return sends.push((
                     to,
                     rejection_with_message(id, MetaRejection::FailedPrecondition, why),

@@ -301,17 +301,17 @@ impl Metadata {
     /// Checks whether a node may take the restart lock. The error is the reason for the rejection.
     pub(super) fn check_restart_lock(
         &self,
-        ask: &AcquireRestartLock,
+        request: &AcquireRestartLock,
         now: Now,
     ) -> Result<(), String> {
-        let node = ask.restart_lock.node;
+        let node = request.restart_lock.node;
         if let Some(out) = &self.state.cluster.restart_lock {
             if out.node != node {
                 restart_lock::check_caught_up(&self.state, &self.reports, out.node, now.mono_us)
                     .map_err(|why| format!("node {} has restarted: {why}", out.node))?;
             }
         }
-        if ask.allow_unavailable {
+        if request.allow_unavailable {
             return Ok(());
         }
         restart_lock::check_can_stop(&self.state, &self.reports, node, now.mono_us)

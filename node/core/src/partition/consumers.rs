@@ -51,21 +51,24 @@ const CLOSED_UNREAD_MAX: usize = 256;
 /// Returns whether a parent partition has sent its indexes all changes up to the end of range
 /// version `version`, and whether its ancestors have too.
 pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
-    parent.consumers.iter().all(|consumer| match consumer.kind() {
-        // The index started after the split, so it has no earlier changes to send.
-        ConsumerKind::Index if consumer.start_version > version => true,
-        ConsumerKind::Index => {
-            let mut closed = consumer.closed.iter();
-            let end = closed.find(|closed| closed.range_version == version);
-            // A closed version is dropped only after many splits. The oldest retained one ends
-            // later, so it is a safe substitute.
-            let later = |closed: &&ClosedVersion| closed.range_version > version;
-            let end = end.or(consumer.closed.first().filter(later));
-            end.is_some_and(|end| consumer.logged_bytes >= end.logged_bytes)
-        }
-        ConsumerKind::TombstoneGc => consumer.parent_group == 0,
-        ConsumerKind::Stream => true,
-    })
+    parent
+        .consumers
+        .iter()
+        .all(|consumer| match consumer.kind() {
+            // The index started after the split, so it has no earlier changes to send.
+            ConsumerKind::Index if consumer.start_version > version => true,
+            ConsumerKind::Index => {
+                let mut closed = consumer.closed.iter();
+                let end = closed.find(|closed| closed.range_version == version);
+                // A closed version is dropped only after many splits. The oldest retained one ends
+                // later, so it is a safe substitute.
+                let later = |closed: &&ClosedVersion| closed.range_version > version;
+                let end = end.or(consumer.closed.first().filter(later));
+                end.is_some_and(|end| consumer.logged_bytes >= end.logged_bytes)
+            }
+            ConsumerKind::TombstoneGc => consumer.parent_group == 0,
+            ConsumerKind::Stream => true,
+        })
 }
 
 /// Returns how many of the oldest closed range versions exceed the retention limits.
@@ -184,7 +187,8 @@ impl Partition {
         if wanted.iter().any(|(_, kind)| *kind == ConsumerKind::Index) {
             wanted.push((TOMBSTONE_GC_ID, ConsumerKind::TombstoneGc));
         }
-        let is_new = |(id, _): &&(u64, ConsumerKind)| !consumers.iter().any(|consumer| consumer.id == *id);
+        let is_new =
+            |(id, _): &&(u64, ConsumerKind)| !consumers.iter().any(|consumer| consumer.id == *id);
         let is_gone = |consumer: &&Consumer| !wanted.iter().any(|(id, _)| *id == consumer.id);
         let ends = |consumer: &&Consumer| consumer.end_position.is_empty() && has_ended(consumer);
         let new = wanted.iter().filter(is_new).map(|(id, kind)| Consumer {
@@ -194,8 +198,16 @@ impl Partition {
         });
         let change = ConsumerUpdate {
             set: new.collect(),
-            drop: consumers.iter().filter(is_gone).map(|consumer| consumer.id).collect(),
-            end: consumers.iter().filter(ends).map(|consumer| consumer.id).collect(),
+            drop: consumers
+                .iter()
+                .filter(is_gone)
+                .map(|consumer| consumer.id)
+                .collect(),
+            end: consumers
+                .iter()
+                .filter(ends)
+                .map(|consumer| consumer.id)
+                .collect(),
             empty,
             ..Default::default()
         };
@@ -258,10 +270,13 @@ impl Partition {
             {
                 Some(old) => {
                     if consumer.checkpoint > old.checkpoint {
-                        (old.checkpoint, old.logged_bytes) = (consumer.checkpoint, consumer.logged_bytes);
+                        (old.checkpoint, old.logged_bytes) =
+                            (consumer.checkpoint, consumer.logged_bytes);
                     }
-                    old.backfill_watermark =
-                        old.backfill_watermark.clone().max(consumer.backfill_watermark);
+                    old.backfill_watermark = old
+                        .backfill_watermark
+                        .clone()
+                        .max(consumer.backfill_watermark);
                 }
                 None => {
                     (consumer.checkpoint, consumer.start_position) = (here.clone(), here.clone());
@@ -339,7 +354,9 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
         false => parent.consumers.clone(),
     };
     // An ended stream continues in neither partition.
-    child.consumers.retain(|consumer| consumer.end_position.is_empty());
+    child
+        .consumers
+        .retain(|consumer| consumer.end_position.is_empty());
     for consumer in &mut child.consumers {
         consumer.parent_started_at = consumer
             .closed
@@ -482,7 +499,10 @@ mod tests {
 
     #[test]
     fn trims_to_lowest_checkpoint() {
-        let consumers = vec![consumer(8, ConsumerKind::Index), consumer(9, ConsumerKind::Stream)];
+        let consumers = vec![
+            consumer(8, ConsumerKind::Index),
+            consumer(9, ConsumerKind::Stream),
+        ];
         let mut partition = partition(consumers);
         let trim = || ConsumerUpdate {
             trim: true,
@@ -617,7 +637,10 @@ mod tests {
         let mut parent = ReplicaState {
             group: 4,
             range_version: 1,
-            consumers: vec![consumer(8, ConsumerKind::Index), consumer(9, ConsumerKind::Stream)],
+            consumers: vec![
+                consumer(8, ConsumerKind::Index),
+                consumer(9, ConsumerKind::Stream),
+            ],
             ..Default::default()
         };
         let mut split_all = |versions: std::ops::Range<u64>, trimmed: u64| {

@@ -93,29 +93,23 @@ impl DedupTable {
     }
 
     /// Records the request that log entry `index` applied.
-    pub fn insert(
-        &mut self,
-        group: GroupId,
-        index: u64,
-        remembered: DedupEntry,
-        batch: &mut Batch,
-    ) {
+    pub fn insert(&mut self, group: GroupId, index: u64, entry: DedupEntry, batch: &mut Batch) {
         batch.put(
             Keyspace::State,
             request_key(group, index),
-            remembered.encode_to_vec(),
+            entry.encode_to_vec(),
         );
-        self.load(index, remembered);
+        self.load(index, entry);
     }
 
     /// Adds the requests of an engine row in memory only.
-    pub fn load(&mut self, index: u64, remembered: DedupEntry) {
+    pub fn load(&mut self, index: u64, entry: DedupEntry) {
         let DedupEntry {
             id,
             deadline,
             outcome,
             more,
-        } = remembered;
+        } = entry;
         // Copy the outcome. It is a slice of the command and would keep the whole command in
         // memory.
         let outcome = Bytes::copy_from_slice(&outcome);
@@ -137,17 +131,17 @@ impl DedupTable {
             let Some((_, outcome)) = self.by_id.get(id).filter(|_| *deadline >= time) else {
                 continue;
             };
-            let remembered = DedupEntry {
+            let entry = DedupEntry {
                 id: *id,
                 deadline: deadline.0,
                 outcome: outcome.clone(),
                 more: Vec::new(),
             };
             match rows.last_mut() {
-                Some((_, row)) if row.more.len() + 1 < IDS_PER_ROW => row.more.push(remembered),
+                Some((_, row)) if row.more.len() + 1 < IDS_PER_ROW => row.more.push(entry),
                 last => {
                     let number = last.map_or(0, |(number, _)| *number + 1);
-                    rows.push((number, remembered));
+                    rows.push((number, entry));
                 }
             }
         }
@@ -182,7 +176,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(7);
 
-    fn remembered(number: u64, deadline: u64, outcome: &Bytes) -> DedupEntry {
+    fn dedup_entry(number: u64, deadline: u64, outcome: &Bytes) -> DedupEntry {
         DedupEntry {
             id: RequestId { origin: 1, number },
             deadline,
@@ -195,7 +189,7 @@ mod tests {
     fn table(deadlines: impl IntoIterator<Item = u64>, outcome: &Bytes) -> DedupTable {
         let mut table = DedupTable::default();
         for (number, deadline) in (1..).zip(deadlines) {
-            table.load(number, remembered(number, deadline, outcome));
+            table.load(number, dedup_entry(number, deadline, outcome));
         }
         table
     }
@@ -213,7 +207,7 @@ mod tests {
         // Eviction stops at the third request, whose deadline has not passed.
         assert!(table.is_full(HlcTimestamp(8), 2));
         let mut batch = Batch::default();
-        table.insert(GROUP, 5, remembered(5, 20, &nothing), &mut batch);
+        table.insert(GROUP, 5, dedup_entry(5, 20, &nothing), &mut batch);
         table.evict_expired(GROUP, HlcTimestamp(8), &mut batch);
         assert_eq!(table.len(), 3);
         assert!(table.is_full(HlcTimestamp(8), 3) && !table.is_full(HlcTimestamp(10), 3));

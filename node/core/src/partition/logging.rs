@@ -27,7 +27,8 @@ impl Partition {
     /// Returns whether the change log is being written.
     pub(super) fn is_logged(&self) -> bool {
         let mut consumers = self.state.consumers.iter();
-        !self.state.named_consumers.is_empty() || consumers.any(|consumer| consumer.end_position.is_empty())
+        !self.state.named_consumers.is_empty()
+            || consumers.any(|consumer| consumer.end_position.is_empty())
     }
 
     /// Returns what the consumers need of this write. Every consumer that exists when the write is

@@ -65,8 +65,8 @@ impl FollowerLeases {
         let known = std::mem::take(&mut self.candidates);
         for (id, replica) in &cx.replicas {
             let delegate = cx.view.read_delegate(*id);
-            let asked = delegate.map_or(0, |delegate| delegate.take_strong_reads());
-            if asked as f64 >= threshold && !replica.group.is_leader() {
+            let strong_reads = delegate.map_or(0, |delegate| delegate.take_strong_reads());
+            if strong_reads as f64 >= threshold && !replica.group.is_leader() {
                 let mut candidate = known.get(id).copied().unwrap_or_default();
                 candidate.busy_samples = BUSY_SAMPLES_MIN.min(candidate.busy_samples + 1);
                 self.candidates.insert(*id, candidate);

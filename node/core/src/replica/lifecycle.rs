@@ -303,10 +303,10 @@ impl Lifecycle {
         if start_from_bootstrap_entry(cx, replica, vec![entry], hard_state, false) {
             // A different member campaigns first in each partition of a table, which spreads the
             // leaders.
-            let turn = (record.id % record.members.len().max(1) as u64) as usize;
+            let member_index = (record.id % record.members.len().max(1) as u64) as usize;
             let first = record
                 .members
-                .get(turn)
+                .get(member_index)
                 .is_some_and(|m| m.replica == replica.0);
             if let Some(created) = cx.replicas.get_mut(&record.group()).filter(|_| first) {
                 created.campaign_ticks = CAMPAIGN_TICKS;

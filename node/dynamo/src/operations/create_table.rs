@@ -160,7 +160,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         .flatten();
     let tags = tags::validate(request.tags.as_deref().unwrap_or_default())?;
     let policy = request.resource_policy.as_deref();
-    let extras = TableSettingsChange {
+    let settings = TableSettingsChange {
         tag: tags,
         policy: policy
             .map(|text| initial_policy(text, context.database.now_ms()))
@@ -177,7 +177,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
                 .unwrap_or_default(),
             &indexes,
         )?,
-        ..extras(
+        ..settings_change(
             request.table_class.as_deref(),
             request.on_demand_throughput,
             warm,
@@ -194,7 +194,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         partitions: partitions(request.warm_throughput.as_ref()),
         indexes,
         stream,
-        settings: extras,
+        settings,
     };
     let table = context
         .database
@@ -400,7 +400,7 @@ impl Stream<'_> {
 
 /// Returns the settings that are only stored and reported. The timestamp of the table class is set
 /// when the change is applied.
-pub(super) fn extras(
+pub(super) fn settings_change(
     class: Option<&str>,
     on_demand: Option<OnDemand>,
     warm: Option<tables::WarmThroughput>,

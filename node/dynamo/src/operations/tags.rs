@@ -210,10 +210,10 @@ async fn table(context: &Context<'_>, arn: &str) -> Result<Arc<Table>, Error> {
 async fn apply(
     context: &Context<'_>,
     table: &Table,
-    extras: TableSettingsChange,
+    settings: TableSettingsChange,
 ) -> Result<(), Error> {
     let change = TableChange {
-        settings: Some(extras),
+        settings: Some(settings),
         ..Default::default()
     };
     let database = context.database;

@@ -7,9 +7,9 @@ use kv_api::tables::{
 
 use crate::describe::{effective_warm, index_billing, provisioned_units};
 
-/// Records in `extras` the effects of new billing for a table and for its indexes (by name).
+/// Records in `settings` the effects of new billing for a table and for its indexes (by name).
 pub fn record_changes(
-    extras: &mut TableSettingsChange,
+    settings: &mut TableSettingsChange,
     table: &Table,
     billing: Option<Billing>,
     indexes: &[(String, Billing)],
@@ -22,9 +22,9 @@ pub fn record_changes(
             .index_settings("")
             .and_then(|part| part.units);
         let warm = retained_warm(table.billing, billed, table.settings.warm);
-        extras.warm = extras.warm.or(warm);
+        settings.warm = settings.warm.or(warm);
         if let Some(units) = changed(table.billing, billed, changes, now_ms) {
-            part(extras, "").units = Some(units);
+            part(settings, "").units = Some(units);
         }
     }
     for index in &table.indexes {
@@ -43,7 +43,7 @@ pub fn record_changes(
         let warm = retained_warm(old, new, stored.and_then(|part| part.warm));
         let units = changed(old, new, stored.and_then(|part| part.units), now_ms);
         if warm.is_some() || units.is_some() {
-            let part = part(extras, name);
+            let part = part(settings, name);
             part.warm = part.warm.or(warm);
             part.units = units;
         }
@@ -83,14 +83,14 @@ fn retained_warm(
     (effective_warm(new, stored) != effective_warm(new, Some(before))).then_some(before)
 }
 
-fn part<'e>(extras: &'e mut TableSettingsChange, name: &str) -> &'e mut IndexSettings {
-    let at = extras.indexes.iter().position(|part| part.index == name);
+fn part<'e>(settings: &'e mut TableSettingsChange, name: &str) -> &'e mut IndexSettings {
+    let at = settings.indexes.iter().position(|part| part.index == name);
     let at = at.unwrap_or_else(|| {
-        extras.indexes.push(IndexSettings {
+        settings.indexes.push(IndexSettings {
             index: name.to_owned(),
             ..Default::default()
         });
-        extras.indexes.len() - 1
+        settings.indexes.len() - 1
     });
-    &mut extras.indexes[at]
+    &mut settings.indexes[at]
 }

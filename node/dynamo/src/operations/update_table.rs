@@ -7,7 +7,9 @@ use kv_api::tables::{
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::create_table::{Definition, OnDemand, Stream, StreamErrors, Throughput, Warm, extras};
+use super::create_table::{
+    Definition, OnDemand, Stream, StreamErrors, Throughput, Warm, settings_change,
+};
 use super::encryption::{self, Encryption};
 use super::{
     Context, global_tables, indexes, read, table_checks, table_error, throughput_history, vectors,
@@ -147,23 +149,23 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     // Setting the default class on a table that never had one is a no-op and adds no summary.
     let class = request.table_class.as_deref();
     let class = class.filter(|class| *class != "STANDARD" || table.settings.has_class());
-    let mut extras = TableSettingsChange {
+    let mut settings = TableSettingsChange {
         encryption: encryption::for_existing_table(
             request.sse_specification.as_ref(),
             context,
             &table,
         )?,
         indexes: parts,
-        ..extras(class, None, warm)
+        ..settings_change(class, None, warm)
     };
     let requested =
         table_checks::merge_limits(request.on_demand_throughput, table.settings.on_demand);
-    extras.on_demand = requested.map(table_checks::stored_limits);
+    settings.on_demand = requested.map(table_checks::stored_limits);
     if table.billing == Billing::PayPerRequest && billed != Billing::PayPerRequest {
-        table_checks::clear_on_demand_limits(&mut extras, &table);
+        table_checks::clear_on_demand_limits(&mut settings, &table);
     }
     let now_ms = context.database.now_ms();
-    throughput_history::record_changes(&mut extras, &table, billing, &index_units, now_ms);
+    throughput_history::record_changes(&mut settings, &table, billing, &index_units, now_ms);
     let change = TableChange {
         billing,
         deletion_protection: request.deletion_protection_enabled.map(|enabled| enabled.0),
@@ -171,7 +173,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         index_units,
         stream,
         ttl: None,
-        settings: (extras != TableSettingsChange::default()).then_some(extras),
+        settings: (settings != TableSettingsChange::default()).then_some(settings),
     };
     let changed = context
         .database

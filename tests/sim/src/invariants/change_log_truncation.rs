@@ -37,7 +37,11 @@ impl ShortLogs {
             return Ok(());
         }
         for (group, state) in reactor.inspect() {
-            let slowest = state.consumers.iter().map(|consumer| &consumer.checkpoint).min();
+            let slowest = state
+                .consumers
+                .iter()
+                .map(|consumer| &consumer.checkpoint)
+                .min();
             let Some(slowest) =
                 slowest.filter(|_| group.is_leader() && state.named_consumers.is_empty())
             else {

@@ -35,9 +35,9 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
             .iter()
             .filter(|f| f.kind() == ConsumerKind::Stream);
         // A leader with stale metadata may have started a stream since. The next leader ends it.
-        if streams
-            .any(|consumer| consumer.end_position.is_empty() && consumer.logged_bytes < state.logged_bytes)
-        {
+        if streams.any(|consumer| {
+            consumer.end_position.is_empty() && consumer.logged_bytes < state.logged_bytes
+        }) {
             return Err(format!(
                 "group {} was emptied but its stream is still open",
                 group.id

@@ -62,7 +62,7 @@ impl World {
         if open.mode == Mode::Local {
             let row = self.workload.row(open.key, table);
             let now = self.nodes[node as usize - 1].clock.now(self.at_us);
-            if let Some((group, pass)) = view.route(&row).and_then(|r| {
+            if let Some((group, guard)) = view.route(&row).and_then(|r| {
                 Some((
                     r.group.group(),
                     r.read_delegate
@@ -77,7 +77,7 @@ impl World {
                         token,
                         group,
                         row,
-                        pass,
+                        guard,
                     },
                 );
             }
@@ -96,14 +96,14 @@ impl World {
         let now = self.nodes[node as usize - 1].clock.now(self.at_us);
         for key in self.workload.keys_from_random_start() {
             let row = self.workload.row(key, table);
-            let pass = view.route(&row).and_then(|r| {
+            let guard = view.route(&row).and_then(|r| {
                 Some((
                     r.group.group(),
                     r.read_delegate
                         .begin_strong_read(r.group.range_version, now)?,
                 ))
             });
-            if let Some((group, pass)) = pass {
+            if let Some((group, guard)) = guard {
                 let token = self.workload.begin_read(client, key, node, self.sequence);
                 self.push(self.at_us + CLIENT_TIMEOUT_US, Event::ClientTimeout(token));
                 self.trace
@@ -115,7 +115,7 @@ impl World {
                     token,
                     group,
                     row,
-                    pass,
+                    guard,
                 };
                 return self.push_at(after, node, event);
             }
@@ -146,7 +146,7 @@ impl World {
         node: u64,
         token: u64,
         group: GroupId,
-        pass: ReadGuard,
+        guard: ReadGuard,
         found: Option<Bytes>,
     ) {
         let Some(open) = self.workload.open.get(&token).cloned() else {
@@ -156,7 +156,7 @@ impl World {
         let now = self.nodes[node as usize - 1].clock.now(self.at_us);
         if view
             .read_delegate(group)
-            .is_some_and(|read_delegate| read_delegate.validate_strong_read(pass, now))
+            .is_some_and(|read_delegate| read_delegate.validate_strong_read(guard, now))
         {
             let payload = found
                 .as_ref()

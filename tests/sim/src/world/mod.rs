@@ -115,12 +115,12 @@ pub(super) enum LocalEvent {
         token: u64,
         group: GroupId,
         row: Bytes,
-        pass: ReadGuard,
+        guard: ReadGuard,
     },
     ValidateLocalRead {
         token: u64,
         group: GroupId,
-        pass: ReadGuard,
+        guard: ReadGuard,
         found: Option<Bytes>,
     },
 }
@@ -532,7 +532,7 @@ impl World {
                 token,
                 group,
                 row,
-                pass,
+                guard,
             } => {
                 if let Some(read_delegate) = self.node(node).view.read_delegate(group) {
                     read_delegate.meter.record_read(&row, 0);
@@ -548,7 +548,7 @@ impl World {
                     LocalEvent::ValidateLocalRead {
                         token,
                         group,
-                        pass,
+                        guard,
                         found,
                     },
                 );
@@ -556,9 +556,9 @@ impl World {
             LocalEvent::ValidateLocalRead {
                 token,
                 group,
-                pass,
+                guard,
                 found,
-            } => self.validate_local_read(node, token, group, pass, found),
+            } => self.validate_local_read(node, token, group, guard, found),
         }
     }
 

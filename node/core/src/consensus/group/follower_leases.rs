@@ -106,7 +106,9 @@ impl RaftGroup {
     /// Returns the end of this follower's lease in monotonic µs, or 0 if it has none.
     pub fn follower_lease_until(&self) -> u64 {
         match self.held_lease.granted {
-            Some((grant, until)) if (grant.term, grant.index) == (self.term(), self.last_index()) => {
+            Some((grant, until))
+                if (grant.term, grant.index) == (self.term(), self.last_index()) =>
+            {
                 until
             }
             _ => 0,

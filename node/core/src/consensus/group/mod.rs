@@ -712,8 +712,8 @@ impl RaftGroup {
         Some(work)
     }
 
-    /// Suspends readies until [`RaftGroup::installed`] is called, while the group's initial state is
-    /// written to the storage engine.
+    /// Suspends readies until [`RaftGroup::installed`] is called, while the group's initial state
+    /// is written to the storage engine.
     pub fn await_installation(&mut self) {
         self.installing = true;
     }

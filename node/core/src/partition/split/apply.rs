@@ -72,11 +72,11 @@ impl Partition {
                 end: child.end,
             });
         } else {
-            for (number, remembered) in &requests {
+            for (number, dedup_entry) in &requests {
                 fx.batch.put(
                     Keyspace::State,
                     request_key(child.group(), *number),
-                    remembered.encode_to_vec(),
+                    dedup_entry.encode_to_vec(),
                 );
             }
             fx.batch.put(

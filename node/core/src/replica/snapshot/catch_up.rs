@@ -119,7 +119,7 @@ enum Next {
 /// that were sent but are not yet applied here say nothing about that.
 fn assumed_match(progress: &Progress) -> u64 {
     match progress.next_idx.saturating_sub(1) {
-        asked if asked < progress.pending_snapshot => asked,
+        requested if requested < progress.pending_snapshot => requested,
         _ => progress.matched,
     }
 }

@@ -343,7 +343,11 @@ fn leaderless_groups_use_no_move_slots() {
     let ring = stuck.ring().unwrap();
     let planned_nodes = next_targets(&stuck, &ring, &reports_with_leaders(&alive), Now::default());
     assert!(!planned_nodes.is_empty());
-    assert!(planned_nodes.iter().all(|target| !dead.contains(&target.group)));
+    assert!(
+        planned_nodes
+            .iter()
+            .all(|target| !dead.contains(&target.group))
+    );
 }
 
 #[test]
@@ -354,7 +358,12 @@ fn skips_two_replicas_between_one_and_three() {
         state.cluster.replication_factor = replication_factor;
         state.groups.get_mut(&10).unwrap().members = members.to_vec();
         let targets = planned(&state);
-        targets.iter().find(|target| target.group == 10).unwrap().nodes.len()
+        targets
+            .iter()
+            .find(|target| target.group == 10)
+            .unwrap()
+            .nodes
+            .len()
     };
     assert_eq!(to(3, &three[..1]), 3);
     assert_eq!(to(3, &three[..2]), 3);
@@ -370,7 +379,10 @@ fn single_replica_waits_for_two_nodes() {
     let node = state.nodes.get_mut(&away).unwrap();
     node.set_state(NodeState::Down);
     let targets = planned(&state);
-    assert!(targets.iter().all(|target| target.group != 10), "{targets:?}");
+    assert!(
+        targets.iter().all(|target| target.group != 10),
+        "{targets:?}"
+    );
 }
 
 #[test]

@@ -42,11 +42,16 @@ fn status(table: &Table, stream: &Stream, logs: &BTreeMap<u64, ChangeLogState>) 
     let changes = matches!(table.status, TableStatus::Creating | TableStatus::Updating);
     let mut indexes = table.indexes.iter();
     let is_for_index = indexes.any(|index| index.status != TableStatus::Active);
-    let lacks_it = |log: &ChangeLogState| log.consumers.iter().all(|consumer| consumer.id != stream.id);
+    let lacks_it = |log: &ChangeLogState| {
+        log.consumers
+            .iter()
+            .all(|consumer| consumer.id != stream.id)
+    };
     let is_lacking = stream.ended_ms.is_none() && logs.values().any(lacks_it);
     let changes = changes && is_latest && (is_lacking || !is_for_index);
     let mut consumers = logs.values().flat_map(|log| &log.consumers);
-    let has_open_shards = consumers.any(|consumer| consumer.id == stream.id && consumer.end_position.is_empty());
+    let has_open_shards =
+        consumers.any(|consumer| consumer.id == stream.id && consumer.end_position.is_empty());
     match (stream.ended_ms, changes) {
         (None, true) => "ENABLING",
         (None, false) => "ENABLED",

@@ -168,7 +168,10 @@ async fn start(
                 .parse()
                 .map_err(|_| Error::validation("Invalid SequenceNumber"))?;
             let begin = number_of(&shard.began).unwrap_or(0);
-            let consumer = log.consumers.iter().find(|consumer| consumer.id == found.stream.id);
+            let consumer = log
+                .consumers
+                .iter()
+                .find(|consumer| consumer.id == found.stream.id);
             let trimmed = consumer
                 .and_then(|consumer| number_of(&consumer.checkpoint))
                 .unwrap_or(0);
@@ -199,8 +202,13 @@ async fn at_time(
     if from_ms <= found.stream.created_ms {
         return Ok(Bytes::new());
     }
-    let consumer = log.consumers.iter().find(|consumer| consumer.id == found.stream.id);
-    let trimmed = consumer.map(|consumer| consumer.checkpoint.clone()).unwrap_or_default();
+    let consumer = log
+        .consumers
+        .iter()
+        .find(|consumer| consumer.id == found.stream.id);
+    let trimmed = consumer
+        .map(|consumer| consumer.checkpoint.clone())
+        .unwrap_or_default();
     let ended = shard.ended.unwrap_or_else(|| log.applied.clone());
     let range = (shard.began.max(trimmed), ended.min(log.applied.clone()));
     seek(context, shard.id.group, range, from_ms).await

@@ -272,7 +272,11 @@ async fn logs_of(
 
 /// Returns the shards of one partition, oldest first.
 fn shards_of(group: u64, log: &ChangeLogState, stream: &Stream) -> Vec<Shard> {
-    let Some(consumer) = log.consumers.iter().find(|consumer| consumer.id == stream.id) else {
+    let Some(consumer) = log
+        .consumers
+        .iter()
+        .find(|consumer| consumer.id == stream.id)
+    else {
         return Vec::new();
     };
     let created_ms = |started_at| match started_at {
