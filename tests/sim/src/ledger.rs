@@ -373,14 +373,14 @@ impl World {
         let node = &self.nodes[node as usize - 1];
         let now = node.clock.now(self.at_us);
         let route = node.view.route(&get.row)?;
-        let pass = route
+        let guard = route
             .read_delegate
             .begin_strong_read(route.group.range_version, now)?;
         let got = read::get(&node.disk.store, get).ok()?;
         route.read_delegate.meter.record_read(&get.row, 0);
         route
             .read_delegate
-            .validate_strong_read(pass, now)
+            .validate_strong_read(guard, now)
             .then_some(got)
     }
 
@@ -437,7 +437,7 @@ impl World {
         };
         let summary: String = format!("{result:?}").chars().take(200).collect();
         self.trace.note(self.at_us, &[13, token], || {
-            format!("{token} is answered {summary}")
+            format!("{token} gets the response {summary}")
         });
         let mut is_known = open.token.is_none();
         let end = match result {

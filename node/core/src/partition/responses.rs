@@ -29,7 +29,7 @@ pub(super) fn check_deadline(forward: &Forward, time: HlcTimestamp) -> Option<Fo
     let (why, message) = if time > deadline {
         (Rejection::Expired, "the deadline has passed")
     } else if deadline.wall_ms() > time.wall_ms() + DEADLINE_MAX_MS {
-        let message = "the clock of the node that forwarded this is far ahead";
+        let message = "the clock of the node that forwarded the request is far ahead of the leader's: synchronize the nodes' clocks";
         (Rejection::Throttled, message)
     } else {
         return None;
@@ -43,13 +43,13 @@ pub(super) fn check_deadline(forward: &Forward, time: HlcTimestamp) -> Option<Fo
 /// Builds an error response to `forward`.
 pub(super) fn rejection(
     forward: &Forward,
-    refusal: Rejection,
+    rejection: Rejection,
     message: impl Into<String>,
 ) -> ForwardResponse {
     ForwardResponse {
         id: forward.id,
         group: forward.group,
-        rejection: Some(refusal as i32),
+        rejection: Some(rejection as i32),
         message: message.into(),
         ..Default::default()
     }
