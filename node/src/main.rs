@@ -158,12 +158,6 @@ fn request_timeout() -> RangedU64ValueParser {
     value_parser!(u64).range(1..=DEADLINE_MAX.as_secs())
 }
 
-/// Prints why the process exits. Write errors are ignored, because the exit status also reports the
-/// cause.
-fn print_error(message: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "kv-node: {message}");
-}
-
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -178,8 +172,9 @@ fn main() -> ExitCode {
             };
         }
     };
-    if let Err(error) = telemetry::init(telemetry::Format::for_stderr()) {
-        print_error(error);
+    let format = telemetry::Format::for_stderr();
+    if let Err(error) = telemetry::init(format) {
+        telemetry::log_exit(error);
         return ExitCode::from(ExitStatus::Config.code());
     }
     // A panic may leave shared state inconsistent, so it must abort the whole process. `panic =
@@ -187,7 +182,10 @@ fn main() -> ExitCode {
     // compiled crates with the release build.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        report(info);
+        match format {
+            telemetry::Format::Human => report(info),
+            telemetry::Format::Json => telemetry::log_panic(info),
+        }
         std::process::abort();
     }));
     machine::raise_open_files();
@@ -203,14 +201,14 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => {
             let advice = ExitStatus::System.advice();
-            print_error(format_args!("cannot start threads: {error}. {advice}"));
+            telemetry::log_exit(format_args!("cannot start threads: {error}. {advice}"));
             return ExitCode::from(ExitStatus::System.code());
         }
     };
     match runtime.block_on(run(cli.command, cli.otlp_endpoint)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            print_error(format_args!("{failure}. {}", failure.status.advice()));
+            telemetry::log_exit(format_args!("{failure}. {}", failure.status.advice()));
             // A start that failed half way has left its threads running.
             failure.status.end_process()
         }
@@ -218,6 +216,7 @@ fn main() -> ExitCode {
 }
 
 async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
+    let is_dev = matches!(command, Command::Dev(_));
     let system = |error: std::io::Error| Failure {
         status: ExitStatus::System,
         message: format!("cannot install signal handlers: {error}"),
@@ -235,16 +234,7 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
         _ = interrupt.recv() => exit_during_startup(),
         _ = terminate.recv() => exit_during_startup(),
     };
-    // Test suites wait for this line. The node serves even if it cannot be written.
-    let mut out = std::io::stdout();
-    let _ = writeln!(out, "listening on http://{}", node.dynamo);
-    if let Some(kv) = node.kv {
-        let _ = writeln!(out, "gRPC on {kv}");
-    }
-    if let Some(metrics) = node.metrics {
-        let _ = writeln!(out, "metrics on {metrics}");
-    }
-    let _ = out.flush();
+    announce(&node, is_dev);
     tokio::select! {
         // SIGINT comes from a terminal or stops all nodes at once, so skip the drain period.
         _ = interrupt.recv() => node.skip_drain(),
@@ -255,6 +245,24 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     // Flushing blocks on the collector, so it must not run on a thread that the exporter needs.
     let _ = spawn_blocking(telemetry::flush_traces).await;
     Ok(())
+}
+
+/// Reports the node's addresses. Test suites wait for these lines on the standard output of `dev`.
+/// A cluster node logs them instead, because its standard output is collected with its log.
+fn announce(node: &Node, is_dev: bool) {
+    let lines = [
+        Some(format!("listening on http://{}", node.dynamo)),
+        node.kv.map(|address| format!("gRPC on {address}")),
+        node.metrics.map(|address| format!("metrics on {address}")),
+    ];
+    for line in lines.into_iter().flatten() {
+        if is_dev {
+            // The node serves even if the line cannot be written.
+            let _ = writeln!(std::io::stdout(), "{line}");
+        } else {
+            tracing::info!("{line}");
+        }
+    }
 }
 
 async fn start(command: Command, otlp: Option<String>) -> Result<Node, Failure> {

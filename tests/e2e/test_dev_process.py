@@ -13,7 +13,7 @@ import tempfile
 import uuid
 from pathlib import Path
 
-from harness.binaries import binary, clean_environment, run
+from harness.binaries import binary, clean_environment, log_messages, run
 from harness.client import RawClient, create_table
 from harness.dev import Dev
 
@@ -21,7 +21,7 @@ from harness.dev import Dev
 def run_until_exit(*arguments, prefix=()):
     """Runs kv-node, which must exit with one sentence on stderr. Returns (status, message)."""
     status, _, err = run(*prefix, binary("kv-node"), *arguments, seconds=20)
-    lines = [line for line in err.splitlines() if line.startswith("kv-node: ")]
+    lines = [line for line in log_messages(err) if line.startswith("kv-node: ")]
     assert len(lines) == 1 and lines[0].endswith("."), f"expected one sentence, got: {err}"
     return status, lines[0]
 

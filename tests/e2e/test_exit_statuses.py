@@ -23,7 +23,7 @@ from pathlib import Path
 import pytest
 from botocore.exceptions import BotoCoreError
 
-from harness.binaries import REPOSITORY, binary, clean_environment, run, system
+from harness.binaries import REPOSITORY, binary, clean_environment, log_messages, run, system
 from harness.client import create_table, dynamodb
 from harness.dev import Dev
 from harness.disk import Disk
@@ -37,7 +37,7 @@ DISK_MEBIBYTES = 800
 
 
 def exit_message(err, program):
-    lines = [line for line in err.splitlines() if line.startswith(f"{program}: ")]
+    lines = [line for line in log_messages(err) if line.startswith(f"{program}: ")]
     assert len(lines) == 1, f"expected one sentence, got: {err}"
     return lines[0]
 

@@ -10,7 +10,7 @@ import urllib.request
 
 import pytest
 
-from harness.binaries import binary, clean_environment, run
+from harness.binaries import binary, clean_environment, log_messages, run
 from harness.client import create_table
 from harness.load import Load
 from harness.process import is_alive
@@ -102,7 +102,7 @@ def assert_old_build_exits(rides, load):
     identity = rides.node_dir("rides-2") / "data" / "identity"
     before = identity.read_bytes()
     status, _, err = run(binary("kv-node"), "run", "--config", rides.node_dir("rides-2") / "node.json", env=clean_environment(**rides.env))
-    output = [line for line in err.splitlines() if line.startswith("kv-node: ")]
+    output = [line for line in log_messages(err) if line.startswith("kv-node: ")]
     assert status == 76 and len(output) == 1, (status, err)
     assert "was raised to version 2" in output[0] and "run the newer build again" in output[0], output
     assert identity.read_bytes() == before, "the old build modified the directory"

@@ -1,5 +1,6 @@
 """Finds and runs the programs under test. They are in RINGKV_BIN, which scripts/e2e sets."""
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -33,3 +34,8 @@ def system(*arguments, **options):
     status, out, err = run(*arguments, **options)
     assert status == 0, f"{' '.join(map(str, arguments))} exited with {status}: {err or out}"
     return out
+
+
+def log_messages(output):
+    """Returns the lines of a program's output, with each JSON line replaced by its message."""
+    return [json.loads(line)["message"] if line.startswith("{") else line for line in output.splitlines()]

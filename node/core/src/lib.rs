@@ -17,6 +17,7 @@
 //! | `gateway` | Routes requests to the leaders of their partitions, and retries them. |
 //! | `meta_replica` | The replica of the metadata group, and the control loops of its leader. |
 //! | [`scheduler`] | Places replicas and leaders, and decides on splits. |
+//! | [`events`] | The events that the runtime logs, with their reasons. |
 //! | [`read`] | Reads of items and ranges from applied state. |
 //! | [`partition`] | The state machine of a partition. It applies writes and splits. |
 //! | [`admission`] | Admission control. |
@@ -36,6 +37,7 @@ pub mod admission;
 mod changefeed;
 pub mod consensus;
 mod context;
+pub mod events;
 mod gateway;
 pub mod heat;
 pub mod ids;

@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::clock::Clock;
 use super::reads::{self, PageMemory};
-use crate::telemetry::DropLog;
+use crate::telemetry::{DropLog, EventLog};
 
 /// How long [`Mailboxes::inspect`] waits. A reactor that is blocked on the disk does not respond.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,6 +100,7 @@ pub struct Mailboxes {
     /// Frames that were dropped because a reactor's mailbox was full.
     pub dropped_frames: Counter,
     pub(super) drop_log: DropLog,
+    pub events: EventLog,
     pub(super) reject_entries: AtomicBool,
 }
 

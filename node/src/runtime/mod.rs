@@ -237,6 +237,7 @@ impl Prepared {
             log_append: latency_seconds(),
             dropped_frames: Default::default(),
             drop_log: Default::default(),
+            events: Default::default(),
             reject_entries: AtomicBool::new(false),
         });
         Prepared {
@@ -385,6 +386,7 @@ impl Runtime {
         for reactor in self.reactors {
             let _ = reactor.await;
         }
+        self.mailboxes.events.flush();
         let (threads, store) = (self.threads, self.store);
         let flushed = tokio::task::spawn_blocking(move || {
             for thread in threads {

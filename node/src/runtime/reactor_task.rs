@@ -418,6 +418,7 @@ impl ReactorTask {
                 let reactor = kv_core::wire::reactor_of(birth.state.group(), reactors);
                 self.mailboxes.notify(reactor, Input::SplitInit(birth));
             }
+            Output::Event(event) => self.mailboxes.events.record(&event),
             Output::Fatal(fatal) => (self.fatal)(match fatal {
                 Fatal::Inconsistent(why) => FatalError::Corrupt(why),
                 other => other.into(),

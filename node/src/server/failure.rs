@@ -1,7 +1,6 @@
 //! Maps fatal errors to a message and an exit status, and retires data directories that can no
 //! longer be trusted.
 
-use std::io::Write;
 use std::path::Path;
 
 use kv_core::reactor::RecoverError;
@@ -9,6 +8,7 @@ use kv_core::reactor::RecoverError;
 use crate::exit::ExitStatus;
 use crate::runtime::{self, FatalError};
 use crate::storage::{DataDir, OpenError};
+use crate::telemetry::log_exit;
 
 /// The reason why a node exits or cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -92,13 +92,7 @@ pub(super) fn mark_retired(dir: &Path, failure: &Failure) {
 /// Terminates the process. The node's guarantees may no longer hold, and other threads could keep
 /// acknowledging requests.
 pub(super) fn terminate(failure: &Failure) -> ! {
-    tracing::error!(status = failure.status.code(), "{failure}");
-    // Write errors are ignored, because the exit status also reports the cause.
-    let _ = writeln!(
-        std::io::stderr(),
-        "kv-node: {failure}. {}",
-        failure.status.advice()
-    );
+    log_exit(format_args!("{failure}. {}", failure.status.advice()));
     failure.status.end_process()
 }
 

@@ -96,6 +96,7 @@ impl Parts {
         node_metrics.set_starts(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
         metrics.register(|registry| admission::register(&runtime.mailboxes.admission, registry));
+        metrics.register(|registry| runtime.mailboxes.events.register(registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
         metrics.register(|registry| {
@@ -289,6 +290,7 @@ async fn monitor(
         let reactors = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
         metrics.background.update(reactors.await);
         metrics.set_queued_events(mailboxes.queued_events());
+        mailboxes.events.tick(&mailboxes.admission);
         if let Some(gossip) = control.gossip.get() {
             let in_flight: usize = counts.iter().map(|(_, _, memory)| memory.2).sum();
             gossip.publish(Hint::Load, &in_flight.to_string());

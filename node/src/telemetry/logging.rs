@@ -4,11 +4,17 @@
 //! `RUST_LOG` sets the filter in the syntax of `tracing_subscriber::EnvFilter`. The default is
 //! `info`.
 
-use std::io::{self, IsTerminal};
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::fmt::Display;
+use std::io::{self, IsTerminal, Write};
+use std::panic::PanicHookInfo;
 
+use tracing::Level;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
+
+use super::json::{JsonFormat, Line};
 
 const DEFAULT: &str = "info";
 
@@ -55,13 +61,80 @@ pub fn init(format: Format) -> Result<(), LoggingError> {
         .log_internal_errors(false);
     match format {
         Format::Human => lines.with_target(false).finish().try_init()?,
-        Format::Json => lines
-            .json()
-            .flatten_event(true)
-            .with_current_span(true)
-            .with_span_list(false)
-            .finish()
-            .try_init()?,
+        Format::Json => lines.event_format(JsonFormat).finish().try_init()?,
     }
     Ok(())
+}
+
+/// Writes why the process exits. This works before [`init`], and `RUST_LOG` cannot suppress it.
+pub fn log_exit(message: impl Display) {
+    let message = format!("kv-node: {message}");
+    write_error(Format::for_stderr(), &message, None);
+}
+
+/// Writes a panic as one JSON line, with a backtrace if `RUST_BACKTRACE` asks for one.
+pub fn log_panic(info: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let location = info.location().map(ToString::to_string).unwrap_or_default();
+    let message = format!(
+        "thread '{}' panicked at {}: {}",
+        thread.name().unwrap_or("unnamed"),
+        without_build_directory(&location),
+        info.payload_as_str().unwrap_or("no message"),
+    );
+    let backtrace = Backtrace::capture();
+    let backtrace = (backtrace.status() == BacktraceStatus::Captured).then(|| {
+        let text = backtrace.to_string();
+        let lines = text.lines().map(|line| match line.split_once(" at ") {
+            Some((indent, path)) => format!("{indent} at {}\n", without_build_directory(path)),
+            None => format!("{line}\n"),
+        });
+        lines.collect()
+    });
+    write_error(Format::Json, &message, backtrace);
+}
+
+fn write_error(format: Format, message: &str, backtrace: Option<String>) {
+    let text = match format {
+        Format::Human => format!("{message}\n"),
+        Format::Json => {
+            let mut line = Line::new(Level::ERROR, "kv_node");
+            line.add("message", message);
+            if let Some(backtrace) = backtrace {
+                line.add("backtrace", backtrace);
+            }
+            line.finish()
+        }
+    };
+    // Write errors are ignored, because the exit status also reports the cause.
+    let _ = io::stderr().write_all(text.as_bytes());
+}
+
+/// Shortens the absolute path of a source file, so that it starts with its crate's directory.
+fn without_build_directory(path: &str) -> &str {
+    if !path.starts_with('/') {
+        return path;
+    }
+    // A generated file is not in a `src` directory, and keeps only its name.
+    let directory = path.rfind("/src/").map_or(path, |end| &path[..end]);
+    &path[directory.rfind('/').map_or(0, |slash| slash + 1)..]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removes_the_build_directory_from_paths() {
+        for (path, expected) in [
+            (
+                "/cargo/registry/src/index/raft-0.7.0/src/raft.rs:7:1",
+                "raft-0.7.0/src/raft.rs:7:1",
+            ),
+            ("/build/target/out/admin.rs:7:1", "admin.rs:7:1"),
+            ("node/core/src/read.rs:7:1", "node/core/src/read.rs:7:1"),
+        ] {
+            assert_eq!(without_build_directory(path), expected);
+        }
+    }
 }

@@ -1,6 +1,8 @@
 //! Logs, metrics and traces.
 //!
 //! - `logging`: initializes log output.
+//! - `json`: the format of log lines.
+//! - `events`: logs and counts what the cluster did.
 //! - `drops`: rate-limited logging of dropped frames.
 //! - `metrics`: the metric registry.
 //! - `node`, [`admission`] and `background`: the metrics of the core, of admission control and of
@@ -10,14 +12,17 @@
 pub mod admission;
 mod background;
 mod drops;
+mod events;
 mod forwards;
+mod json;
 mod logging;
 mod metrics;
 mod node;
 
 pub use drops::DropLog;
+pub use events::EventLog;
 pub(crate) use forwards::trace_forward;
 pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};
-pub use logging::{Format, LoggingError, init};
+pub use logging::{Format, LoggingError, init, log_exit, log_panic};
 pub use metrics::{Metrics, latency_seconds};
 pub use node::{NodeMetrics, Report};

@@ -3,6 +3,7 @@
 //! - [`group`] drives one replica: ticks, messages, the ready loop, follower leases and quiescence.
 //! - [`lease`] computes the leader lease.
 //! - [`log`] holds a replica's log in memory.
+//! - [`warnings`] collects the warnings of raft-rs.
 //!
 //! ```text
 //!   message ─► step ──────┐                      ┌─► messages that may be sent immediately
@@ -21,6 +22,7 @@
 pub mod group;
 pub mod lease;
 pub mod log;
+pub mod warnings;
 
 pub use group::{RaftGroup, Ready, Tick, is_leader_transfer, is_vote};
 pub use log::GroupLog;

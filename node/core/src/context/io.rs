@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use crate::api;
 pub use crate::api::{TransactError, TransactResult};
+use crate::events::Event;
 pub use crate::gateway::Request;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
@@ -232,5 +233,7 @@ pub enum Output {
     },
     /// Passes a split child to the reactor that owns its group.
     SplitInit(Box<SplitInit>),
+    /// Logs and counts an event. No input follows, and nothing depends on it.
+    Event(Box<Event>),
     Fatal(Fatal),
 }

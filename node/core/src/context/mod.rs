@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`config`], [`counts`] | The configuration and the event counters. |
 //! | [`io`] | The inputs and outputs of a reactor. |
+//! | `events` | Emits the events that the runtime logs. |
 //! | [`log_batch`] | The log writes of a step, and their syncs. |
 //! | [`outbox`], [`piggyback`] | The other outputs of a step, and delayed Raft messages. |
 //! | [`replicas`], [`tick_sets`] | The local replicas, and those that a tick must visit. |
@@ -19,6 +20,7 @@
 pub mod clocks;
 pub mod config;
 pub mod counts;
+mod events;
 pub mod io;
 pub mod log_batch;
 pub mod outbox;
@@ -42,6 +44,7 @@ use self::tick_sets::TickSets;
 use crate::admission::AdmissionState;
 use crate::admission::background::Scheduler;
 use crate::admission::space_backoff::SpaceBackoff;
+use crate::consensus::warnings::RaftWarnings;
 use crate::gateway::Gateway;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
@@ -69,6 +72,7 @@ pub struct Context {
 
     pub log: LogBatch,
     pub outbox: Outbox,
+    pub raft_warnings: RaftWarnings,
     pub gateway: Gateway,
     next_request: u64,
 
@@ -97,6 +101,7 @@ impl Context {
             tick_sets: TickSets::default(),
             log: LogBatch::default(),
             outbox: Outbox::new(config.version),
+            raft_warnings: RaftWarnings::default(),
             gateway: Gateway::new(config.admission.clone()),
             next_request: 0,
             admission: AdmissionState {

@@ -6,6 +6,7 @@ use super::Context;
 use super::io::{Fatal, Output};
 use super::piggyback::AcknowledgedIndex;
 use crate::consensus::{GroupLog, RaftGroup, Tick};
+use crate::events::LeaderHistory;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta_replica::{Metadata, Sends};
 use crate::mutants::{Mutant, active};
@@ -45,6 +46,7 @@ pub struct Replica {
     /// The log write that must follow once the snapshot in progress is installed.
     pub installing: Option<LogWrite>,
     pub was_leader: bool,
+    pub leaders: LeaderHistory,
     had_lease: bool,
     /// When the read delegate was last published, and the lease expiry at that time, in µs.
     published: (u64, u64),
@@ -62,6 +64,7 @@ impl Replica {
             campaign_ticks: 0,
             installing: None,
             was_leader: false,
+            leaders: LeaderHistory::default(),
             had_lease: false,
             published: (0, 0),
             guarded_at: None,
@@ -156,7 +159,7 @@ impl Context {
         if let StateMachine::Partition(partition) = &mut machine {
             partition.set_admission(self.config.admission.clone());
         }
-        match RaftGroup::new(
+        match RaftGroup::with_logger(
             id,
             replica,
             log,
@@ -164,9 +167,12 @@ impl Context {
             self.config.seed ^ id.0.rotate_left(17),
             restarted,
             self.now,
+            &self.raft_warnings.logger(id),
         ) {
             Ok(group) => {
-                self.replicas.insert(id, Replica::new(group, machine));
+                let mut added = Replica::new(group, machine);
+                added.leaders.restarted = restarted;
+                self.replicas.insert(id, added);
                 self.dirty.insert(id);
                 true
             }
@@ -216,13 +222,14 @@ impl Context {
 
     /// Transfers the leadership of every group to another replica.
     pub fn transfer_all_leaders(&mut self) {
+        let reason = self.leader_eviction_reason();
         let ids: Vec<GroupId> = self.replicas.keys().copied().collect();
         for id in ids {
             let Some(replica) = self.replicas.get_mut(&id) else {
                 continue;
             };
             if let Some(to) = replica.group.best_successor() {
-                replica.group.transfer_leader(to);
+                replica.leaders.transfer(&mut replica.group, to, reason);
                 self.dirty.insert(id);
             }
         }

@@ -23,12 +23,14 @@ use self::builds::Builds;
 pub use self::builds::IndexBuild;
 pub use self::housekeeping::{IndexPhases, Timing};
 use crate::consensus::RaftGroup;
+use crate::events::{MetadataEvents, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
+use crate::meta::records::Key;
 use crate::meta::watch::Source;
 use crate::meta::wire::{
     ApplyReports, Change, Heat, MetaEvents, MetaRejection, MetaRequest, MetaResponse, MetaWatch,
-    NodeEvent, NodeReport, Outcome, ReleaseRestartLock,
+    NodeEvent, NodeReport, Outcome, ReleaseRestartLock, Row,
 };
 use crate::mutants::{Mutant, active};
 use crate::partition::ReplyTo;
@@ -108,6 +110,7 @@ impl SchedulerStatus {
 pub struct Metadata {
     pub replica: ReplicaState,
     pub state: MetaState,
+    pub(crate) events: MetadataEvents,
     source: Source,
     rejected_splits: RejectedSplits,
     serving: bool,
@@ -160,6 +163,7 @@ impl Metadata {
         Metadata {
             replica,
             state,
+            events: MetadataEvents::default(),
             source: Source::default(),
             rejected_splits: RejectedSplits::default(),
             serving: false,
@@ -310,7 +314,8 @@ impl Metadata {
         let before = self.state.revision();
         for entry in entries {
             if !crate::partition::membership::apply(&mut self.replica, group, entry) {
-                self.apply_entry(entry, batch, now, sends);
+                let is_own = group.is_leader() && entry.term == group.term();
+                self.apply_entry(entry, is_own, batch, now, sends);
             }
             self.replica.applied_index = entry.index;
             self.replica.applied_term = entry.term;
@@ -345,7 +350,15 @@ impl Metadata {
         changed
     }
 
-    fn apply_entry(&mut self, entry: &Entry, batch: &mut Batch, now: Now, sends: &mut Sends) {
+    /// `is_own` means that this replica proposed the entry in its current term as leader.
+    fn apply_entry(
+        &mut self,
+        entry: &Entry,
+        is_own: bool,
+        batch: &mut Batch,
+        now: Now,
+        sends: &mut Sends,
+    ) {
         if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
             return;
         }
@@ -363,7 +376,9 @@ impl Metadata {
             {
                 self.next_commands += u64::from(request.proposed_by > 0);
             }
+            let before = is_own.then(|| self.state.clone());
             let (outcome, rows) = self.state.apply(&request);
+            self.record_events(&request, before, &rows);
             self.rejected_splits
                 .record(request.change.as_ref(), &outcome, now.mono_us);
             for row in &rows {
@@ -391,6 +406,29 @@ impl Metadata {
                 _ => rejection(id, MetaRejection::NotLeader, 0),
             };
             sends.push((to, reply));
+        }
+    }
+
+    /// Records the events of an applied request that changed `rows`. Only the replica that reports
+    /// the request passes the state `before` it.
+    fn record_events(&mut self, request: &MetaRequest, before: Option<MetaState>, rows: &[Row]) {
+        let is_automatic = request.id.origin == OWN_ORIGIN;
+        if let Some(Change::BeginSplit(split)) = &request.change
+            && rows
+                .iter()
+                .any(|row| row.key == Key::group(split.group).encode())
+        {
+            // The metadata leader splits for load, and a partition's own leader for size.
+            let reason = match (split.manual, is_automatic) {
+                (true, _) => Reason::Requested,
+                (false, true) => Reason::Load,
+                (false, false) => Reason::Size,
+            };
+            self.events.on_split_begun(&self.state, split.group, reason);
+        }
+        if let Some(before) = before {
+            self.events
+                .on_applied(&before, &self.state, rows, is_automatic);
         }
     }
 

@@ -93,6 +93,13 @@ impl Metadata {
             return;
         }
         self.builds.update(&self.state, &self.reports, now.mono_us);
+        let leader_of = |id| {
+            self.reports
+                .group(id)
+                .map(|(node, report)| (node, report.term))
+        };
+        self.events
+            .confirm_transfers(&self.state, leader_of, now.mono_us);
         for change in self.node_changes(now) {
             self.propose_own(group, Change::NodeChange(change));
         }
@@ -158,12 +165,25 @@ impl Metadata {
             .load_balancer
             .steps(&self.state, &self.reports, hot, now.mono_us);
         for step in steps {
+            if let Step::TransferLeader {
+                group,
+                from,
+                term,
+                to_node,
+                reason: Some(reason),
+                ..
+            } = step
+            {
+                self.events
+                    .on_transfer_requested(group, term, from, to_node, reason, now.mono_us);
+            }
             match step {
                 Step::TransferLeader {
                     group,
                     from,
                     term,
                     to,
+                    ..
                 } => leads.push((
                     NodeId(from),
                     TransferLeader {

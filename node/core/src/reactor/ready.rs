@@ -109,6 +109,7 @@ impl Reactor {
     }
 
     fn on_role_change(&mut self, id: GroupId) {
+        self.cx.emit_leader_change(id);
         let mut fx = self.cx.new_effects();
         let mut sends = Vec::new();
         let Some(replica) = self.cx.replicas.get_mut(&id) else {
@@ -203,6 +204,7 @@ impl Reactor {
             }
         }
         if changed {
+            self.cx.emit_metadata_events();
             self.publish_own_metadata();
         }
         if began_serving {

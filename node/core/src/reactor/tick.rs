@@ -58,6 +58,7 @@ impl Reactor {
             .tick_heat(&mut self.cx, &self.snapshots, &self.meta_client);
         self.follower_leases.tick(&mut self.cx);
         self.snapshots.tick(&mut self.cx);
+        self.cx.emit_raft_warnings();
         self.flush
             .maybe_flush(&mut self.cx, self.lifecycle.waits_for_flush());
     }

@@ -3,6 +3,7 @@
 
 use super::snapshot::Snapshots;
 use crate::context::Context;
+use crate::events::Reason;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
 use crate::partition::Partition;
@@ -59,7 +60,10 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
     ) {
         Step::Wait => return,
         Step::TransferLeader(among) => match group.best_successor_among(&among, now) {
-            Some(to) => group.transfer_leader(to),
+            Some(to) => {
+                let reason = Some(Reason::MembershipChange);
+                replica.leaders.transfer(group, to, reason);
+            }
             None => return,
         },
         Step::Change(change) => {
@@ -78,6 +82,8 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
 /// Handles the metadata leader's request for a leader transfer.
 pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &TransferLeader) {
     let (id, to) = (GroupId(transfer.group), ReplicaId(transfer.replica));
+    // The metadata leader reports this transfer, unless it is due to the state of this node.
+    let reason = cx.leader_eviction_reason();
     let now = cx.now;
     let Some(replica) = cx.replicas.get_mut(&id) else {
         return;
@@ -95,7 +101,7 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
         && !snapshots.catch_up_logs.exists(id);
     if may {
         cx.counts.load_leader_transfers += 1;
-        replica.group.transfer_leader(to);
+        replica.leaders.transfer(&mut replica.group, to, reason);
         cx.dirty.insert(id);
     }
 }

@@ -64,6 +64,9 @@ impl Lifecycle {
         detach(message.message.mut_entries());
         let is_leader_transfer = is_leader_transfer(&message.message);
         replica.group.step(from, message, cx.now);
+        if is_leader_transfer {
+            replica.leaders.on_transfer_message(&replica.group);
+        }
         // A leader transfer takes only a few syncs. Hold requests meanwhile, because a retry would
         // take longer.
         if is_leader_transfer

@@ -191,6 +191,7 @@ pub fn run_control_loops(cx: &mut Context) {
         transfers = metadata.balance_load(group, f64::from(tuning.hot_requests), now);
     });
     cx.counts.repositioned += repositioned;
+    cx.emit_metadata_events();
     for (to, transfer) in transfers {
         let target = Target::Group(GroupId(transfer.group));
         cx.send(

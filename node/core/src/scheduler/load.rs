@@ -16,6 +16,7 @@ use super::leaders::{self, Count, Transfer};
 use super::reports::Reports;
 use super::split_cooldown::SplitCooldowns;
 use super::split_placement::ProjectedLoads;
+use crate::events::Reason;
 use crate::heat::cost;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::MetaState;
@@ -52,6 +53,9 @@ pub enum Step {
         from: u64,
         term: u64,
         to: ReplicaId,
+        to_node: u64,
+        /// `None` if the old leader has asked for the transfer, and so knows the reason itself.
+        reason: Option<Reason>,
     },
     /// Split a partition at row `at`.
     Split {
@@ -151,6 +155,26 @@ fn eligible_nodes(state: &MetaState, rejects_leaders: impl Fn(u64) -> bool) -> B
     fit.map(|node| node.id).collect()
 }
 
+/// Returns why a leader leaves node `from`, if not to even out the number of leaders. The cases
+/// mirror [`eligible_nodes`].
+fn transfer_reason(
+    state: &MetaState,
+    reports: &Reports,
+    from: u64,
+    is_eligible: bool,
+) -> Option<Reason> {
+    let node = state.nodes.get(&from)?;
+    let restart_lock = state.cluster.restart_lock.as_ref();
+    match node.state() {
+        _ if is_eligible => Some(Reason::Load),
+        _ if reports.evicts_leaders(from) => None,
+        _ if restart_lock.is_some_and(|lock| lock.node == from) => Some(Reason::Restart),
+        NodeState::Up => Some(Reason::LeaderZones),
+        NodeState::Draining | NodeState::Removed => Some(Reason::NodeDraining),
+        NodeState::Joining | NodeState::Down => Some(Reason::NodeDown),
+    }
+}
+
 impl LoadScheduler {
     pub fn clear(&mut self) {
         *self = LoadScheduler::default();
@@ -219,6 +243,7 @@ impl LoadScheduler {
                     from,
                     to,
                 },
+                transfer_reason(state, reports, from, eligible.contains(&from)),
                 now_us,
             ));
         }
@@ -237,7 +262,7 @@ impl LoadScheduler {
                     loads.entry(transfer.to.node).or_default().add(report, 1.0);
                 }
                 moved.insert(transfer.group);
-                steps.push(self.request(transfer, now_us));
+                steps.push(self.request(transfer, Some(Reason::LeaderBalancing), now_us));
             }
         }
         self.follow_moves(state, now_us);
@@ -247,7 +272,7 @@ impl LoadScheduler {
         steps
     }
 
-    fn request(&mut self, transfer: Transfer, at_us: u64) -> Step {
+    fn request(&mut self, transfer: Transfer, reason: Option<Reason>, at_us: u64) -> Step {
         let Transfer {
             group,
             term,
@@ -267,6 +292,8 @@ impl LoadScheduler {
             from,
             term,
             to: ReplicaId(to.replica),
+            to_node: to.node,
+            reason,
         }
     }
 

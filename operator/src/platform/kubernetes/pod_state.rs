@@ -162,7 +162,12 @@ fn exit_summary(state: &ContainerState) -> String {
     let reason = ended.reason.as_deref().unwrap_or("Error");
     let message = ended.message.as_deref().unwrap_or_default();
     let last = message.lines().rev().find(|line| !line.trim().is_empty());
-    let last = last.map(|line| format!(": {line}")).unwrap_or_default();
+    let last = last.map(|line| {
+        // A node logs JSON, of which only the message is of interest here.
+        let json = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+        format!(": {}", json["message"].as_str().unwrap_or(line))
+    });
+    let last = last.unwrap_or_default();
     format!(" with status {} ({reason}){last}", ended.exit_code)
 }
 
@@ -283,7 +288,7 @@ mod tests {
     fn with_container(state: &serde_json::Value) -> Pod {
         pod(json!({"phase": "Pending", "containerStatuses": [{
             "name": "node", "image": "i", "imageID": "", "ready": false, "restartCount": 1, "state": state,
-            "lastState": {"terminated": {"exitCode": 74, "reason": "Error", "message": "a\nkv-node: disk\n"}}
+            "lastState": {"terminated": {"exitCode": 74, "reason": "Error", "message": "a\n{\"message\":\"kv-node: disk\"}\n"}}
         }]}))
     }
 

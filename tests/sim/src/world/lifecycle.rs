@@ -153,6 +153,9 @@ impl World {
             .then(|| inputs.iter().map(describe_input).collect::<Vec<_>>());
         let slot = &mut self.node(id).slots[reactor as usize];
         slot.outputs = slot.reactor.step(inputs, now).into();
+        // Events are only logged. They must not shift crashes or change the trace's checksum.
+        slot.outputs
+            .retain(|output| !matches!(output, Output::Event(_)));
         self.trace.note(at, &numbers, || {
             format!("node {id}.{reactor} steps on {words:?}")
         });

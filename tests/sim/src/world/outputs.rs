@@ -303,5 +303,6 @@ fn fingerprint(output: &Output) -> [u64; 2] {
         Output::Measure { group, .. } => [17, group.0],
         Output::SplitInit(_) => [18, 0],
         Output::Fatal(_) => [19, 0],
+        Output::Event(_) => unreachable!("events are dropped after each step"),
     }
 }

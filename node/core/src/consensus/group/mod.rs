@@ -128,8 +128,8 @@ pub fn next_random(state: &mut u64) -> u64 {
 }
 
 impl RaftGroup {
-    /// Creates a replica. `restarted` means that it may have made promises before the process
-    /// restarted.
+    /// Like [`Self::with_logger`], but discards the warnings of raft-rs.
+    #[cfg(test)]
     pub fn new(
         id: GroupId,
         replica: ReplicaId,
@@ -138,6 +138,22 @@ impl RaftGroup {
         seed: u64,
         restarted: bool,
         now: Now,
+    ) -> raft::Result<RaftGroup> {
+        let logger = slog::Logger::root(slog::Discard, slog::o!());
+        RaftGroup::with_logger(id, replica, log, members, seed, restarted, now, &logger)
+    }
+
+    /// Creates a replica. `restarted` means that it may have made promises before the process
+    /// restarted.
+    pub fn with_logger(
+        id: GroupId,
+        replica: ReplicaId,
+        log: GroupLog,
+        members: BTreeMap<ReplicaId, NodeId>,
+        seed: u64,
+        restarted: bool,
+        now: Now,
+        logger: &slog::Logger,
     ) -> raft::Result<RaftGroup> {
         let config = raft::Config {
             id: replica.0,
@@ -163,7 +179,7 @@ impl RaftGroup {
             && !log.has_unapplied_conf_change();
         let replay_to = log.applied().0;
         let written = log.hard_state().clone();
-        let raw = RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
+        let raw = RawNode::new(&config, log, logger)?;
         let replay_to = replay_to.max(raw.raft.raft_log.committed);
         let withholds_vote =
             restarted && !is_sole_voter && !active(Mutant::VotesWithinLeaseAfterRestart);

@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::context::io::{Lane, Output};
 use crate::context::replicas::StateMachine;
 use crate::context::reservations::holds_rows;
+use crate::events::{Kind, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::Role;
 use crate::partition::command::{replica_key, replica_ranges};
@@ -241,6 +242,12 @@ pub fn finish_install(cx: &mut Context, id: GroupId) -> Option<ReplicaId> {
     cx.counts.snapshots_installed += 1;
     let state = replica.state();
     let replica_id = ReplicaId(state.replica);
+    // The bootstrap installs the first state of the metadata in the same way.
+    let is_bootstrap = id == GroupId::META && state.applied_index == 1;
+    let reason = match state.voters.contains(&state.replica) {
+        true => Reason::FellBehind,
+        false => Reason::NewReplica,
+    };
     if id != GroupId::META {
         cx.config
             .reservations
@@ -249,6 +256,9 @@ pub fn finish_install(cx: &mut Context, id: GroupId) -> Option<ReplicaId> {
     replica.group.installed(cx.log.next_number());
     cx.log.push_for(id, write);
     cx.dirty.insert(id);
+    if !is_bootstrap {
+        cx.emit(cx.replica_event(id, Kind::SnapshotInstalled, reason));
+    }
     Some(replica_id)
 }
 

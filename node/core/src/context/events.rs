@@ -1,0 +1,72 @@
+//! Emits the [events](crate::events) of the local replicas.
+
+use super::Context;
+use super::io::Output;
+use super::replicas::StateMachine;
+use crate::events::{Event, Kind, Reason};
+use crate::ids::GroupId;
+
+impl Context {
+    pub fn emit(&mut self, event: Event) {
+        self.outbox.push(Output::Event(Box::new(event)));
+    }
+
+    /// Returns an event about the local replica of a group.
+    pub fn replica_event(&self, id: GroupId, kind: Kind, reason: Reason) -> Event {
+        let state = &self.view.state;
+        let keyspace = self.replicas.get(&id).map_or(0, |r| r.state().table);
+        Event::new(kind, reason)
+            .with_partition(state, id, keyspace)
+            .with_node(state, self.config.node.0)
+    }
+
+    /// Emits an event if the role change of a group's replica is an election or ends a transfer.
+    pub fn emit_leader_change(&mut self, id: GroupId) {
+        let Some(replica) = self.replicas.get_mut(&id) else {
+            return;
+        };
+        let state = match &replica.machine {
+            StateMachine::Partition(partition) => &partition.state,
+            StateMachine::Metadata(metadata) => &metadata.replica,
+        };
+        let (group, node) = (&replica.group, self.config.node);
+        let leaders = &mut replica.leaders;
+        if let Some(event) = leaders.on_role_change(group, state, node, &self.view.state) {
+            self.emit(event);
+        }
+    }
+
+    /// Emits the events that the metadata replica has recorded.
+    pub fn emit_metadata_events(&mut self) {
+        let replica = self.replicas.get_mut(&GroupId::META);
+        if let Some(StateMachine::Metadata(metadata)) = replica.map(|r| &mut r.machine) {
+            for event in std::mem::take(&mut metadata.events.pending) {
+                self.emit(event);
+            }
+        }
+    }
+
+    pub fn emit_raft_warnings(&mut self) {
+        for warning in self.raft_warnings.take() {
+            let reason = match warning.is_error {
+                true => Reason::Error,
+                false => Reason::Warning,
+            };
+            self.emit(Event {
+                detail: Some(warning.text),
+                ..self.replica_event(warning.group, Kind::RaftWarning, reason)
+            });
+        }
+    }
+
+    /// Returns why this node gives up the leadership of all its groups, if it does.
+    pub fn leader_eviction_reason(&self) -> Option<Reason> {
+        if self.is_shutting_down {
+            Some(Reason::Shutdown)
+        } else if self.admission.clock_ahead {
+            Some(Reason::ClockSkew)
+        } else {
+            self.admission.reject_writes.then_some(Reason::LowDiskSpace)
+        }
+    }
+}

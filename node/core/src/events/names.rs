@@ -1,0 +1,246 @@
+//! The kinds of events and their reasons. Their names appear in logs and metrics, and never change.
+
+use crate::admission::Throttle;
+
+/// What happened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    LeaderElected,
+    LeaderTransferred,
+    PartitionSplit,
+    ReplicaAdded,
+    ReplicaRemoved,
+    SnapshotInstalled,
+    NodeUp,
+    NodeDown,
+    NodeFailed,
+    NodeDraining,
+    NodeRemoved,
+    TableCreated,
+    TableDeleted,
+    IndexBuildStarted,
+    IndexBuildFinished,
+    IndexDeleted,
+    ThrottlingStarted,
+    ThrottlingEnded,
+    RaftWarning,
+}
+
+/// Why it happened. [`Kind::reasons`] lists the reasons that each kind can have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    Cancelled,
+    ClockSkew,
+    Completed,
+    Error,
+    FellBehind,
+    FirstElection,
+    Joined,
+    LeaderBalancing,
+    LeaderUnreachable,
+    LeaderZones,
+    Load,
+    LowDiskSpace,
+    MembershipChange,
+    NewReplica,
+    NodeDown,
+    NodeDraining,
+    NodeFailed,
+    Reachable,
+    Rebalance,
+    Reelected,
+    RepairDelayExpired,
+    Requested,
+    Restart,
+    Shutdown,
+    Size,
+    Split,
+    Transfer,
+    UnderReplicated,
+    Unknown,
+    Unreachable,
+    Warning,
+    Throttled(Throttle),
+}
+
+impl Kind {
+    pub const ALL: [Kind; 19] = [
+        Kind::LeaderElected,
+        Kind::LeaderTransferred,
+        Kind::PartitionSplit,
+        Kind::ReplicaAdded,
+        Kind::ReplicaRemoved,
+        Kind::SnapshotInstalled,
+        Kind::NodeUp,
+        Kind::NodeDown,
+        Kind::NodeFailed,
+        Kind::NodeDraining,
+        Kind::NodeRemoved,
+        Kind::TableCreated,
+        Kind::TableDeleted,
+        Kind::IndexBuildStarted,
+        Kind::IndexBuildFinished,
+        Kind::IndexDeleted,
+        Kind::ThrottlingStarted,
+        Kind::ThrottlingEnded,
+        Kind::RaftWarning,
+    ];
+
+    /// The value of the `event` field and label.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::LeaderElected => "leader_elected",
+            Kind::LeaderTransferred => "leader_transferred",
+            Kind::PartitionSplit => "partition_split",
+            Kind::ReplicaAdded => "replica_added",
+            Kind::ReplicaRemoved => "replica_removed",
+            Kind::SnapshotInstalled => "snapshot_installed",
+            Kind::NodeUp => "node_up",
+            Kind::NodeDown => "node_down",
+            Kind::NodeFailed => "node_failed",
+            Kind::NodeDraining => "node_draining",
+            Kind::NodeRemoved => "node_removed",
+            Kind::TableCreated => "table_created",
+            Kind::TableDeleted => "table_deleted",
+            Kind::IndexBuildStarted => "index_build_started",
+            Kind::IndexBuildFinished => "index_build_finished",
+            Kind::IndexDeleted => "index_deleted",
+            Kind::ThrottlingStarted => "throttling_started",
+            Kind::ThrottlingEnded => "throttling_ended",
+            Kind::RaftWarning => "raft_warning",
+        }
+    }
+
+    /// The message of the log line.
+    pub fn message(self) -> &'static str {
+        match self {
+            Kind::LeaderElected => "a partition elected a leader",
+            Kind::LeaderTransferred => "a partition's leadership was transferred",
+            Kind::PartitionSplit => "a partition was split",
+            Kind::ReplicaAdded => "a replica was added to a partition",
+            Kind::ReplicaRemoved => "a replica was removed from a partition",
+            Kind::SnapshotInstalled => "a replica installed a snapshot",
+            Kind::NodeUp => "a node is up",
+            Kind::NodeDown => "a node is down",
+            Kind::NodeFailed => "a node was marked failed",
+            Kind::NodeDraining => "a node is being drained",
+            Kind::NodeRemoved => "a node was removed",
+            Kind::TableCreated => "a table was created",
+            Kind::TableDeleted => "a table was deleted",
+            Kind::IndexBuildStarted => "an index build started",
+            Kind::IndexBuildFinished => "an index build finished",
+            Kind::IndexDeleted => "an index was deleted",
+            Kind::ThrottlingStarted => "the node started to throttle requests",
+            Kind::ThrottlingEnded => "the node stopped throttling requests",
+            Kind::RaftWarning => "Raft reported a problem",
+        }
+    }
+
+    /// Whether the event indicates a problem.
+    pub fn is_warning(self) -> bool {
+        matches!(
+            self,
+            Kind::NodeDown | Kind::NodeFailed | Kind::ThrottlingStarted | Kind::RaftWarning
+        )
+    }
+
+    /// The reasons that an event of this kind can have.
+    pub fn reasons(self) -> Vec<Reason> {
+        match self {
+            Kind::LeaderElected => vec![
+                Reason::FirstElection,
+                Reason::Split,
+                Reason::LeaderUnreachable,
+                Reason::Transfer,
+                Reason::Reelected,
+                Reason::Restart,
+            ],
+            Kind::LeaderTransferred => vec![
+                Reason::Shutdown,
+                Reason::LowDiskSpace,
+                Reason::ClockSkew,
+                Reason::MembershipChange,
+                Reason::LeaderBalancing,
+                Reason::Load,
+                Reason::LeaderZones,
+                Reason::Restart,
+                Reason::NodeDraining,
+                Reason::NodeDown,
+            ],
+            Kind::PartitionSplit => vec![
+                Reason::Size,
+                Reason::Load,
+                Reason::Requested,
+                Reason::Unknown,
+            ],
+            Kind::ReplicaAdded => vec![
+                Reason::NodeFailed,
+                Reason::NodeDraining,
+                Reason::NodeDown,
+                Reason::UnderReplicated,
+                Reason::Rebalance,
+            ],
+            Kind::ReplicaRemoved => vec![
+                Reason::NodeFailed,
+                Reason::NodeDraining,
+                Reason::NodeDown,
+                Reason::Rebalance,
+            ],
+            Kind::SnapshotInstalled => vec![Reason::NewReplica, Reason::FellBehind],
+            Kind::NodeUp => vec![Reason::Joined, Reason::Restart, Reason::Reachable],
+            Kind::NodeDown => vec![Reason::Unreachable, Reason::Restart],
+            Kind::NodeFailed => vec![Reason::RepairDelayExpired, Reason::Requested],
+            Kind::NodeDraining
+            | Kind::NodeRemoved
+            | Kind::TableCreated
+            | Kind::TableDeleted
+            | Kind::IndexBuildStarted
+            | Kind::IndexDeleted => vec![Reason::Requested],
+            Kind::IndexBuildFinished => vec![Reason::Completed, Reason::Cancelled],
+            Kind::ThrottlingStarted | Kind::ThrottlingEnded => {
+                Throttle::ALL.map(Reason::Throttled).to_vec()
+            }
+            Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
+        }
+    }
+}
+
+impl Reason {
+    /// The value of the `reason` field and label.
+    pub fn name(self) -> &'static str {
+        match self {
+            Reason::Cancelled => "cancelled",
+            Reason::ClockSkew => "clock_skew",
+            Reason::Completed => "completed",
+            Reason::Error => "error",
+            Reason::FellBehind => "fell_behind",
+            Reason::FirstElection => "first_election",
+            Reason::Joined => "joined",
+            Reason::LeaderBalancing => "leader_balancing",
+            Reason::LeaderUnreachable => "leader_unreachable",
+            Reason::LeaderZones => "leader_zones",
+            Reason::Load => "load",
+            Reason::LowDiskSpace => "low_disk_space",
+            Reason::MembershipChange => "membership_change",
+            Reason::NewReplica => "new_replica",
+            Reason::NodeDown => "node_down",
+            Reason::NodeDraining => "node_draining",
+            Reason::NodeFailed => "node_failed",
+            Reason::Reachable => "reachable",
+            Reason::Rebalance => "rebalance",
+            Reason::Reelected => "reelected",
+            Reason::RepairDelayExpired => "repair_delay_expired",
+            Reason::Requested => "requested",
+            Reason::Restart => "restart",
+            Reason::Shutdown => "shutdown",
+            Reason::Size => "size",
+            Reason::Split => "split",
+            Reason::Transfer => "transfer",
+            Reason::UnderReplicated => "under_replicated",
+            Reason::Unknown => "unknown",
+            Reason::Unreachable => "unreachable",
+            Reason::Warning => "warning",
+            Reason::Throttled(throttle) => throttle.name(),
+        }
+    }
+}
