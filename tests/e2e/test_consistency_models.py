@@ -13,7 +13,7 @@ def test_register_detects_lost_stale_and_unwritten_values():
     assert key.check_read(2, floor) is None
     assert key.check_read(3, floor) is None, "the outcome of 3 is unknown, so it may be visible"
     assert "acknowledged before" in key.check_read(1, floor) and "acknowledged before" in key.check_read(None, floor)
-    assert "nobody wrote" in key.check_read(4, floor)
+    assert "no client wrote" in key.check_read(4, floor)
     key.rejected(3)
     assert "was refused" in key.check_read(3, floor)
     assert "by its condition" in key.condition_failed(3)
@@ -72,7 +72,7 @@ def test_chain_detects_lost_updates_and_stale_reads():
     assert chain.check_read(b, chain.begin_read(1)) is None, "the outcome of b is unknown, so it may be visible"
     assert "was there before" in chain.check_read(a, chain.begin_read(2)), "b was read, so a is stale"
     assert "was there before" in chain.check_read(None, chain.begin_read(2))
-    assert "nobody wrote" in chain.check_read(9, chain.begin_read(2))
+    assert "no client wrote" in chain.check_read(9, chain.begin_read(2))
 
 
 def test_condition_may_fail_only_after_a_competing_write():
@@ -80,7 +80,7 @@ def test_condition_may_fail_only_after_a_competing_write():
     a, b = chain.begin(0), chain.begin(0)
     assert chain.condition_failed(0, a) is None, "b may have replaced the value"
     assert "was refused" in chain.check_read(a, 0)
-    assert "nobody tried to" in chain.condition_failed(0, b)
+    assert "no client tried to" in chain.condition_failed(0, b)
 
 
 def test_plain_key_detects_stale_reads():
@@ -93,7 +93,7 @@ def test_plain_key_detects_stale_reads():
     assert "later write was acknowledged" in key.check_read(one, key.begin_read(5))
     assert "read no item" in key.check_read(None, key.begin_read(5))
     assert key.check_read(two, key.begin_read(5)) is None
-    assert "nobody wrote" in key.check_read(7, key.begin_read(5))
+    assert "no client wrote" in key.check_read(7, key.begin_read(5))
 
     # Concurrent writes may apply in either order. A write with an unknown outcome may apply at any
     # later time.

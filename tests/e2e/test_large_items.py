@@ -149,3 +149,29 @@ def test_a_small_node_survives(load, dev, tmp_path, root, log_result):
             return load is failed_conditions
 
         eventually("large requests are served again", has_recovered)
+
+
+def test_a_small_node_serves_the_largest_transaction(dev, tmp_path, root):
+    """Each intent holds the new item, the old item and an entry for each of five local indexes."""
+    keys = [{"AttributeName": "id", "KeyType": "HASH"}, {"AttributeName": "r", "KeyType": "RANGE"}]
+    index = {
+        "KeySchema": [keys[0], {"AttributeName": "g", "KeyType": "RANGE"}],
+        "Projection": {"ProjectionType": "ALL"},
+    }
+    with memory_limit(512 * MIB) as prefix, contextlib.ExitStack() as cleanup:
+        node = dev(prefix=prefix, data_dir=tmp_path / "data")
+        cleanup.callback(node.kill)
+        client = RawClient(node.address)
+        client.call(
+            "CreateTable",
+            TableName="table",
+            BillingMode="PAY_PER_REQUEST",
+            KeySchema=keys,
+            AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ("id", "r", "g")],
+            LocalSecondaryIndexes=[{"IndexName": f"index{n}", **index} for n in range(5)],
+            StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
+        )
+        for letter in "ab":
+            values = {"r": {"S": "r"}, "g": {"S": letter}, "v": {"S": letter * 41_000}}
+            puts = [{"Put": {"TableName": "table", "Item": {**key(n), **values}}} for n in range(100)]
+            client.call("TransactWriteItems", TransactItems=puts)

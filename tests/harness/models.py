@@ -66,7 +66,7 @@ class Register(Model):
         if value < floor:
             return self.violation(f"read {value}, but {floor} was acknowledged before")
         if value > self.begun:
-            return self.violation(f"read {value}, which nobody wrote (last begun {self.begun})")
+            return self.violation(f"read {value}, which no client wrote (last begun {self.begun})")
         if value in self.rejections:
             return self.violation(f"read {value}, whose write was refused")
         return None
@@ -157,7 +157,7 @@ class Chain(Model):
             self.rejections.add(value)
             self.attempts[old] -= 1
             if self.attempts[old] == 0 and old not in self.successors:
-                return self.violation(f"{value} found {old} replaced, but nobody tried to")
+                return self.violation(f"{value} found {old} replaced, but no client tried to")
             return None
 
     def begin_read(self, now):
@@ -168,7 +168,7 @@ class Chain(Model):
         value = value or 0
         with self.lock:
             if value not in self.depth:
-                return self.violation(f"read {value}, which nobody wrote")
+                return self.violation(f"read {value}, which no client wrote")
             if value in self.rejections:
                 return self.violation(f"read {value}, whose write was refused")
             if self.depth[value] < floor:
@@ -230,7 +230,7 @@ class Plain(Model):
         value = value or self.DELETED
         with self.lock:
             if value not in self.ended:
-                return self.violation(f"read {value}, which nobody wrote")
+                return self.violation(f"read {value}, which no client wrote")
             if value in self.rejections:
                 return self.violation(f"read {value}, whose write was refused")
             if value == self.DELETED and self.open_deletes:

@@ -16,7 +16,7 @@ use crate::api::{
     self, FETCH_UNIT_BYTES, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows,
     RowsResponse, TtlFilter,
 };
-use crate::store::{self, KeyRange, Keyspace, Reader};
+use crate::store::{self, ColumnFamily, KeyRange, Reader};
 
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
@@ -40,7 +40,7 @@ pub enum Error {
 /// # Errors
 /// Fails if the store fails or the row is corrupt.
 pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<GetResponse, store::Error> {
-    let Some(row) = reader.get(Keyspace::Data, &get.row)? else {
+    let Some(row) = reader.get(ColumnFamily::Data, &get.row)? else {
         return Ok(GetResponse::default());
     };
     let record = Record::parse(&row).map_err(|error| corrupt(&get.row, &error))?;
@@ -73,7 +73,7 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse, Error> {
     let mut pager = Pager::new(page)?;
     let range = KeyRange {
-        keyspace: Keyspace::Data,
+        column_family: ColumnFamily::Data,
         start: page.start.clone(),
         end: page.end.clone(),
     };
@@ -216,9 +216,9 @@ fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Byt
 /// Fails if the store fails.
 pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse, store::Error> {
     let range = KeyRange {
-        keyspace: match rows.source() {
-            RowSource::Data => Keyspace::Data,
-            RowSource::ChangeLog => Keyspace::ChangeLog,
+        column_family: match rows.source() {
+            RowSource::Data => ColumnFamily::Data,
+            RowSource::ChangeLog => ColumnFamily::ChangeLog,
         },
         start: rows.start.clone(),
         end: rows.end.clone(),
@@ -284,7 +284,7 @@ mod tests {
     struct Rows(BTreeMap<Vec<u8>, Bytes>);
 
     impl Reader for Rows {
-        fn get(&self, _: Keyspace, key: &[u8]) -> store::Result<Option<Bytes>> {
+        fn get(&self, _: ColumnFamily, key: &[u8]) -> store::Result<Option<Bytes>> {
             Ok(self.0.get(key).cloned())
         }
 

@@ -15,7 +15,7 @@
 //! safe for any input.
 
 use bytes::Bytes;
-use kv_core::store::{Batch, KeyRange, Keyspace, Op};
+use kv_core::store::{Batch, ColumnFamily, KeyRange, Op};
 
 const FORMAT: u8 = 1;
 
@@ -23,7 +23,7 @@ const FORMAT: u8 = 1;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     /// The SST files in the stage's directory, in key order.
-    pub files: Vec<(Keyspace, String)>,
+    pub files: Vec<(ColumnFamily, String)>,
     pub clear: Vec<KeyRange>,
     pub batch: Batch,
 }
@@ -37,8 +37,8 @@ impl Job {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![FORMAT];
         put_count(&mut out, self.files.len());
-        for (keyspace, name) in &self.files {
-            out.push(*keyspace as u8);
+        for (column_family, name) in &self.files {
+            out.push(*column_family as u8);
             put_bytes(&mut out, name.as_bytes());
         }
         put_count(&mut out, self.clear.len());
@@ -49,16 +49,16 @@ impl Job {
         for op in &self.batch.ops {
             match op {
                 Op::Put {
-                    keyspace,
+                    column_family,
                     key,
                     value,
                 } => {
-                    out.extend_from_slice(&[0, *keyspace as u8]);
+                    out.extend_from_slice(&[0, *column_family as u8]);
                     put_bytes(&mut out, key);
                     put_bytes(&mut out, value);
                 }
-                Op::Delete { keyspace, key } => {
-                    out.extend_from_slice(&[1, *keyspace as u8]);
+                Op::Delete { column_family, key } => {
+                    out.extend_from_slice(&[1, *column_family as u8]);
                     put_bytes(&mut out, key);
                 }
                 Op::DeleteRange(range) => {
@@ -81,12 +81,12 @@ impl Job {
             batch: Batch::default(),
         };
         for _ in 0..take_count(bytes)? {
-            let keyspace = take_keyspace(bytes)?;
+            let column_family = take_keyspace(bytes)?;
             let name = String::from_utf8(take_bytes(bytes)?.to_vec()).map_err(|_| Malformed)?;
             if name.contains('/') {
                 return Err(Malformed);
             }
-            job.files.push((keyspace, name));
+            job.files.push((column_family, name));
         }
         for _ in 0..take_count(bytes)? {
             job.clear.push(take_range(bytes)?);
@@ -94,12 +94,12 @@ impl Job {
         for _ in 0..take_count(bytes)? {
             job.batch.ops.push(match take_byte(bytes)? {
                 0 => Op::Put {
-                    keyspace: take_keyspace(bytes)?,
+                    column_family: take_keyspace(bytes)?,
                     key: take_bytes(bytes)?,
                     value: take_bytes(bytes)?,
                 },
                 1 => Op::Delete {
-                    keyspace: take_keyspace(bytes)?,
+                    column_family: take_keyspace(bytes)?,
                     key: take_bytes(bytes)?,
                 },
                 2 => Op::DeleteRange(take_range(bytes)?),
@@ -124,7 +124,7 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 fn put_range(out: &mut Vec<u8>, range: &KeyRange) {
-    out.push(range.keyspace as u8);
+    out.push(range.column_family as u8);
     put_bytes(out, &range.start);
     put_bytes(out, &range.end);
 }
@@ -149,17 +149,17 @@ fn take_bytes(bytes: &mut &[u8]) -> Result<Bytes, Malformed> {
     take(bytes, count).map(Bytes::copy_from_slice)
 }
 
-fn take_keyspace(bytes: &mut &[u8]) -> Result<Keyspace, Malformed> {
+fn take_keyspace(bytes: &mut &[u8]) -> Result<ColumnFamily, Malformed> {
     let byte = take_byte(bytes)?;
-    Keyspace::ALL
+    ColumnFamily::ALL
         .into_iter()
-        .find(|keyspace| *keyspace as u8 == byte)
+        .find(|column_family| *column_family as u8 == byte)
         .ok_or(Malformed)
 }
 
 fn take_range(bytes: &mut &[u8]) -> Result<KeyRange, Malformed> {
     Ok(KeyRange {
-        keyspace: take_keyspace(bytes)?,
+        column_family: take_keyspace(bytes)?,
         start: take_bytes(bytes)?,
         end: take_bytes(bytes)?,
     })
@@ -196,18 +196,18 @@ mod tests {
     );
 
     fn job() -> Job {
-        let range = |keyspace, start: &'static str, end: &'static str| KeyRange {
-            keyspace,
+        let range = |column_family, start: &'static str, end: &'static str| KeyRange {
+            column_family,
             start: start.into(),
             end: end.into(),
         };
         let mut batch = Batch::default();
-        batch.put(Keyspace::State, "k", "vv");
-        batch.delete(Keyspace::Meta, "d");
-        batch.delete_range(range(Keyspace::ChangeLog, "x", "y"));
+        batch.put(ColumnFamily::State, "k", "vv");
+        batch.delete(ColumnFamily::Meta, "d");
+        batch.delete_range(range(ColumnFamily::ChangeLog, "x", "y"));
         Job {
-            files: vec![(Keyspace::ChangeLog, "0.sst".into())],
-            clear: vec![range(Keyspace::Data, "a", "")],
+            files: vec![(ColumnFamily::ChangeLog, "0.sst".into())],
+            clear: vec![range(ColumnFamily::Data, "a", "")],
             batch,
         }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_api as api;
 
 use super::output;
-use super::throttle::Throttle;
+use super::throttle::ThrottlingDetails;
 
 /// An error response.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -57,7 +57,7 @@ pub enum Error {
     Throttling(String),
     /// Like [`Error::Throttling`], but caused by a hot item or a lagging index.
     #[error("{}", .0.message())]
-    WriteThrottled(Throttle),
+    WriteThrottled(ThrottlingDetails),
     /// The request had no effect and can be retried safely.
     #[error("{0}")]
     Unavailable(String),
@@ -282,7 +282,9 @@ impl From<api::Error> for Error {
                 Error::Named("PolicyNotFoundException", error.to_string())
             }
             api::Error::Throttled(_) => Error::throttled(),
-            api::Error::ThrottledBy(part) => Error::WriteThrottled(Throttle::without_table(part)),
+            api::Error::ThrottledBy(part) => {
+                Error::WriteThrottled(ThrottlingDetails::without_table(part))
+            }
             // This is the message of DynamoDB Local.
             api::Error::CollectionFull => Error::Named(
                 "ItemCollectionSizeLimitExceededException",

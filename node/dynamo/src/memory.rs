@@ -36,8 +36,10 @@ pub const ENTRY_BYTES: usize = 1024;
 const TOKEN_BYTES: usize = 512;
 /// The quotes and the separator around a string in JSON.
 const PUNCTUATION_BYTES: usize = 4;
-/// The copies of an encoded number, boolean or null.
-const SCALAR_BYTES: usize = COPIES * 24;
+/// The copies of an encoded number.
+const NUMBER_BYTES: usize = COPIES * 24;
+/// The copies of a boolean or a null.
+const FLAG_BYTES: usize = COPIES * 6;
 /// Values that are nested more deeply are skipped without being decoded.
 const DEPTH_MAX: u32 = 128;
 /// Longer expressions and statements are rejected before they are parsed.
@@ -183,11 +185,12 @@ fn of_value(value: &AttributeValue) -> usize {
     let content = match value {
         AttributeValue::S(text) => of_text(text),
         AttributeValue::B(binary) => of_binary(binary),
-        AttributeValue::N(_) | AttributeValue::Bool(_) | AttributeValue::Null => SCALAR_BYTES,
+        AttributeValue::N(_) => NUMBER_BYTES,
+        AttributeValue::Bool(_) | AttributeValue::Null => FLAG_BYTES,
         AttributeValue::M(members) => of_members(members.iter()),
         AttributeValue::L(all) => ARRAY_BYTES + of_elements(all.iter().map(of_value)),
         AttributeValue::Ss(all) => ARRAY_BYTES + of_elements(all.iter().map(|one| of_text(one))),
-        AttributeValue::Ns(all) => ARRAY_BYTES + of_elements(all.iter().map(|_| SCALAR_BYTES)),
+        AttributeValue::Ns(all) => ARRAY_BYTES + of_elements(all.iter().map(|_| NUMBER_BYTES)),
         AttributeValue::Bs(all) => ARRAY_BYTES + of_elements(all.iter().map(|one| of_binary(one))),
     };
     OBJECT_BYTES + COPIES * 2 * PUNCTUATION_BYTES + content

@@ -18,14 +18,14 @@ const PROVISIONED_INDEX: &str = "The level of configured provisioned throughput 
 
 /// The details of a throttled write.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Throttle {
+pub struct ThrottlingDetails {
     cause: ThrottleReason,
     provisioned: bool,
     /// The ARN of the throttled table or index, if known.
     resource: Option<String>,
 }
 
-impl Throttle {
+impl ThrottlingDetails {
     pub fn of(cause: ThrottleReason, table: &Table, region: &str) -> Self {
         let mut resource = arn(table, region);
         let mut global = table
@@ -36,7 +36,7 @@ impl Throttle {
         if let (ThrottleReason::Index, Some(only), None) = (cause, global.next(), global.next()) {
             resource = format!("{resource}/index/{}", only.schema.name);
         }
-        Throttle {
+        ThrottlingDetails {
             cause,
             provisioned: matches!(table.billing, Billing::Provisioned { .. }),
             resource: Some(resource),
@@ -45,7 +45,7 @@ impl Throttle {
 
     /// Returns the details without a table, as for a request in a batch.
     pub fn without_table(cause: ThrottleReason) -> Self {
-        Throttle {
+        ThrottlingDetails {
             cause,
             provisioned: false,
             resource: None,

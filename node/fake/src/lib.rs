@@ -24,7 +24,7 @@ use kv_api::{
 use kv_api::{TransactError, TransactResult};
 use kv_core::partition::evaluate::{Parsed, evaluate};
 use kv_core::read;
-use kv_core::store::{self, KeyRange, Keyspace, Reader, Visitor};
+use kv_core::store::{self, ColumnFamily, KeyRange, Reader, Visitor};
 use kv_dynamo::DEFAULT_ACCOUNT;
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
@@ -81,7 +81,7 @@ pub struct Logged {
 struct Rows(BTreeMap<Bytes, Bytes>);
 
 impl Reader for Rows {
-    fn get(&self, _: Keyspace, key: &[u8]) -> store::Result<Option<Bytes>> {
+    fn get(&self, _: ColumnFamily, key: &[u8]) -> store::Result<Option<Bytes>> {
         Ok(self.0.get(key).cloned())
     }
 

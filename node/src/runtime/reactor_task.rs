@@ -22,7 +22,7 @@ use kv_core::meta::wire::Outcome;
 use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactRead, TransactWrite};
 use kv_core::reactor::{Fatal, Input, MetaError, Output, Reactor, Request};
-use kv_core::store::{self, KeyRange, Keyspace, Reader, Snapshot, Store};
+use kv_core::store::{self, ColumnFamily, KeyRange, Reader, Snapshot, Store};
 use kv_core::time::TICK_US;
 use tokio::sync::oneshot;
 use tokio::task::{block_in_place, yield_now};
@@ -528,7 +528,7 @@ impl ReactorTask {
         let Some(open) = self.snapshots.get_mut(&transfer) else {
             return;
         };
-        let mut pairs: Vec<(Keyspace, Bytes, Bytes)> = Vec::new();
+        let mut pairs: Vec<(ColumnFamily, Bytes, Bytes)> = Vec::new();
         let mut bytes = 0;
         while let Some(range) = open.ranges.get(open.range).cloned() {
             let part = KeyRange {
@@ -539,7 +539,7 @@ impl ReactorTask {
             let scanned = open.snapshot.scan(&part, false, &mut |key, value| {
                 bytes += key.len() + value.len();
                 pairs.push((
-                    range.keyspace,
+                    range.column_family,
                     Bytes::copy_from_slice(key),
                     Bytes::copy_from_slice(value),
                 ));

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use kv_core::api::{Operation, Page, Response};
 use kv_core::partition::{ReadResult, StoredEntry};
 use kv_core::read;
-use kv_core::store::{KeyRange, Keyspace, Reader, Result, Store, Visitor};
+use kv_core::store::{ColumnFamily, KeyRange, Reader, Result, Store, Visitor};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
@@ -48,16 +48,16 @@ impl<'s> InlineReader<'s> {
 }
 
 impl Reader for InlineReader<'_> {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
         let now = Instant::now();
         let window = READ_TIME
             .get()
             .filter(|(since, _)| now < *since + BUDGET_WINDOW);
         let (since, spent) = window.unwrap_or((now, Duration::ZERO));
         if spent >= READ_BUDGET {
-            return self.cached.get(keyspace, key);
+            return self.cached.get(column_family, key);
         }
-        let found = self.all.get(keyspace, key);
+        let found = self.all.get(column_family, key);
         READ_TIME.set(Some((since, spent + now.elapsed())));
         found
     }
@@ -140,8 +140,8 @@ impl PageReader<'_> {
 
 impl Reader for PageReader<'_> {
     /// A page fetches the item behind the entry of a local index while it visits that entry.
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
-        let row = self.store.get(keyspace, key)?;
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
+        let row = self.store.get(column_family, key)?;
         self.before_decoding(row.as_deref().unwrap_or_default());
         Ok(row)
     }
@@ -171,7 +171,7 @@ pub fn bytes_of(result: &ReadResult) -> usize {
 /// decoding it.
 pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<ReadResult> {
     Ok(match operation {
-        Operation::Get(get) if raw => ReadResult::Record(reader.get(Keyspace::Data, &get.row)?),
+        Operation::Get(get) if raw => ReadResult::Record(reader.get(ColumnFamily::Data, &get.row)?),
         Operation::Get(get) => ReadResult::Response(Response::Get(read::get(reader, get)?)),
         Operation::Page(page) => match read::page(reader, page) {
             Ok(paged) => ReadResult::Response(Response::Page(paged)),
@@ -181,7 +181,7 @@ pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<
         Operation::Entries(entries) => {
             let found = entries.entries.iter();
             let found = found.map(|entry| {
-                let record = reader.get(Keyspace::Data, &entry.row)?;
+                let record = reader.get(ColumnFamily::Data, &entry.row)?;
                 Ok(record.as_deref().and_then(StoredEntry::of))
             });
             ReadResult::Records(found.collect::<Result<_>>()?)
@@ -203,7 +203,7 @@ mod tests {
     struct SlowDisk(Duration);
 
     impl Reader for SlowDisk {
-        fn get(&self, _: Keyspace, _: &[u8]) -> Result<Option<Bytes>> {
+        fn get(&self, _: ColumnFamily, _: &[u8]) -> Result<Option<Bytes>> {
             std::thread::sleep(self.0);
             Ok(None)
         }
@@ -216,7 +216,7 @@ mod tests {
     struct EmptyCache;
 
     impl Reader for EmptyCache {
-        fn get(&self, _: Keyspace, _: &[u8]) -> Result<Option<Bytes>> {
+        fn get(&self, _: ColumnFamily, _: &[u8]) -> Result<Option<Bytes>> {
             Err(Error::NotCached)
         }
 
@@ -232,7 +232,7 @@ mod tests {
             all: &disk,
             cached: &EmptyCache,
         };
-        let read = || inline.get(Keyspace::Data, b"k");
+        let read = || inline.get(ColumnFamily::Data, b"k");
         assert!(read().is_ok());
         let (since, spent) = READ_TIME.get().unwrap();
         assert!(spent >= READ_BUDGET);
@@ -242,7 +242,7 @@ mod tests {
         READ_TIME.set(Some((since - BUDGET_WINDOW, spent)));
         assert!(read().is_ok(), "a new window resets the budget");
         let range = KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: Bytes::new(),
             end: Bytes::new(),
         };

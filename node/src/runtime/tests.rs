@@ -8,7 +8,7 @@ use kv_core::ids::{GroupId, ReplicaId};
 use kv_core::partition::ReadResult;
 use kv_core::store::memory::{Fault, MemoryLog, MemoryStore};
 use kv_core::store::suite::log::{entry, write};
-use kv_core::store::{Batch, Keyspace, LogWrite, Reader as _, RecoveredLog, Result};
+use kv_core::store::{Batch, ColumnFamily, LogWrite, Reader as _, RecoveredLog, Result};
 use kv_core::version;
 use parking_lot::Mutex;
 
@@ -320,10 +320,10 @@ fn waiting_for_space_does_not_block_other_tasks() {
     store.set_fault(Fault::Full);
     let task = reactor_task(Prepared::new(&config()), store.clone(), Arc::new(NoNetwork));
     let mut batch = Batch::default();
-    batch.put(Keyspace::Data, "k", "v");
+    batch.put(ColumnFamily::Data, "k", "v");
     let write = reactor::Output::Write(batch);
     assert!(other_tasks_run(task, write, || store.set_fault(Fault::None)));
-    assert!(store.get(Keyspace::Data, b"k").unwrap().is_some());
+    assert!(store.get(ColumnFamily::Data, b"k").unwrap().is_some());
 }
 
 #[test]
@@ -349,7 +349,7 @@ fn uncached_read_completes_despite_a_full_mailbox() {
     };
     let store = open();
     let mut batch = Batch::default();
-    batch.put(Keyspace::ChangeLog, "k", "v");
+    batch.put(ColumnFamily::ChangeLog, "k", "v");
     store.write(&batch).unwrap();
     store.flush().unwrap();
     drop(store);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_core::store::{KeyRange, Keyspace};
+use kv_core::store::{ColumnFamily, KeyRange};
 use kv_core::transactions::record::EXPIRES;
 use kv_core::transactions::{ACCOUNT, TABLE};
 use kv_model::encoding::{self, record::Record};
@@ -215,7 +215,7 @@ fn closed_records(server: &Server) -> Vec<bool> {
     let view = control.mailboxes.view.load();
     let table = view.state.table_named(ACCOUNT, TABLE).expect("the records");
     let range = KeyRange {
-        keyspace: Keyspace::Data,
+        column_family: ColumnFamily::Data,
         start: table.id.to_be_bytes().to_vec().into(),
         end: (table.id + 1).to_be_bytes().to_vec().into(),
     };

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::mount::Disk;
 use kv_core::store::suite::log::{entry, write};
 use kv_core::store::suite::{Choices, store};
-use kv_core::store::{Batch, Error, Keyspace, LogStore, LogWrite, Reader, Store};
+use kv_core::store::{Batch, ColumnFamily, Error, LogStore, LogWrite, Reader, Store};
 use kv_node::storage::{
     EngineLog, LogConfig, RocksConfig, RocksStore, SpaceConfig, SpaceMonitor, WriteMode,
 };
@@ -93,7 +93,7 @@ fn flush_succeeds_after_ballast_is_released() {
     )
     .expect("open");
     let mut first = Batch::default();
-    first.put(Keyspace::Data, "000", "");
+    first.put(ColumnFamily::Data, "000", "");
     store.write(&first).expect("write");
     fill(&disk.path());
     let mut choices = Choices::new(1);
@@ -103,7 +103,7 @@ fn flush_succeeds_after_ballast_is_released() {
         let noise: Vec<u8> = (0..32 << 10)
             .flat_map(|_| choices.draw().to_le_bytes())
             .collect();
-        batch.put(Keyspace::Data, format!("{kept:03}"), noise);
+        batch.put(ColumnFamily::Data, format!("{kept:03}"), noise);
         match store.write(&batch) {
             Ok(()) => kept += 1,
             Err(error) => break error,
@@ -114,13 +114,16 @@ fn flush_succeeds_after_ballast_is_released() {
     let flushed = store.flush();
     assert!(matches!(flushed, Err(Error::Full(_))), "{flushed:?}");
     assert!(
-        store.get(Keyspace::Data, b"000").expect("get").is_some(),
+        store
+            .get(ColumnFamily::Data, b"000")
+            .expect("get")
+            .is_some(),
         "reads still work"
     );
     monitor.release_ballast().expect("release");
     retry("flush", || store.flush());
     let mut batch = Batch::default();
-    batch.put(Keyspace::Data, "later", "");
+    batch.put(ColumnFamily::Data, "later", "");
     retry("write", || store.write(&batch));
     retry("flush", || store.flush());
     drop(store);
@@ -130,7 +133,7 @@ fn flush_succeeds_after_ballast_is_released() {
         &STORE,
     )
     .expect("open");
-    let found = store::pairs(&store, &store::everything(Keyspace::Data), false);
+    let found = store::pairs(&store, &store::everything(ColumnFamily::Data), false);
     assert_eq!(
         found.len(),
         kept + 1,

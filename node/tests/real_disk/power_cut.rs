@@ -15,7 +15,7 @@ use crate::mount::Disk;
 use kv_core::ids::ReplicaId;
 use kv_core::store::suite::Choices;
 use kv_core::store::suite::{log, store};
-use kv_core::store::{Batch, Keyspace, LogStore, LogWrite, RecoveredLog, Result, Store};
+use kv_core::store::{Batch, ColumnFamily, LogStore, LogWrite, RecoveredLog, Result, Store};
 use kv_node::storage::{EngineLog, LogConfig, RocksConfig, RocksStore};
 
 const DISK_BYTES: u64 = 256 << 20;
@@ -239,9 +239,9 @@ fn store_survived(seed: u64, steps: u64) -> std::result::Result<(), String> {
             StoreStep::Install(job) => model.write(job.as_batch()),
         }
     }
-    let found = Keyspace::ALL
+    let found = ColumnFamily::ALL
         .into_iter()
-        .map(|keyspace| store::pairs(&store, &store::everything(keyspace), false))
+        .map(|column_family| store::pairs(&store, &store::everything(column_family), false))
         .collect();
     if model.crash(&found) {
         Ok(())

@@ -62,12 +62,12 @@ pub enum Action {
         initial_members: BTreeSet<NodeId>,
     },
     /// Renews certificates or rotates the CA.
-    Certify(Certify),
+    RotationStep(RotationStep),
 }
 
 /// An idempotent step of a certificate rotation. See `plan::rotation`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Certify {
+pub enum RotationStep {
     /// Adds a new CA, which is trusted but does not issue certificates yet.
     TrustNext,
     /// Makes the new CA the issuer, starting with the operator's own certificate.

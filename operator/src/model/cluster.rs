@@ -28,7 +28,7 @@ pub struct Cluster {
     /// ones.
     pub names_zones: bool,
     /// The node groups, at least one. Their counts add up to `nodes`.
-    pub groups: Vec<Group>,
+    pub groups: Vec<GroupSettings>,
     /// The cluster-wide settings of the data plane, including the replication factor.
     pub settings: Settings,
     /// How long a node keeps serving after it is told to stop.
@@ -53,7 +53,7 @@ pub struct Cluster {
 
 /// A set of nodes with the same configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Group {
+pub struct GroupSettings {
     /// The name, unique within the cluster.
     pub name: String,
     /// The desired number of nodes.
@@ -77,7 +77,7 @@ impl Cluster {
 
     /// Returns the node group with this name.
     #[must_use]
-    pub fn group(&self, name: &str) -> Option<&Group> {
+    pub fn group(&self, name: &str) -> Option<&GroupSettings> {
         self.groups.iter().find(|group| group.name == name)
     }
 

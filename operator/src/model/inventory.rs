@@ -52,7 +52,7 @@ pub struct Addresses {
 
 /// The reason why a node is not running.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct NotRunningReason {
     /// [`Reason::NodesDown`] or [`Reason::CannotStart`].
     pub reason: Reason,
     /// A description of the problem and its remedy, for the `Degraded` condition.
@@ -85,7 +85,7 @@ pub struct NodeObject {
     /// The uptime of the process, if known.
     pub runs_for: Option<Duration>,
     /// The reason why the node is not running, if known.
-    pub trouble: Option<Trouble>,
+    pub not_running_reason: Option<NotRunningReason>,
     /// Whether the process last exited with [`RETIRED_STATUS`].
     pub is_retired: bool,
 }

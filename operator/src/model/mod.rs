@@ -22,10 +22,11 @@ pub mod volume;
 pub mod windows;
 mod workload;
 
-pub use action::{Action, Certify};
-pub use cluster::{Cluster, Defaults, DesiredMember, GROUP_DEFAULT, Group, WEIGHT_DEFAULT};
+pub use action::{Action, RotationStep};
+pub use cluster::{Cluster, Defaults, DesiredMember, GROUP_DEFAULT, GroupSettings, WEIGHT_DEFAULT};
 pub use inventory::{
-    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, Phase, RETIRED_STATUS, Trouble,
+    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, NotRunningReason, Phase,
+    RETIRED_STATUS,
 };
 pub use resources::{ResourceStep, Resources, Stale};
 pub use restart_settings::RestartSettings;

@@ -57,7 +57,7 @@ pub struct Ca {
 
 /// A CA that the administrator supplies in place of a generated one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Offered {
+pub enum UserProvidedCa {
     /// The CA is usable and has this fingerprint.
     Valid(String),
     /// The CA is unusable for this reason.
@@ -81,7 +81,7 @@ pub struct Trust {
     /// The expiry time of the operator's certificate, in Unix seconds.
     pub operator_expires: i64,
     /// The supplied CA, if the spec names a Secret.
-    pub offered: Option<Offered>,
+    pub offered: Option<UserProvidedCa>,
 }
 
 /// Whether a certificate must be renewed: it is in the last third of `validity`, or would last much

@@ -7,7 +7,8 @@ use kv_ring::Token;
 
 use super::tls::Policy;
 use super::{
-    Cluster, Defaults, GROUP_DEFAULT, Group, RestartSettings, WEIGHT_DEFAULT, Workload, windows,
+    Cluster, Defaults, GROUP_DEFAULT, GroupSettings, RestartSettings, WEIGHT_DEFAULT, Workload,
+    windows,
 };
 use crate::crd::rules::{self, Violation};
 use crate::crd::{AuthMode, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration};
@@ -109,7 +110,7 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
     }
 }
 
-fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<Group> {
+fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<GroupSettings> {
     let all = NodeGroup {
         name: GROUP_DEFAULT.to_owned(),
         ..NodeGroup::default()
@@ -130,7 +131,7 @@ fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<Group> {
             zone,
             resources: _,
         } = group;
-        Group {
+        GroupSettings {
             name,
             count: wanted.map_or(rest, count),
             weight: weight.map_or(WEIGHT_DEFAULT, count),

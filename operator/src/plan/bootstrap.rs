@@ -1,13 +1,13 @@
 //! Plans without cluster metadata: creates a new cluster, or starts the nodes of an existing one.
 
 use super::members;
-use super::{Plan, Step, World};
+use super::{Plan, PlanInput, Step};
 use crate::model::{DesiredMember, Disk, Phase};
 
 /// Plans the remaining steps to create a cluster.
-pub fn new_cluster(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
-    let members = members::initial(world.cluster);
-    let nodes = &world.inventory.nodes;
+pub fn new_cluster(input: &PlanInput<'_>, cluster_id: &str, is_formed: bool, plan: &mut Plan) {
+    let members = members::initial(input.cluster);
+    let nodes = &input.inventory.nodes;
     // A node that has not started yet is prepared again if its zone or group has changed, for
     // example because the zone has no Kubernetes nodes.
     let is_due = |member: &&DesiredMember| {
@@ -34,15 +34,15 @@ pub fn new_cluster(world: &World<'_>, cluster_id: &str, is_formed: bool, plan: &
         } else if node.is_none_or(|node| node.disk != Disk::Unknown) {
             plan.steps.push(Step::Start {
                 id: member.id,
-                revision: revision(world, member),
+                revision: revision(input, member),
             });
         }
     }
-    bootstrap(world, is_formed, plan);
+    bootstrap(input, is_formed, plan);
 }
 
-fn revision(world: &World<'_>, member: &DesiredMember) -> String {
-    world
+fn revision(input: &PlanInput<'_>, member: &DesiredMember) -> String {
+    input
         .cluster
         .group(&member.group)
         .map(|group| group.revision.clone())
@@ -50,8 +50,8 @@ fn revision(world: &World<'_>, member: &DesiredMember) -> String {
 }
 
 /// Starts the stopped nodes of an existing cluster. This must work without a metadata quorum.
-pub fn start_all(world: &World<'_>, plan: &mut Plan) {
-    for node in world
+pub fn start_all(input: &PlanInput<'_>, plan: &mut Plan) {
+    for node in input
         .inventory
         .nodes
         .values()
@@ -59,10 +59,10 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
     {
         match node.disk {
             Disk::Used => {
-                let group = world
+                let group = input
                     .cluster
                     .group(&node.group)
-                    .or(world.cluster.groups.first());
+                    .or(input.cluster.groups.first());
                 let revision = group
                     .map(|group| group.revision.clone())
                     .unwrap_or_default();
@@ -71,7 +71,7 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
                     revision,
                 });
             }
-            Disk::Empty if members::may_be_initial_member(world.inventory, node.id) => {
+            Disk::Empty if members::may_be_initial_member(input.inventory, node.id) => {
                 plan.identity_lost.push(node.id);
             }
             Disk::Empty | Disk::Unknown => {}
@@ -80,17 +80,17 @@ pub fn start_all(world: &World<'_>, plan: &mut Plan) {
 }
 
 /// Plans the `Bootstrap` call once all initial members run and none belongs to a cluster.
-pub fn bootstrap(world: &World<'_>, is_formed: bool, plan: &mut Plan) {
-    let members = members::for_bootstrap(world.cluster, world.inventory);
+pub fn bootstrap(input: &PlanInput<'_>, is_formed: bool, plan: &mut Plan) {
+    let members = members::for_bootstrap(input.cluster, input.inventory);
     let is_fresh = |member: &DesiredMember| {
-        let node = world.view.nodes.get(&member.id);
+        let node = input.view.nodes.get(&member.id);
         node.is_some_and(|node| {
             !node.is_late && !node.identity.joined && !node.identity.bootstrapped
         })
     };
     let lowest = members.iter().map(|member| member.id).min();
     // A surplus node, prepared for an earlier spec, may already belong to a cluster.
-    let none_has_joined = world
+    let none_has_joined = input
         .view
         .nodes
         .values()

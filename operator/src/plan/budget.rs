@@ -2,7 +2,7 @@
 
 use kv_proto::admin::{GetClusterResponse, Node};
 
-use super::World;
+use super::PlanInput;
 use crate::model::{NodeObject, Phase};
 
 /// Whether the restart lock is held for the current incarnation of a node.
@@ -46,17 +46,17 @@ pub struct Budget {
 impl Budget {
     /// Computes the budget from the observed state.
     #[must_use]
-    pub fn of(world: &World<'_>) -> Self {
-        let known = world.view.cluster.as_ref();
+    pub fn of(input: &PlanInput<'_>) -> Self {
+        let known = input.view.cluster.as_ref();
         let members = known.map_or(&[][..], |known| &known.nodes);
         let member = |id| members.iter().find(|member| member.id == id);
-        let nodes = world.inventory.nodes.values();
+        let nodes = input.inventory.nodes.values();
         let pods = nodes.filter(|object| counts(object, member(object.id.0)));
         let pods = match pods.count() {
-            0 => i32::try_from(world.cluster.nodes),
+            0 => i32::try_from(input.cluster.nodes),
             count => i32::try_from(count),
         };
-        let may_stop = world.cluster.allow_unavailable.then_some(world.now_ms);
+        let may_stop = input.cluster.allow_unavailable.then_some(input.now_ms);
         Self::of_nodes(pods.unwrap_or(i32::MAX), known, may_stop)
     }
 
@@ -112,7 +112,7 @@ mod tests {
             disk: Disk::Used,
             pid: None,
             runs_for: None,
-            trouble: None,
+            not_running_reason: None,
             is_retired: false,
         };
         let member = |state: &str, replicas, down_since_ms| Node {

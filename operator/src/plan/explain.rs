@@ -6,18 +6,18 @@ use kv_proto::admin::{Node, Settings};
 use kv_ring::NodeId;
 
 use super::tokens::RingChange;
-use super::{Activity, Plan, Step, World, members};
+use super::{Activity, Plan, PlanInput, Step, members};
 use crate::model::event::{Event, Kind};
-use crate::model::tls::Offered;
-use crate::model::{Certify, DesiredMember, Disk, ResourceStep, volume};
+use crate::model::tls::UserProvidedCa;
+use crate::model::{DesiredMember, Disk, ResourceStep, RotationStep, volume};
 
 /// The maximum number of nodes that an event names.
 const NAMES_MAX: usize = 5;
 
 /// Returns the event of a step of `plan`, or `None` if the step is only bookkeeping.
 #[must_use]
-pub fn step(world: &World<'_>, plan: &Plan, step: &Step) -> Option<Event> {
-    let on = |id: &NodeId, kind, verb: &str, reason: &str| on_node(world, *id, kind, verb, reason);
+pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
+    let on = |id: &NodeId, kind, verb: &str, reason: &str| on_node(input, *id, kind, verb, reason);
     Some(match step {
         Step::KeepIdentity { cluster_id } => Event::new(
             Kind::IdentityCreated,
@@ -37,17 +37,17 @@ pub fn step(world: &World<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             "bootstrapping the cluster on",
             "all initial nodes are running",
         ),
-        Step::Prepare { members, .. } => prepare(world, plan, members),
+        Step::Prepare { members, .. } => prepare(input, plan, members),
         Step::Reserve { name } => Event {
             node: Some(name.clone()),
             ..Event::new(
                 Kind::NodeReserved,
                 format!("reserving a node ID for {name}"),
-                why_added(world, plan),
+                why_added(input, plan),
             )
         },
         Step::Describe { id, .. } => {
-            let is_new = member(world, *id).is_none_or(|member| member.peer_address.is_empty());
+            let is_new = member(input, *id).is_none_or(|member| member.peer_address.is_empty());
             let reason = if is_new {
                 "the node is new"
             } else {
@@ -55,17 +55,17 @@ pub fn step(world: &World<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             };
             on(id, Kind::NodeRegistered, "registering", reason)
         }
-        Step::Start { id, .. } => on(id, Kind::NodeStarted, "starting", &why_started(world, *id)),
+        Step::Start { id, .. } => on(id, Kind::NodeStarted, "starting", &why_started(input, *id)),
         Step::Restart {
             id,
             incarnation,
             revision,
         } => {
-            let reason = why_restarted(world, *id, *incarnation, revision);
+            let reason = why_restarted(input, *id, *incarnation, revision);
             on(id, Kind::NodeRestarted, "restarting", &reason)
         }
         Step::Configure(wanted) => {
-            let is = world.view.cluster.as_ref()?.settings.as_ref()?;
+            let is = input.view.cluster.as_ref()?.settings.as_ref()?;
             let (from, to) = (is.replication_factor, wanted.replication_factor);
             let factor = (from != to).then(|| format!("spec.replicationFactor: {from} -> {to}"));
             let changes = factor.into_iter().chain(setting_changes(is, wanted));
@@ -76,7 +76,7 @@ pub fn step(world: &World<'_>, plan: &Plan, step: &Step) -> Option<Event> {
                 format!("the spec differs ({})", changes.join(", ")),
             )
         }
-        Step::ChangeRing(change) => change_ring(world, change),
+        Step::ChangeRing(change) => change_ring(input, change),
         Step::Drain { id, undo: true, .. } => on(
             id,
             Kind::DrainCancelled,
@@ -87,9 +87,9 @@ pub fn step(world: &World<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             id,
             Kind::NodeMarkedFailed,
             "rebuilding the replicas of the failed node",
-            &why_drained(world, *id),
+            &why_drained(input, *id),
         ),
-        Step::Drain { id, .. } => on(id, Kind::DrainStarted, "draining", &why_drained(world, *id)),
+        Step::Drain { id, .. } => on(id, Kind::DrainStarted, "draining", &why_drained(input, *id)),
         Step::Stop(id) => on(
             id,
             Kind::NodeStopped,
@@ -116,20 +116,20 @@ pub fn step(world: &World<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             format!("enabling cluster version {version}, which rules out a downgrade,"),
             format!(
                 "all nodes have supported it for {} s (spec.upgrade.soak)",
-                world.cluster.soak.as_secs()
+                input.cluster.soak.as_secs()
             ),
         ),
-        Step::Certify(step) => certify(world, plan, step)?,
+        Step::RotationStep(step) => certify(input, plan, step)?,
     })
 }
 
 /// Returns the event of a write to a supporting resource, or `None` if it is only bookkeeping.
 #[must_use]
-pub fn resource_step(world: &World<'_>, step: ResourceStep) -> Option<Event> {
+pub fn resource_step(input: &PlanInput<'_>, step: ResourceStep) -> Option<Event> {
     let secret = |suffix: &str| {
         Event::new(
             Kind::SecretUpdated,
-            format!("updating Secret {}-{suffix}", world.cluster.name),
+            format!("updating Secret {}-{suffix}", input.cluster.name),
             "it is missing, is being adopted, or needs the owner that spec.storage.policy implies",
         )
     };
@@ -142,25 +142,25 @@ pub fn resource_step(world: &World<'_>, step: ResourceStep) -> Option<Event> {
             "they are missing or differ from the spec",
         ),
         ResourceStep::ScaleToOne(id) => on_node(
-            world,
+            input,
             id,
             Kind::StatefulSetScaledBack,
             "scaling back the StatefulSet",
             "a node can have only one pod; to add nodes, raise spec.nodes",
         ),
         ResourceStep::RetryPod(id) => on_node(
-            world,
+            input,
             id,
             Kind::PodRetried,
             "retrying the pod of",
             "its StatefulSet has not created one",
         ),
         ResourceStep::ApplyVolume { id, bytes } => {
-            let claim = world.inventory.resources.as_ref()?.claims.get(&id)?;
+            let claim = input.inventory.resources.as_ref()?.claims.get(&id)?;
             if bytes <= claim.request {
                 return None;
             }
-            let size = &world.cluster.workload.size;
+            let size = &input.cluster.workload.size;
             let reason = if bytes <= volume::bytes(size) {
                 format!("spec.storage.size is {size}")
             } else {
@@ -168,7 +168,7 @@ pub fn resource_step(world: &World<'_>, step: ResourceStep) -> Option<Event> {
             };
             let (from, to) = (volume::quantity(claim.request), volume::quantity(bytes));
             let verb = format!("expanding from {from} to {to} the volume of");
-            on_node(world, id, Kind::VolumeExpanded, &verb, &reason)
+            on_node(input, id, Kind::VolumeExpanded, &verb, &reason)
         }
         ResourceStep::ApplyBudget { min_available } => Event::new(
             Kind::BudgetUpdated,
@@ -216,8 +216,8 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
         .collect()
 }
 
-fn on_node(world: &World<'_>, id: NodeId, kind: Kind, verb: &str, reason: &str) -> Event {
-    on_nodes(&[members::name(world.cluster, id.0)], kind, verb, reason)
+fn on_node(input: &PlanInput<'_>, id: NodeId, kind: Kind, verb: &str, reason: &str) -> Event {
+    on_nodes(&[members::name(input.cluster, id.0)], kind, verb, reason)
 }
 
 fn on_nodes(names: &[String], kind: Kind, verb: &str, reason: &str) -> Event {
@@ -232,24 +232,24 @@ fn on_nodes(names: &[String], kind: Kind, verb: &str, reason: &str) -> Event {
     }
 }
 
-fn member<'a>(world: &World<'a>, id: NodeId) -> Option<&'a Node> {
-    let known = world.view.cluster.as_ref()?;
+fn member<'a>(input: &PlanInput<'a>, id: NodeId) -> Option<&'a Node> {
+    let known = input.view.cluster.as_ref()?;
     known.nodes.iter().find(|member| member.id == id.0)
 }
 
-fn prepare(world: &World<'_>, plan: &Plan, members: &[DesiredMember]) -> Event {
-    let exists = |member: &DesiredMember| world.inventory.nodes.contains_key(&member.id);
+fn prepare(input: &PlanInput<'_>, plan: &Plan, members: &[DesiredMember]) -> Event {
+    let exists = |member: &DesiredMember| input.inventory.nodes.contains_key(&member.id);
     let reason = if members.iter().all(exists) {
         "the spec now assigns another node group or zone".to_owned()
     } else {
-        why_added(world, plan)
+        why_added(input, plan)
     };
     let names: Vec<String> = members.iter().map(|member| member.name.clone()).collect();
     on_nodes(&names, Kind::NodePrepared, "preparing", &reason)
 }
 
-fn why_added(world: &World<'_>, plan: &Plan) -> String {
-    let nodes = world.cluster.nodes;
+fn why_added(input: &PlanInput<'_>, plan: &Plan) -> String {
+    let nodes = input.cluster.nodes;
     if plan.activity == Some(Activity::Replacing) {
         format!("a node is being replaced, and spec.nodes is {nodes}")
     } else {
@@ -257,24 +257,24 @@ fn why_added(world: &World<'_>, plan: &Plan) -> String {
     }
 }
 
-fn why_started(world: &World<'_>, id: NodeId) -> String {
-    let object = world.inventory.nodes.get(&id);
+fn why_started(input: &PlanInput<'_>, id: NodeId) -> String {
+    let object = input.inventory.nodes.get(&id);
     let first = if object.is_none_or(|object| object.disk == Disk::Empty) {
         "the node is new"
     } else {
         "its process is not running"
     };
-    let reasons = std::iter::once(first.to_owned()).chain(changes(world, id));
+    let reasons = std::iter::once(first.to_owned()).chain(changes(input, id));
     reasons.collect::<Vec<_>>().join(", and ")
 }
 
-fn why_restarted(world: &World<'_>, id: NodeId, incarnation: u64, revision: &str) -> String {
+fn why_restarted(input: &PlanInput<'_>, id: NodeId, incarnation: u64, revision: &str) -> String {
     let mut reasons = Vec::new();
-    let until = world.operations.restart.get(&id.0);
+    let until = input.operations.restart.get(&id.0);
     if until.is_some_and(|&until| incarnation <= until) {
         reasons.push("an administrator ran the `restart` command".to_owned());
     }
-    reasons.extend(changes(world, id));
+    reasons.extend(changes(input, id));
     if reasons.is_empty() {
         reasons.push(format!(
             "it was not started with the spec's current revision, {revision}"
@@ -284,10 +284,10 @@ fn why_restarted(world: &World<'_>, id: NodeId, incarnation: u64, revision: &str
 }
 
 /// Describes the settings that have changed since a node was last started.
-fn changes(world: &World<'_>, id: NodeId) -> Vec<String> {
-    let inventory = world.inventory;
+fn changes(input: &PlanInput<'_>, id: NodeId) -> Vec<String> {
+    let inventory = input.inventory;
     let object = inventory.nodes.get(&id);
-    let group = object.and_then(|object| world.cluster.group(&object.group));
+    let group = object.and_then(|object| input.cluster.group(&object.group));
     let mut changes = Vec::new();
     if let Some((group, before)) = group.zip(inventory.started_with.get(&id)) {
         let mut wanted = group.restart_settings.clone();
@@ -303,13 +303,13 @@ fn changes(world: &World<'_>, id: NodeId) -> Vec<String> {
     changes
 }
 
-fn why_drained(world: &World<'_>, id: NodeId) -> String {
-    let World {
+fn why_drained(input: &PlanInput<'_>, id: NodeId) -> String {
+    let PlanInput {
         cluster,
         inventory,
         operations,
         ..
-    } = *world;
+    } = *input;
     let object = inventory.nodes.get(&id);
     if operations.replace.contains(&id.0) {
         "an administrator ran the `replace` command".to_owned()
@@ -317,7 +317,7 @@ fn why_drained(world: &World<'_>, id: NodeId) -> String {
         "its volume was deleted".to_owned()
     } else if object.is_some_and(|object| object.is_retired) {
         "it reported that its disk is damaged".to_owned()
-    } else if member(world, id).is_some_and(|member| member.overdue || member.failed) {
+    } else if member(input, id).is_some_and(|member| member.overdue || member.failed) {
         let seconds = cluster.repair_after.as_secs();
         format!("it has been down for more than {seconds} s (spec.repair.after)")
     } else if operations.drain.contains(&id.0) {
@@ -334,11 +334,11 @@ fn why_drained(world: &World<'_>, id: NodeId) -> String {
     }
 }
 
-fn change_ring(world: &World<'_>, change: &RingChange) -> Event {
+fn change_ring(input: &PlanInput<'_>, change: &RingChange) -> Event {
     let (mut names, mut reasons) = (Vec::new(), Vec::new());
     for node in &change.nodes {
-        names.push(members::name(world.cluster, node.id.0));
-        let before = member(world, node.id);
+        names.push(members::name(input.cluster, node.id.0));
+        let before = member(input, node.id);
         let reason = if node.tokens.is_empty() {
             "nodes are being drained"
         } else if before.is_none_or(|before| before.tokens.is_empty()) {
@@ -359,14 +359,14 @@ fn change_ring(world: &World<'_>, change: &RingChange) -> Event {
     on_nodes(&names, Kind::RingChanged, "changing the tokens of", &reason)
 }
 
-fn certify(world: &World<'_>, plan: &Plan, step: &Certify) -> Option<Event> {
-    let trust = world.inventory.trust.as_ref()?;
+fn certify(input: &PlanInput<'_>, plan: &Plan, step: &RotationStep) -> Option<Event> {
+    let trust = input.inventory.trust.as_ref()?;
     Some(match step {
-        Certify::TrustNext => {
-            let requested = world.cluster.tls.rotated_at.as_ref();
-            let requested = requested.filter(|_| world.cluster.tls.rotated_at != trust.rotated_for);
+        RotationStep::TrustNext => {
+            let requested = input.cluster.tls.rotated_at.as_ref();
+            let requested = requested.filter(|_| input.cluster.tls.rotated_at != trust.rotated_for);
             let reason = match (&trust.offered, requested) {
-                (Some(Offered::Valid(_)), _) => {
+                (Some(UserProvidedCa::Valid(_)), _) => {
                     "the Secret in spec.tls.secretName holds another CA".to_owned()
                 }
                 (_, Some(value)) => format!("spec.tls.rotatedAt changed to {value}"),
@@ -374,24 +374,24 @@ fn certify(world: &World<'_>, plan: &Plan, step: &Certify) -> Option<Event> {
             };
             Event::new(Kind::CaAdded, "adding a new CA", reason)
         }
-        Certify::IssueByNext => Event::new(
+        RotationStep::IssueByNext => Event::new(
             Kind::CaActivated,
             "making the new CA the issuer",
             "all nodes trust it",
         ),
-        Certify::DropOld => Event::new(
+        RotationStep::DropOld => Event::new(
             Kind::CaRemoved,
             "removing the old CA",
             "all nodes have certificates from the new CA",
         ),
-        Certify::RenewOperator => Event::new(
+        RotationStep::RenewOperator => Event::new(
             Kind::OperatorCertificateRenewed,
             "reissuing the operator's certificate",
             "it is due for renewal or was not issued by the issuing CA",
         ),
         // Outside a rotation, this step only accompanies a node that is starting. The nodes are not
         // named, because the list shrinks with each reconcile.
-        Certify::Distribute(_) => Event::new(
+        RotationStep::Distribute(_) => Event::new(
             Kind::CertificatesDistributed,
             "sending certificates to the nodes",
             format!("the operator is {}", plan.certificates?),

@@ -22,7 +22,7 @@ use kv_ring::{NodeId, Ring};
 use super::members;
 use super::membership::{ExistingMember, MembershipPlan, Vacancy, diff};
 use super::tokens::{self, MembershipChanges};
-use super::{Activity, Plan, Step, World, restart, space};
+use super::{Activity, Plan, PlanInput, Step, restart, space};
 use crate::model::WEIGHT_DEFAULT;
 use crate::model::{DesiredMember, Disk, NodeObject, Phase};
 use crate::mutants::{Mutant, active};
@@ -45,7 +45,7 @@ pub(super) struct Entry<'a> {
 
 /// The state that the stages of the planner share.
 pub(super) struct PlanContext<'a> {
-    pub world: &'a World<'a>,
+    pub input: &'a PlanInput<'a>,
     pub known: &'a GetClusterResponse,
     /// The nodes that are neither removed nor merely reserved.
     pub nodes: BTreeMap<NodeId, Entry<'a>>,
@@ -55,14 +55,14 @@ pub(super) struct PlanContext<'a> {
 }
 
 /// Plans the next steps for a cluster whose metadata is available.
-pub fn plan_members(world: &World<'_>, known: &GetClusterResponse, plan: &mut Plan) {
-    let context = PlanContext::of(world, known);
+pub fn plan_members(input: &PlanInput<'_>, known: &GetClusterResponse, plan: &mut Plan) {
+    let context = PlanContext::of(input, known);
     let is_missed = |id: &&NodeId| context.nodes[id].member.failed_but_needed;
     let (missed, lost): (Vec<&NodeId>, Vec<&NodeId>) = context.lost.iter().partition(is_missed);
     plan.lost = lost.into_iter().copied().collect();
     plan.missed = missed.into_iter().copied().collect();
     let has_deleted_volume = |(id, entry): &(&NodeId, &Entry<'_>)| {
-        world.inventory.volume_deleted.contains(*id) && !context.is_done(**id, entry)
+        input.inventory.volume_deleted.contains(*id) && !context.is_done(**id, entry)
     };
     let volume_deleted = context.nodes.iter().filter(has_deleted_volume);
     plan.volume_deleted = volume_deleted.map(|(&id, _)| id).collect();
@@ -85,8 +85,8 @@ pub fn plan_members(world: &World<'_>, known: &GetClusterResponse, plan: &mut Pl
 
 impl<'a> PlanContext<'a> {
     /// Compares the existing nodes with the desired ones.
-    pub fn of(world: &'a World<'a>, known: &'a GetClusterResponse) -> Self {
-        let objects = &world.inventory.nodes;
+    pub fn of(input: &'a PlanInput<'a>, known: &'a GetClusterResponse) -> Self {
+        let objects = &input.inventory.nodes;
         let entries = known
             .nodes
             .iter()
@@ -105,7 +105,7 @@ impl<'a> PlanContext<'a> {
             entries.filter(|(_, entry)| !entry.is_free()).collect();
         let lost: BTreeSet<NodeId> = nodes
             .iter()
-            .filter(|(id, entry)| is_lost(world, **id, entry.member))
+            .filter(|(id, entry)| is_lost(input, **id, entry.member))
             .map(|(&id, _)| id)
             .collect();
         let have: Vec<ExistingMember> = nodes
@@ -117,14 +117,14 @@ impl<'a> PlanContext<'a> {
                     .map(|object| object.group.clone())
                     .unwrap_or_default(),
                 zone: entry.zone().to_owned(),
-                must_leave: lost.contains(&id) || needs_replacement(world, id),
-                is_draining: entry.is_draining() || world.operations.drain.contains(&id.0),
+                must_leave: lost.contains(&id) || needs_replacement(input, id),
+                is_draining: entry.is_draining() || input.operations.drain.contains(&id.0),
                 is_new: entry.member.incarnation == 0,
             })
             .collect();
-        let membership = diff(world.cluster, &have);
+        let membership = diff(input.cluster, &have);
         Self {
-            world,
+            input,
             known,
             nodes,
             membership,
@@ -133,19 +133,19 @@ impl<'a> PlanContext<'a> {
     }
 
     fn weight(&self, group: &str) -> u32 {
-        self.world
+        self.input
             .cluster
             .group(group)
             .map_or(WEIGHT_DEFAULT, |group| group.weight)
     }
 
     fn has_drain_request(&self, id: NodeId) -> bool {
-        self.world.operations.drain.contains(&id.0)
+        self.input.operations.drain.contains(&id.0)
     }
 
     pub fn name(&self, id: NodeId) -> String {
         self.nodes.get(&id).map_or_else(
-            || members::name(self.world.cluster, id.0),
+            || members::name(self.input.cluster, id.0),
             |entry| entry.member.name.clone(),
         )
     }
@@ -161,14 +161,14 @@ impl<'a> PlanContext<'a> {
             .filter(|member| member.state == "Removed")
         {
             let id = NodeId(member.id);
-            let Some(object) = self.world.inventory.nodes.get(&id) else {
+            let Some(object) = self.input.inventory.nodes.get(&id) else {
                 continue;
             };
             match object.phase {
                 Phase::Unknown => continue,
                 Phase::Terminating => {}
                 Phase::Absent => {
-                    let deletes_disk = self.world.cluster.deletes_disks;
+                    let deletes_disk = self.input.cluster.deletes_disks;
                     plan.steps.push(Step::Forget { id, deletes_disk });
                 }
                 Phase::Starting | Phase::Running => plan.steps.push(Step::Stop(id)),
@@ -190,7 +190,7 @@ impl<'a> PlanContext<'a> {
                 continue;
             };
             // A node that responds is running, even if the platform reports otherwise.
-            let responds = self.world.view.nodes.get(&id);
+            let responds = self.input.view.nodes.get(&id);
             let responds = responds.is_some_and(|node| !node.is_late);
             let is_marked_failed = entry.member.failed && !entry.member.failed_but_needed;
             if object.phase != Phase::Absent || is_marked_failed || responds {
@@ -199,12 +199,12 @@ impl<'a> PlanContext<'a> {
             let is_described = !entry.member.peer_address.is_empty();
             match object.disk {
                 // A deleted volume is not recreated. The node is replaced instead.
-                Disk::Empty if self.world.inventory.volume_deleted.contains(&id) => {}
+                Disk::Empty if self.input.inventory.volume_deleted.contains(&id) => {}
                 Disk::Empty if entry.member.incarnation > 0 => plan.identity_lost.push(id),
                 Disk::Empty | Disk::Used if is_described => {
                     // The node starts with the revision of its current group. A change of group
                     // restarts it later.
-                    let group = self.world.cluster.group(&object.group);
+                    let group = self.input.cluster.group(&object.group);
                     let revision = group
                         .map(|group| group.revision.clone())
                         .unwrap_or_default();
@@ -220,7 +220,7 @@ impl<'a> PlanContext<'a> {
         let Some(is) = &self.known.settings else {
             return;
         };
-        let mut wanted: Settings = self.world.cluster.settings.clone();
+        let mut wanted: Settings = self.input.cluster.settings.clone();
         let data_nodes = self
             .nodes
             .values()
@@ -263,7 +263,7 @@ impl<'a> PlanContext<'a> {
             }
         }
         if !members.is_empty() {
-            let identity = self.world.inventory.identity.as_ref();
+            let identity = self.input.inventory.identity.as_ref();
             let cluster_id = identity
                 .map(|identity| identity.cluster_id.clone())
                 .unwrap_or_default();
@@ -274,7 +274,7 @@ impl<'a> PlanContext<'a> {
         }
         // These objects were prepared for a larger spec before the bootstrap. Once they have IDs,
         // they leave like any other node.
-        let strays = self.world.inventory.nodes.values().filter(|object| {
+        let strays = self.input.inventory.nodes.values().filter(|object| {
             self.known
                 .nodes
                 .iter()
@@ -285,12 +285,12 @@ impl<'a> PlanContext<'a> {
         }));
         let known = self.known.nodes.iter().map(|member| member.id);
         let highest = known
-            .chain(self.world.inventory.nodes.keys().map(|id| id.0))
+            .chain(self.input.inventory.nodes.keys().map(|id| id.0))
             .max()
             .unwrap_or(0);
         for next in (highest + 1..).take(self.membership.join.len() - taken) {
             plan.steps.push(Step::Reserve {
-                name: members::name(self.world.cluster, next),
+                name: members::name(self.input.cluster, next),
             });
         }
         for (&id, group) in &self.membership.keep {
@@ -301,7 +301,7 @@ impl<'a> PlanContext<'a> {
     /// Pairs the vacancies with the IDs that were reserved for them.
     fn nodes_to_create(&self) -> impl Iterator<Item = (&Vacancy, &Node)> {
         let free = self.known.nodes.iter().filter(|member| {
-            let object = self.world.inventory.nodes.get(&NodeId(member.id));
+            let object = self.input.inventory.nodes.get(&NodeId(member.id));
             member.state != "Removed" && Entry { member, object }.is_free()
         });
         self.membership.join.iter().zip(free)
@@ -310,7 +310,7 @@ impl<'a> PlanContext<'a> {
     /// Returns the reserved nodes whose objects the platform has rejected.
     fn uncreatable_nodes(&self) -> impl Iterator<Item = NodeId> {
         let ids = self.nodes_to_create().map(|(_, member)| NodeId(member.id));
-        ids.filter(|id| self.world.inventory.unstartable.contains(id))
+        ids.filter(|id| self.input.inventory.unstartable.contains(id))
     }
 
     fn describe(&self, id: NodeId, group: &str, plan: &mut Plan) {
@@ -361,8 +361,8 @@ impl<'a> PlanContext<'a> {
     fn has_starting_nodes(&self) -> bool {
         let is_healthy = |id: &NodeId| {
             let object = self.nodes[id].object;
-            object.is_some_and(|object| object.trouble.is_none())
-                && !self.world.inventory.unstartable.contains(id)
+            object.is_some_and(|object| object.not_running_reason.is_none())
+                && !self.input.inventory.unstartable.contains(id)
         };
         self.membership.join.len() > self.uncreatable_nodes().count()
             || self.starting_nodes().any(is_healthy)
@@ -436,7 +436,7 @@ impl<'a> PlanContext<'a> {
 
     /// Whether a node itself reports that it still has partition replicas.
     fn reports_replicas(&self, id: NodeId) -> bool {
-        let node = self.world.view.nodes.get(&id);
+        let node = self.input.view.nodes.get(&id);
         let status = node.and_then(|node| node.status.as_ref());
         status.is_some_and(|status| status.partitions > 0)
     }
@@ -449,7 +449,7 @@ impl<'a> PlanContext<'a> {
         for (&id, entry) in &self.nodes {
             let is_leaving = !self.membership.keep.contains_key(&id);
             if is_leaving && active(Mutant::DeletesBeforeDrained) {
-                let deletes_disk = self.world.cluster.deletes_disks;
+                let deletes_disk = self.input.cluster.deletes_disks;
                 plan.steps
                     .extend([Step::Stop(id), Step::Forget { id, deletes_disk }]);
             }
@@ -593,7 +593,7 @@ impl<'a> PlanContext<'a> {
             "{name} will be drained once {} is up again, or is marked failed after {} s \
              (spec.repair.after)",
             self.names(&down),
-            self.world.cluster.repair_after.as_secs()
+            self.input.cluster.repair_after.as_secs()
         ))
     }
 
@@ -608,7 +608,7 @@ impl<'a> PlanContext<'a> {
         let factor = self.known.replication_factor;
         let arrivals = space::arrivals(ring, &leave, factor, &held.collect()).ok()?;
         // A late response is good enough for this estimate. Without any response, the drain waits.
-        let response = |id: &NodeId| self.world.view.nodes.get(id)?.status.as_ref();
+        let response = |id: &NodeId| self.input.view.nodes.get(id)?.status.as_ref();
         let unreported: BTreeSet<NodeId> = arrivals
             .keys()
             .copied()
@@ -621,7 +621,7 @@ impl<'a> PlanContext<'a> {
                 self.names(&leave)
             ));
         }
-        let limit = self.world.cluster.disk_limit_bytes;
+        let limit = self.input.cluster.disk_limit_bytes;
         let available = arrivals
             .keys()
             .filter_map(|id| Some((*id, space::available_bytes(response(id)?, limit)?)));
@@ -664,7 +664,7 @@ impl<'a> PlanContext<'a> {
                 .membership
                 .leave
                 .iter()
-                .any(|&id| needs_replacement(self.world, id));
+                .any(|&id| needs_replacement(self.input, id));
         let held = self.nodes.iter().any(|(&id, entry)| {
             self.has_drain_request(id) && (!entry.is_draining() || entry.member.replicas > 0)
         });
@@ -675,11 +675,11 @@ impl<'a> PlanContext<'a> {
         let newer = self.newer_version();
         plan.newer_version = newer;
         let soaked = |(version, since): (u32, u64)| {
-            let soak = u64::try_from(self.world.cluster.soak.as_millis()).unwrap_or(u64::MAX);
-            newer == Some(version) && self.world.now_ms >= since.saturating_add(soak)
+            let soak = u64::try_from(self.input.cluster.soak.as_millis()).unwrap_or(u64::MAX);
+            newer == Some(version) && self.input.now_ms >= since.saturating_add(soak)
         };
-        let due = self.world.soaking.filter(|&soaking| soaked(soaking));
-        let held = due.and_then(|_| self.world.window());
+        let due = self.input.soaking.filter(|&soaking| soaked(soaking));
+        let held = due.and_then(|_| self.input.window());
         let is_soaking = newer.is_some() && held.is_none();
         match (due, held) {
             (Some((version, _)), Some(window)) => {
@@ -732,8 +732,8 @@ impl<'a> PlanContext<'a> {
     /// nothing.
     fn newer_version(&self) -> Option<u32> {
         let next = self.known.cluster_version + 1;
-        let soaking = self.world.soaking.map(|(version, _)| version);
-        let can_write = |id: &NodeId| match self.world.view.nodes.get(id) {
+        let soaking = self.input.soaking.map(|(version, _)| version);
+        let can_write = |id: &NodeId| match self.input.view.nodes.get(id) {
             Some(node) => node.identity.cluster_version_max >= next,
             None => soaking == Some(next) && self.nodes[id].member.incarnation > 0,
         };
@@ -748,7 +748,7 @@ impl<'a> PlanContext<'a> {
         if !restart::outdated(self).is_empty() {
             return;
         }
-        let of_other_image = |id: &&NodeId| self.world.inventory.other_image.contains(id);
+        let of_other_image = |id: &&NodeId| self.input.inventory.other_image.contains(id);
         let others = self.membership.keep.keys().filter(of_other_image);
         let others: BTreeSet<NodeId> = others.copied().collect();
         if !others.is_empty() {
@@ -761,9 +761,9 @@ impl<'a> PlanContext<'a> {
         }
         // The soak period has already elapsed. Requiring it again after each restart might never
         // fit into a maintenance window.
-        let stable_after = self.world.cluster.soak.min(STABLE_AFTER);
+        let stable_after = self.input.cluster.soak.min(STABLE_AFTER);
         let is_stable = |id: &NodeId| {
-            let response = self.world.view.nodes.get(id).filter(|node| !node.is_late);
+            let response = self.input.view.nodes.get(id).filter(|node| !node.is_late);
             let runs_for = self.nodes[id].object.and_then(|object| object.runs_for);
             response.is_some_and(|node| node.identity.cluster_version_max >= version)
                 && runs_for.is_none_or(|time| time >= stable_after)
@@ -817,22 +817,22 @@ impl Entry<'_> {
 
 /// Whether a node must be replaced even if it is serving: on request, or because its volume was
 /// deleted and disappears with its pod.
-fn needs_replacement(world: &World<'_>, id: NodeId) -> bool {
-    world.operations.replace.contains(&id.0) || world.inventory.volume_deleted.contains(&id)
+fn needs_replacement(input: &PlanInput<'_>, id: NodeId) -> bool {
+    input.operations.replace.contains(&id.0) || input.inventory.volume_deleted.contains(&id)
 }
 
 /// Whether a node has failed permanently. That is so if it is marked failed, if the metadata leader
 /// finds it down for too long, or if it is down and either its disk is gone or its replacement was
 /// requested.
-fn is_lost(world: &World<'_>, id: NodeId, member: &Node) -> bool {
+fn is_lost(input: &PlanInput<'_>, id: NodeId, member: &Node) -> bool {
     let is_down =
         member.state == "Down" || (member.state == "Draining" && member.down_since_ms > 0);
-    let object = world.inventory.nodes.get(&id);
-    let has_deleted_volume = world.inventory.volume_deleted.contains(&id);
+    let object = input.inventory.nodes.get(&id);
+    let has_deleted_volume = input.inventory.volume_deleted.contains(&id);
     let has_no_disk = |object: &NodeObject| {
         object.is_retired || (has_deleted_volume && object.disk == Disk::Empty)
     };
     let is_marked_failed =
-        object.is_some_and(has_no_disk) || world.operations.replace.contains(&id.0);
+        object.is_some_and(has_no_disk) || input.operations.replace.contains(&id.0);
     member.failed || member.overdue || (is_down && is_marked_failed)
 }

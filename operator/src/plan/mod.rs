@@ -46,5 +46,5 @@ pub mod table;
 mod tests;
 pub mod tokens;
 
-pub use planner::{World, plan};
+pub use planner::{PlanInput, plan};
 pub use step::{Activity, Blocked, Plan, Step};

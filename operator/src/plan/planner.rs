@@ -6,7 +6,7 @@ use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, win
 
 /// The input of the planners.
 #[derive(Clone, Copy, Debug)]
-pub struct World<'a> {
+pub struct PlanInput<'a> {
     /// The validated spec.
     pub cluster: &'a Cluster,
     /// The state that the platform reports.
@@ -23,7 +23,7 @@ pub struct World<'a> {
     pub soaking: Option<(u32, u64)>,
 }
 
-impl World<'_> {
+impl PlanInput<'_> {
     /// Returns the start of the next maintenance window, or `None` if disruptive work may start
     /// now.
     pub(super) fn next_window(&self) -> Option<jiff::Timestamp> {
@@ -40,14 +40,14 @@ impl World<'_> {
 
 /// Plans the next steps.
 #[must_use]
-pub fn plan(world: &World<'_>) -> Plan {
-    let World {
+pub fn plan(input: &PlanInput<'_>) -> Plan {
+    let PlanInput {
         inventory,
         view,
         operations,
         fresh_id,
         ..
-    } = *world;
+    } = *input;
     if let Some(cluster_id) = &inventory.orphaned {
         return Plan {
             blocked: Some(Blocked::Orphaned {
@@ -68,7 +68,7 @@ pub fn plan(world: &World<'_>) -> Plan {
         plan.steps.push(Step::KeepIdentity {
             cluster_id: fresh_id.to_owned(),
         });
-        bootstrap::new_cluster(world, fresh_id, false, &mut plan);
+        bootstrap::new_cluster(input, fresh_id, false, &mut plan);
         return plan;
     };
     let cluster_id = identity.cluster_id.clone();
@@ -91,7 +91,7 @@ pub fn plan(world: &World<'_>) -> Plan {
     }
     let mut plan = Plan {
         // The soak period continues while no node responds.
-        newer_version: world.soaking.map(|(version, _)| version),
+        newer_version: input.soaking.map(|(version, _)| version),
         ..Plan::default()
     };
     // Only a timely response from a joined node makes the metadata usable for planning.
@@ -101,15 +101,15 @@ pub fn plan(world: &World<'_>) -> Plan {
         .as_ref()
         .filter(|known| has_response && !known.nodes.is_empty())
     {
-        Some(known) => lifecycle::plan_members(world, known, &mut plan),
+        Some(known) => lifecycle::plan_members(input, known, &mut plan),
         None if identity.is_formed
             && inventory.nodes.values().any(|node| node.disk == Disk::Used) =>
         {
-            bootstrap::start_all(world, &mut plan);
-            bootstrap::bootstrap(world, true, &mut plan);
+            bootstrap::start_all(input, &mut plan);
+            bootstrap::bootstrap(input, true, &mut plan);
         }
-        None => bootstrap::new_cluster(world, &cluster_id, identity.is_formed, &mut plan),
+        None => bootstrap::new_cluster(input, &cluster_id, identity.is_formed, &mut plan),
     }
-    rotation::rotate(world, &mut plan);
+    rotation::rotate(input, &mut plan);
     plan
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kv_proto::admin::{Arc, GetClusterResponse, GetProgressResponse};
 use kv_ring::{MemberState, NodeId, NodeSpec, Ring, Token};
 
-use super::World;
+use super::PlanInput;
 use super::lifecycle::PlanContext;
 use super::members;
 use super::membership::Vacancy;
@@ -68,26 +68,26 @@ pub struct JoiningNode {
 /// The assumed bandwidth per node, in bytes per second, if no limit is set.
 const RATE_ASSUMED: f64 = 50e6;
 
-/// Compares the observed state with the spec in `world.cluster`.
+/// Compares the observed state with the spec in `input.cluster`.
 #[must_use]
 pub fn preview(
-    world: &World<'_>,
+    input: &PlanInput<'_>,
     known: &GetClusterResponse,
     progress: Option<&GetProgressResponse>,
 ) -> Preview {
-    let context = PlanContext::of(world, known);
-    let replication_factor = (known.replication_factor, world.cluster.replication_factor());
+    let context = PlanContext::of(input, known);
+    let replication_factor = (known.replication_factor, input.cluster.replication_factor());
     let mut preview = Preview {
         replication_factor,
         ..Preview::default()
     };
     if let Some(settings) = &known.settings {
-        preview.settings = super::explain::setting_changes(settings, &world.cluster.settings);
+        preview.settings = super::explain::setting_changes(settings, &input.cluster.settings);
     }
     let highest = known.nodes.iter().map(|node| node.id).max().unwrap_or(0);
     let mut members: Vec<DesiredMember> = Vec::new();
     for (id, Vacancy { group, zone }) in (highest + 1..).zip(&context.membership.join) {
-        let name = members::name(world.cluster, id);
+        let name = members::name(input.cluster, id);
         preview.join.push(JoiningNode {
             name: name.clone(),
             zone: zone.clone(),
@@ -126,7 +126,7 @@ pub fn preview(
 
 /// Returns the restarts that must wait for a maintenance window, if there are any.
 fn waiting(context: &PlanContext<'_>, outdated: &[NodeId]) -> Option<Waiting> {
-    let until = context.world.next_window()?.to_string();
+    let until = context.input.next_window()?.to_string();
     let held = outdated
         .iter()
         .filter(|&&id| super::restart::waits_for_window(context, id));
@@ -142,7 +142,7 @@ fn rings(
     let before = tokens::ring(context.known)?;
     let weight = |group: &str| {
         context
-            .world
+            .input
             .cluster
             .group(group)
             .map_or(WEIGHT_DEFAULT, |group| group.weight)
@@ -198,7 +198,7 @@ fn rings(
         replace: Vec::new(),
         reweight: changed.map(|(&id, group)| (id, weight(group))).collect(),
     };
-    let after = match tokens::change(&ring, &changes, context.world.cluster.replication_factor())? {
+    let after = match tokens::change(&ring, &changes, context.input.cluster.replication_factor())? {
         Some(change) => tokens::after(&ring, &change)?,
         None => ring,
     };

@@ -5,7 +5,7 @@
 
 use kv_ring::NodeId;
 
-use super::World;
+use super::PlanInput;
 use super::budget::Budget;
 use super::growth::{self, DiskUsage};
 use crate::model::{ResourceStep, Resources, volume};
@@ -25,18 +25,18 @@ pub struct ResourcePlan {
 
 /// Plans the supporting resources.
 #[must_use]
-pub fn plan(world: &World<'_>) -> ResourcePlan {
-    let Some(resources) = &world.inventory.resources else {
+pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
+    let Some(resources) = &input.inventory.resources else {
         return ResourcePlan::default();
     };
-    let growth = world.cluster.workload.growth;
+    let growth = input.cluster.workload.growth;
     let mut claims = resources.claims.values();
     let mut plan = ResourcePlan {
-        budget: Some(Budget::of(world)),
+        budget: Some(Budget::of(input)),
         volumes_can_grow: growth.is_some_and(|growth| claims.all(|&claim| growth.grows(claim))),
         ..ResourcePlan::default()
     };
-    if world.inventory.orphaned.is_some() {
+    if input.inventory.orphaned.is_some() {
         return plan;
     }
     if resources.identity_needs_repair {
@@ -50,16 +50,16 @@ pub fn plan(world: &World<'_>) -> ResourcePlan {
     plan.steps.extend(overscaled.map(ResourceStep::ScaleToOne));
     let retries = resources.pod_retries_due.iter().copied();
     plan.steps.extend(retries.map(ResourceStep::RetryPod));
-    plan_volumes(world, resources, &mut plan);
+    plan_volumes(input, resources, &mut plan);
     plan
 }
 
-fn plan_volumes(world: &World<'_>, resources: &Resources, plan: &mut ResourcePlan) {
-    let workload = &world.cluster.workload;
+fn plan_volumes(input: &PlanInput<'_>, resources: &Resources, plan: &mut ResourcePlan) {
+    let workload = &input.cluster.workload;
     let size = volume::bytes(&workload.size);
     for (&id, &claim) in &resources.claims {
         let target_size = |usage| growth::target_size(size, workload.growth.as_ref(), claim, usage);
-        let node = world.view.nodes.get(&id);
+        let node = input.view.nodes.get(&id);
         let usage = node.and_then(|node| DiskUsage::of(node.status.as_ref()?));
         if target_size(usage).is_at_limit {
             plan.volumes_at_limit.push(id);
@@ -89,7 +89,7 @@ mod tests {
     fn plan_for(inventory: &Inventory, view: &ClusterView) -> ResourcePlan {
         let spec = "{nodes: 3, storage: {size: 4Gi, growth: {limit: 8Gi}}}";
         let object = KvCluster::new("rides", serde_yaml::from_str(spec).expect("a spec"));
-        plan(&World {
+        plan(&PlanInput {
             cluster: &validate(&object, kubernetes::DEFAULTS).expect("a valid spec"),
             inventory,
             view,

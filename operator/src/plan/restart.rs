@@ -43,7 +43,7 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
                 incarnation: restart_lock.incarnation,
             });
         }
-        if restart_lock.node_id != 0 && restart_lock.expires_ms > context.world.now_ms {
+        if restart_lock.node_id != 0 && restart_lock.expires_ms > context.input.now_ms {
             plan.activity = Some(Activity::Restarting);
         }
     }
@@ -95,7 +95,7 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
     if is_forced || others_are_up {
         // Use the node's future group. Its object may still name the previous one.
         let group = context.membership.keep.get(&id);
-        let group = group.and_then(|group| context.world.cluster.group(group));
+        let group = group.and_then(|group| context.input.cluster.group(group));
         plan.steps.push(Step::Restart {
             id,
             incarnation: context.nodes[&id].member.incarnation,
@@ -113,7 +113,7 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
 
 /// Returns the outdated nodes that may restart now, and reports those that wait for a window.
 fn allowed_now(context: &PlanContext<'_>, outdated: Vec<NodeId>, plan: &mut Plan) -> Vec<NodeId> {
-    let Some(window) = context.world.window() else {
+    let Some(window) = context.input.window() else {
         return outdated;
     };
     let (held, now): (Vec<NodeId>, Vec<NodeId>) = outdated
@@ -140,7 +140,7 @@ fn holds_lock(context: &PlanContext<'_>, id: NodeId) -> bool {
     let restart_lock = context.known.restart_lock.as_ref();
     restart_lock.is_some_and(|restart_lock| {
         restart_lock.node_id == id.0
-            && restart_lock.expires_ms > context.world.now_ms
+            && restart_lock.expires_ms > context.input.now_ms
             && restart_lock.incarnation == context.nodes[&id].member.incarnation
     })
 }
@@ -167,7 +167,7 @@ fn is_old_incarnation_running(context: &PlanContext<'_>, id: NodeId) -> bool {
         object.phase == Phase::Running && group.is_none_or(|group| *group == object.group)
     });
     let response = context
-        .world
+        .input
         .view
         .nodes
         .get(&id)
@@ -180,13 +180,13 @@ fn is_unresponsive(context: &PlanContext<'_>, id: NodeId) -> bool {
     let entry = &context.nodes[&id];
     let since = entry.member.down_since_ms;
     // A process that was running before it went down has finished starting.
-    let down_for = Duration::from_millis(context.world.now_ms.saturating_sub(since));
+    let down_for = Duration::from_millis(context.input.now_ms.saturating_sub(since));
     let has_started = |object: &NodeObject| {
         object.phase == Phase::Running && { object.runs_for }
             .is_none_or(|time| time >= STARTUP_TIMEOUT || time > down_for)
     };
     entry.object.is_some_and(has_started)
-        && !context.world.view.nodes.contains_key(&id)
+        && !context.input.view.nodes.contains_key(&id)
         && since > 0
         && down_for >= Duration::from_millis(UNRESPONSIVE_AFTER_MS)
 }
@@ -194,12 +194,12 @@ fn is_unresponsive(context: &PlanContext<'_>, id: NodeId) -> bool {
 /// Whether a new node cannot be scheduled. Restarting the others may free the resources that it
 /// needs.
 fn is_unschedulable(context: &PlanContext<'_>, id: NodeId) -> bool {
-    context.nodes[&id].member.incarnation == 0 && context.world.inventory.unstartable.contains(&id)
+    context.nodes[&id].member.incarnation == 0 && context.input.inventory.unstartable.contains(&id)
 }
 
 fn is_ready(context: &PlanContext<'_>, id: NodeId) -> bool {
     let node = context
-        .world
+        .input
         .view
         .nodes
         .get(&id)
@@ -209,7 +209,7 @@ fn is_ready(context: &PlanContext<'_>, id: NodeId) -> bool {
 
 /// Whether an administrator has requested the restart of the node's current incarnation.
 fn is_requested(context: &PlanContext<'_>, id: NodeId) -> bool {
-    let until = context.world.operations.restart.get(&id.0);
+    let until = context.input.operations.restart.get(&id.0);
     let entry = context.nodes.get(&id);
     entry
         .zip(until)
@@ -225,7 +225,7 @@ fn is_outdated(context: &PlanContext<'_>, id: NodeId) -> bool {
         .membership
         .keep
         .get(&id)
-        .and_then(|group| context.world.cluster.group(group));
+        .and_then(|group| context.input.cluster.group(group));
     let started = entry
         .object
         .and_then(|object| object.started_revision.as_ref());
@@ -246,7 +246,7 @@ mod tests {
     use crate::model::operations::OperationRequests;
     use crate::model::validate::validate;
     use crate::model::{Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeView};
-    use crate::plan::{World, plan};
+    use crate::plan::{PlanInput, plan};
     use crate::platform::local;
 
     const NOW_MS: u64 = 1_000_000;
@@ -306,7 +306,7 @@ mod tests {
             disk: Disk::Used,
             pid: None,
             runs_for: down(id).map(|down| down.runs_for),
-            trouble: None,
+            not_running_reason: None,
             is_retired: false,
         };
         let inventory = Inventory {
@@ -343,7 +343,7 @@ mod tests {
             }),
             progress: None,
         };
-        let plan = plan(&World {
+        let plan = plan(&PlanInput {
             cluster: &cluster,
             inventory: &inventory,
             view: &view,

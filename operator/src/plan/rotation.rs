@@ -15,9 +15,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv_ring::NodeId;
 
-use super::{Activity, Plan, Step, World};
-use crate::model::tls::{Offered, Policy, Trust, is_due};
-use crate::model::{Certify, Phase};
+use super::{Activity, Plan, PlanInput, Step};
+use crate::model::tls::{Policy, Trust, UserProvidedCa, is_due};
+use crate::model::{Phase, RotationStep};
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
@@ -58,29 +58,29 @@ struct Report {
 /// The next steps, and the reason why the rotation is waiting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Decision {
-    steps: Vec<Certify>,
+    steps: Vec<RotationStep>,
     /// A description of the current stage.
     stage: Option<&'static str>,
     waiting: Option<String>,
 }
 
 /// Plans the next step.
-pub(super) fn rotate(world: &World<'_>, plan: &mut Plan) {
-    let is_formed = world.inventory.identity.as_ref();
+pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
+    let is_formed = input.inventory.identity.as_ref();
     let is_formed = is_formed.is_some_and(|identity| identity.is_formed);
-    let Some(trust) = world.inventory.trust.as_ref().filter(|_| is_formed) else {
+    let Some(trust) = input.inventory.trust.as_ref().filter(|_| is_formed) else {
         return;
     };
-    if let Some(Offered::Rejected(why)) = &trust.offered {
+    if let Some(UserProvidedCa::Rejected(why)) = &trust.offered {
         plan.ca_rejected = Some(why.clone());
     }
-    let now = i64::try_from(world.now_ms / 1_000).unwrap_or(i64::MAX);
+    let now = i64::try_from(input.now_ms / 1_000).unwrap_or(i64::MAX);
     let Decision {
         steps,
         stage,
         waiting,
-    } = decide(trust, &world.cluster.tls, &holders(world), now);
-    plan.steps.extend(steps.into_iter().map(Step::Certify));
+    } = decide(trust, &input.cluster.tls, &holders(input), now);
+    plan.steps.extend(steps.into_iter().map(Step::RotationStep));
     plan.certificates = stage;
     if stage.is_some() {
         let certificates = Activity::Certificates;
@@ -93,8 +93,8 @@ pub(super) fn rotate(world: &World<'_>, plan: &mut Plan) {
 }
 
 /// Returns the nodes that have certificates and may use them again.
-fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
-    let members = world.view.cluster.iter().flat_map(|known| &known.nodes);
+fn holders(input: &PlanInput<'_>) -> BTreeMap<NodeId, Holder> {
+    let members = input.view.cluster.iter().flat_map(|known| &known.nodes);
     // A failed node that a quorum needs is readmitted if it returns, so it must trust the current
     // CA.
     let (gone, members): (Vec<_>, Vec<_>) = members.partition(|member| {
@@ -103,18 +103,18 @@ fn holders(world: &World<'_>) -> BTreeMap<NodeId, Holder> {
     let gone: BTreeSet<u64> = gone.into_iter().map(|member| member.id).collect();
     // A node may be running even if the platform does not show it.
     let unseen = members.into_iter().filter(|member| {
-        member.incarnation > 0 && !world.inventory.nodes.contains_key(&NodeId(member.id))
+        member.incarnation > 0 && !input.inventory.nodes.contains_key(&NodeId(member.id))
     });
     let unseen = unseen.map(|member| {
         let name = member.name.clone();
         let state = State::Down;
         (NodeId(member.id), Holder { name, state })
     });
-    let staying = world.inventory.nodes.iter();
+    let staying = input.inventory.nodes.iter();
     staying
         .filter(|(id, _)| !gone.contains(&id.0))
         .map(|(&id, object)| {
-            let response = world.view.nodes.get(&id);
+            let response = input.view.nodes.get(&id);
             let state = match (response, object.phase) {
                 (Some(node), _) if node.is_late => State::Late,
                 (Some(node), _) => node.status.as_ref().map_or(State::Late, |status| {
@@ -172,16 +172,16 @@ fn decide(
     // reported as a rotation.
     let recipients = behind(|state| *state == State::Unresponsive, &is_right);
     if trust.operator_issuer != *issuer || !is_fresh(trust.operator_expires) {
-        decision.steps.push(Certify::RenewOperator);
+        decision.steps.push(RotationStep::RenewOperator);
     }
     if !recipients.is_empty() {
-        decision.steps.push(Certify::Distribute(recipients));
+        decision.steps.push(RotationStep::Distribute(recipients));
     }
 
     let trust_all = |report: &Report| trusted.is_subset(&report.cas);
     let (step, stage, behind) = match &trust.next {
         None if needs_new_ca(trust, policy, now) => (
-            Some(Certify::TrustNext),
+            Some(RotationStep::TrustNext),
             "creating the new CA",
             BTreeSet::new(),
         ),
@@ -191,12 +191,12 @@ fn decide(
         }
         None => (None, "renewing certificates", BTreeSet::new()),
         Some(_) if !trust.is_issuing => (
-            Some(Certify::IssueByNext),
+            Some(RotationStep::IssueByNext),
             "distributing the new CA to the nodes",
             behind(|_| true, &trust_all),
         ),
         Some(_) => (
-            Some(Certify::DropOld).filter(|_| trust.operator_issuer == *issuer),
+            Some(RotationStep::DropOld).filter(|_| trust.operator_issuer == *issuer),
             "issuing certificates from the new CA",
             behind(|_| true, &|report| trust_all(report) && has_own(report)),
         ),
@@ -210,8 +210,8 @@ fn decide(
 /// Whether the current CA must be replaced. A supplied CA is replaced only when its Secret changes.
 fn needs_new_ca(trust: &Trust, policy: &Policy, now: i64) -> bool {
     match &trust.offered {
-        Some(Offered::Valid(fingerprint)) => *fingerprint != trust.current.fingerprint,
-        Some(Offered::Rejected(_)) => false,
+        Some(UserProvidedCa::Valid(fingerprint)) => *fingerprint != trust.current.fingerprint,
+        Some(UserProvidedCa::Rejected(_)) => false,
         None => {
             let is_wanted = policy.rotated_at.is_some() && policy.rotated_at != trust.rotated_for;
             is_wanted || is_due(trust.current.expires, policy.ca_duration, now)

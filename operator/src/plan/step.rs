@@ -6,7 +6,7 @@ use kv_proto::admin::Settings;
 use kv_ring::NodeId;
 
 use super::tokens::RingChange;
-use crate::model::{Certify, DesiredMember};
+use crate::model::{DesiredMember, RotationStep};
 
 /// One step of a plan.
 #[derive(Clone, Debug, PartialEq)]
@@ -102,7 +102,7 @@ pub enum Step {
     /// Enables the formats of this cluster version.
     RaiseVersion(u32),
     /// Renews certificates or rotates the CA.
-    Certify(Certify),
+    RotationStep(RotationStep),
 }
 
 /// The reason why no step may be taken.
@@ -187,7 +187,9 @@ impl Plan {
     pub fn only_retries(&self) -> bool {
         self.steps.iter().all(|step| match step {
             Step::Start { .. } => true,
-            Step::Certify(Certify::Distribute(_)) => self.activity != Some(Activity::Certificates),
+            Step::RotationStep(RotationStep::Distribute(_)) => {
+                self.activity != Some(Activity::Certificates)
+            }
             _ => false,
         })
     }

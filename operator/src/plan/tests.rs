@@ -13,7 +13,7 @@ use crate::model::operations::OperationRequests;
 use crate::model::tls::Trust;
 use crate::model::validate::validate;
 use crate::model::{Addresses, ClusterIdentity, NodeView};
-use crate::model::{Certify, Cluster, ClusterView, Disk, Inventory, NodeObject, Phase};
+use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, RotationStep};
 use crate::platform::local;
 
 fn of_spec(spec: KvClusterSpec) -> Cluster {
@@ -40,7 +40,7 @@ fn object(id: u64, phase: Phase, disk: Disk) -> NodeObject {
         disk,
         pid: None,
         runs_for: None,
-        trouble: None,
+        not_running_reason: None,
         is_retired: false,
     }
 }
@@ -87,7 +87,7 @@ fn three(phase: Phase, disk: Disk) -> [NodeObject; 3] {
 }
 
 fn planned(inventory: &Inventory, view: &ClusterView) -> Plan {
-    plan(&World {
+    plan(&PlanInput {
         cluster: &cluster(3),
         inventory,
         view,
@@ -320,7 +320,7 @@ fn sends_certificates_to_a_failed_node_only_if_a_quorum_needs_it() {
             nodes: vec![up, lost],
             ..GetClusterResponse::default()
         });
-        let give = Step::Certify(Certify::Distribute([silent].into()));
+        let give = Step::RotationStep(RotationStep::Distribute([silent].into()));
         planned(&inventory, &view).steps.contains(&give)
     };
     assert_eq!([true, false].map(is_given), [true, false]);
@@ -349,7 +349,7 @@ fn sends_certificates_to_a_starting_node() {
         nodes: vec![member(1, "Up"), member(2, "Down")],
         ..GetClusterResponse::default()
     });
-    let give = Step::Certify(Certify::Distribute([NodeId(2)].into()));
+    let give = Step::RotationStep(RotationStep::Distribute([NodeId(2)].into()));
     assert!(planned(&inventory, &view).steps.contains(&give));
 }
 
@@ -417,7 +417,7 @@ fn only_starts_stopped_nodes_without_a_quorum() {
     for (first, second) in all().flat_map(|one| all().map(move |other| (one, other))) {
         let nodes = [(1, first), (2, second), (3, (Running, Disk::Used))];
         let nodes = nodes.map(|(id, (phase, disk))| object(id, phase, disk));
-        let plan = plan(&World {
+        let plan = plan(&PlanInput {
             cluster: &wanted,
             inventory: &inventory(Some(true), nodes),
             view: &view(&[true, true, true]),

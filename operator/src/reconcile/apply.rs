@@ -184,7 +184,7 @@ async fn run<P: Platform, D: DataPlane>(
                     | Action::Start { .. }
                     | Action::Stop(_)
                     | Action::Forget { .. }
-                    | Action::Certify(_)
+                    | Action::RotationStep(_)
             );
             act(platform, action, is_independent).await
         }

@@ -119,7 +119,7 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
         Step::MarkFormed { initial_members } => {
             Task::Platform(Action::MarkFormed { initial_members })
         }
-        Step::Certify(certify) => Task::Platform(Action::Certify(certify)),
+        Step::RotationStep(certify) => Task::Platform(Action::RotationStep(certify)),
         Step::Stop(id) => Task::Platform(Action::Stop(id)),
         Step::Forget { id, deletes_disk } => Task::Platform(Action::Forget { id, deletes_disk }),
         Step::Bootstrap { on } => {

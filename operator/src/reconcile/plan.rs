@@ -51,7 +51,7 @@ pub fn plan(
     let fresh_id = Uuid::new_v4().to_string();
     let ms = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     let upgrade = before.and_then(|status| status.upgrade.as_ref());
-    let world = pure::World {
+    let world = pure::PlanInput {
         cluster,
         inventory: observed.inventory(),
         view: observed.view(),

@@ -43,7 +43,7 @@ fn a_node_marked_as_failed_is_reported_as_lost() {
     let mut world = run.shared.get();
     let node = world.inventory.nodes.get_mut(&NodeId(4)).expect("present");
     (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
-    node.trouble = Some(Trouble {
+    node.not_running_reason = Some(NotRunningReason {
         reason: Reason::NodesDown,
         message: "keeps exiting".into(),
     });

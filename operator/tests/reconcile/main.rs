@@ -28,8 +28,8 @@ use kv_operator::model::event::{Event, Journal};
 use kv_operator::model::operations::OperationRequests;
 use kv_operator::model::validate::validate;
 use kv_operator::model::{
-    Action, Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView, Phase,
-    Trouble,
+    Action, Addresses, ClusterIdentity, ClusterView, Disk, Inventory, NodeObject, NodeView,
+    NotRunningReason, Phase,
 };
 use kv_operator::platform::{Observe, Platform};
 use kv_operator::reconcile;
@@ -150,7 +150,7 @@ impl World {
                         disk: Disk::Empty,
                         pid: None,
                         runs_for: None,
-                        trouble: None,
+                        not_running_reason: None,
                         is_retired: false,
                     };
                     let node = self.inventory.nodes.entry(member.id).or_insert(fresh);
@@ -213,7 +213,7 @@ impl World {
                 assert!(!identity.is_formed, "the initial members are recorded once");
                 (identity.is_formed, identity.initial_members) = (true, initial_members.clone());
             }
-            Action::Certify(_) => panic!("this platform has no CA"),
+            Action::RotationStep(_) => panic!("this platform has no CA"),
         }
     }
 

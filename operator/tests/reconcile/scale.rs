@@ -223,14 +223,15 @@ fn does_not_drain_if_the_replacement_cannot_start() {
     let mut run = Run::new(zones(["a", "b", "c"]));
     run.reconcile_times(20);
     run.apply(zones(["a", "b", "typo"]));
-    let set = |run: &Run, disk, trouble: Option<Trouble>| {
+    let set = |run: &Run, disk, not_running_reason: Option<NotRunningReason>| {
         let mut world = run.shared.get();
         let new_nodes = world.inventory.nodes.range_mut(NodeId(7)..);
         for (_, node) in new_nodes {
-            (node.phase, node.disk, node.trouble) = (Phase::Absent, disk, trouble.clone());
+            (node.phase, node.disk, node.not_running_reason) =
+                (Phase::Absent, disk, not_running_reason.clone());
         }
     };
-    let unschedulable = Trouble {
+    let unschedulable = NotRunningReason {
         reason: Reason::CannotStart,
         message: "cannot be scheduled".into(),
     };
@@ -302,7 +303,7 @@ fn scaling_in_removes_an_unschedulable_new_node_first() {
         let mut world = run.shared.get();
         if let Some(node) = world.inventory.nodes.get_mut(&NodeId(4)) {
             (node.phase, node.disk) = (Phase::Absent, Disk::Unknown);
-            node.trouble = Some(Trouble {
+            node.not_running_reason = Some(NotRunningReason {
                 reason: Reason::CannotStart,
                 message: "cannot be scheduled".into(),
             });

@@ -24,7 +24,7 @@ fn the_status_of_a_large_cluster_is_bounded() {
     for node in run.shared.get().inventory.nodes.values_mut() {
         node.addresses.dynamo = format!("127.0.0.1:{}", 8000 + node.id.0 * 10);
         node.addresses.kv = format!("127.0.0.1:{}", 8001 + node.id.0 * 10);
-        node.trouble = Some(Trouble {
+        node.not_running_reason = Some(NotRunningReason {
             reason: Reason::NodesDown,
             message: "keeps exiting ".repeat(100),
         });

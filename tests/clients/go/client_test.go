@@ -25,7 +25,7 @@ import (
 // Item is what the SDK calls map[string]types.AttributeValue.
 type Item = map[string]types.AttributeValue
 
-const patience = 30 * time.Second
+const waitTimeout = 30 * time.Second
 
 var (
 	ctx     = context.Background()
@@ -108,9 +108,9 @@ func show(value any) string {
 // eventually polls until the condition holds.
 func eventually(t *testing.T, what string, poll func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !poll(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(waitTimeout); !poll(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within %v", what, patience)
+			t.Fatalf("%s: not within %v", what, waitTimeout)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func exists(t *testing.T, name *string) *types.TableDescription {
 	waiter := dynamodb.NewTableExistsWaiter(client, func(o *dynamodb.TableExistsWaiterOptions) {
 		o.MinDelay, o.MaxDelay = 20*time.Millisecond, 200*time.Millisecond
 	})
-	return must(waiter.WaitForOutput(ctx, &dynamodb.DescribeTableInput{TableName: name}, patience))(t).Table
+	return must(waiter.WaitForOutput(ctx, &dynamodb.DescribeTableInput{TableName: name}, waitTimeout))(t).Table
 }
 
 func key(p string, r int) Item { return Item{"p": str(p), "r": num(fmt.Sprint(r))} }

@@ -30,7 +30,7 @@ func TestWaitersSeeTablesComeAndGo(t *testing.T) {
 	gone := dynamodb.NewTableNotExistsWaiter(client, func(o *dynamodb.TableNotExistsWaiterOptions) {
 		o.MinDelay, o.MaxDelay = 20*time.Millisecond, 200*time.Millisecond
 	})
-	if err := gone.Wait(ctx, &dynamodb.DescribeTableInput{TableName: name}, patience); err != nil {
+	if err := gone.Wait(ctx, &dynamodb.DescribeTableInput{TableName: name}, waitTimeout); err != nil {
 		t.Fatal(err)
 	}
 	_, err = client.DescribeTable(ctx, &dynamodb.DescribeTableInput{TableName: name})

@@ -5,7 +5,7 @@
 const assert = require("node:assert/strict");
 const { before, test } = require("node:test");
 const sdk = require("@aws-sdk/client-dynamodb");
-const { all, client, createTable, dropTable, eventually, index, options, patience, range } = require("./harness");
+const { all, client, createTable, dropTable, eventually, index, options, waiterOptions, range } = require("./harness");
 
 const THINGS = "things";
 const SERIES = "series";
@@ -30,12 +30,12 @@ test("waiters see a table come and go", async () => {
     ProvisionedThroughput: { ReadCapacityUnits: 3, WriteCapacityUnits: 4 },
   });
   assert.ok(made.TableDescription.CreationDateTime instanceof Date);
-  const there = await sdk.waitUntilTableExists(patience, asked);
+  const there = await sdk.waitUntilTableExists(waiterOptions, asked);
   assert.equal(there.state, "SUCCESS");
   assert.equal(there.reason.Table.ProvisionedThroughput.WriteCapacityUnits, 4);
   await service.deleteTable(asked);
-  assert.equal((await sdk.waitUntilTableNotExists(patience, asked)).state, "SUCCESS");
-  await assert.rejects(sdk.waitUntilTableExists({ ...patience, maxWaitTime: 1 }, asked), { name: "TimeoutError" });
+  assert.equal((await sdk.waitUntilTableNotExists(waiterOptions, asked)).state, "SUCCESS");
+  await assert.rejects(sdk.waitUntilTableExists({ ...waiterOptions, maxWaitTime: 1 }, asked), { name: "TimeoutError" });
 });
 
 test("paginators list tables, items of a key and all items", async () => {

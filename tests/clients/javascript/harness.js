@@ -14,7 +14,7 @@ const client = new DynamoDBClient(options);
 const documents = DynamoDBDocument.from(client, { marshallOptions: { removeUndefinedValues: true } });
 
 /** The delays and the timeout of waiters, in seconds. */
-const patience = { client, maxWaitTime: 30, minDelay: 0.05, maxDelay: 0.2 };
+const waiterOptions = { client, maxWaitTime: 30, minDelay: 0.05, maxDelay: 0.2 };
 
 function keySchema(hash, range) {
   const hashKey = { AttributeName: hash, KeyType: "HASH" };
@@ -35,12 +35,12 @@ async function createTable(TableName, types, { keys = 1, ...more } = {}) {
       ...more,
     }),
   );
-  await waitUntilTableExists(patience, { TableName });
+  await waitUntilTableExists(waiterOptions, { TableName });
 }
 
 async function dropTable(TableName) {
   await client.send(new DeleteTableCommand({ TableName }));
-  await waitUntilTableNotExists(patience, { TableName });
+  await waitUntilTableNotExists(waiterOptions, { TableName });
 }
 
 function index(IndexName, hash, range, ProjectionType = "ALL") {
@@ -66,4 +66,4 @@ async function all(pages) {
 
 const range = (n, from = 0) => Array.from({ length: n }, (_, i) => from + i);
 
-module.exports = { all, client, createTable, documents, dropTable, eventually, index, options, patience, range };
+module.exports = { all, client, createTable, documents, dropTable, eventually, index, options, waiterOptions, range };

@@ -12,7 +12,7 @@ use kv_core::api::{Action, Operation, Write};
 use kv_core::meta::records::{Index, KeyAttribute, Table, TableState};
 use kv_core::meta::wire::{Change, IndexChange, NodeChange, NodeEvent, UpdateTable};
 use kv_core::reactor::{IndexBuild, Input, Request};
-use kv_core::store::{KeyRange, Keyspace, Reader as _};
+use kv_core::store::{ColumnFamily, KeyRange, Reader as _};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::value::{AttributeValue, Item};
@@ -262,7 +262,7 @@ impl World {
         let id = self.table().map_or(0, |table| table.id);
         let [start, end] = [id, id + 1].map(|id| Bytes::copy_from_slice(&id.to_be_bytes()));
         let range = KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start,
             end,
         };

@@ -31,7 +31,7 @@ counts! {
     flushes, stale_routes, crashes, crashes_between_outputs, restarts, suspensions, torn_tails, disks_lost, bit_flips_detected, corrupt_blocks_detected,
     disks_full, waits_for_space, frames_lost, frames_duplicated, transfers, late_transfers, graceful_stops, leaders_isolated, lease_voters_restarted,
     tables_created, tables_deleted, seen_emptied, index_entries, tombstones_purged, expired_items, drains, drains_undone, member_changes,
-    replicas_removed, load_leader_transfers, repositioned, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
+    replicas_removed, load_leader_transfers, placement_token_changes, replays, transactions_committed, transactions_aborted, transactions_cancelled, transactions_in_conflict,
     transactions_unknown, transactions_repeated, transactional_reads, intents_resolved, orphans_found,
     splits_requested, splits, early_votes, children_existing, children_replayed, children_discarded, snapshots_overlapping,
     splits_of_stuck_leaders, splits_with_lost_responses, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
@@ -70,7 +70,7 @@ impl Counts {
             member_changes,
             replicas_removed,
             load_leader_transfers,
-            repositioned,
+            placement_token_changes,
             splits,
             early_votes,
             children_existing,
@@ -113,7 +113,7 @@ impl Counts {
         self.member_changes += member_changes;
         self.replicas_removed += replicas_removed;
         self.load_leader_transfers += load_leader_transfers;
-        self.repositioned += repositioned;
+        self.placement_token_changes += placement_token_changes;
         self.splits += splits;
         self.early_votes += early_votes;
         self.children_existing += children_existing;

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use kv_core::store::memory::{Fault, MemoryLog, MemoryStore};
-use kv_core::store::{KeyRange, Keyspace, LogStore as _, LogWrite, Reader as _, Result};
+use kv_core::store::{ColumnFamily, KeyRange, LogStore as _, LogWrite, Reader as _, Result};
 
 use super::random::Random;
 
@@ -148,24 +148,24 @@ impl Disk {
     /// pairs.
     pub fn corrupt_block(&mut self, choice: u64) -> Result<()> {
         let mut keys = Vec::new();
-        for keyspace in Keyspace::ALL {
+        for column_family in ColumnFamily::ALL {
             let all = KeyRange {
-                keyspace,
+                column_family,
                 start: Bytes::new(),
                 end: Bytes::new(),
             };
             self.store.scan(&all, false, &mut |key, _| {
-                keys.push((keyspace, Bytes::copy_from_slice(key)));
+                keys.push((column_family, Bytes::copy_from_slice(key)));
                 true
             })?;
         }
         let at = choice % keys.len().max(1) as u64;
-        let Some((keyspace, start)) = keys.into_iter().nth(at as usize) else {
+        let Some((column_family, start)) = keys.into_iter().nth(at as usize) else {
             return Ok(());
         };
         let end = [&start, &[0][..]].concat().into();
         self.store.corrupt(KeyRange {
-            keyspace,
+            column_family,
             start,
             end,
         });

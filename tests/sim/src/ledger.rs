@@ -14,7 +14,7 @@ use kv_core::api::{
 };
 use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
 use kv_core::reactor::{Input, Request};
-use kv_core::store::{KeyRange, Keyspace, Reader as _};
+use kv_core::store::{ColumnFamily, KeyRange, Reader as _};
 use kv_core::{read, transactions};
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
@@ -533,7 +533,7 @@ impl World {
                     for (key, list) in lists.iter_mut().enumerate() {
                         let row = self.ledger.row(key, table);
                         if state.holds(&row) {
-                            let record = node.disk.store.get(Keyspace::Data, &row);
+                            let record = node.disk.store.get(ColumnFamily::Data, &row);
                             let record = record.map_err(|error| error.to_string())?;
                             let parsed = record.as_deref().map(Record::parse).transpose();
                             let parsed = parsed.map_err(|error| error.to_string())?;
@@ -541,7 +541,7 @@ impl World {
                         }
                     }
                     let intents = KeyRange {
-                        keyspace: Keyspace::State,
+                        column_family: ColumnFamily::State,
                         start: kv_core::partition::command::intent_key(&state.start),
                         end: kv_core::partition::command::intent_key(&state.end),
                     };

@@ -11,7 +11,7 @@ use kv_core::reactor::{
     Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError,
     SnapshotBandwidth, Tuning,
 };
-use kv_core::store::{KeyRange, Keyspace, LogStore as _, RecoveredLog, Snapshot, Store as _};
+use kv_core::store::{ColumnFamily, KeyRange, LogStore as _, RecoveredLog, Snapshot, Store as _};
 use kv_core::time::TICK_US;
 
 use super::clock::Clock;
@@ -242,7 +242,9 @@ impl Node {
     /// Whether the node is sending a snapshot of a partition of `table`.
     pub fn sends_snapshot_of(&self, table: u64) -> bool {
         let mut ranges = self.transfers.values().flat_map(|t| &t.ranges);
-        ranges.any(|r| r.keyspace == Keyspace::Data && r.start.starts_with(&table.to_be_bytes()))
+        ranges.any(|r| {
+            r.column_family == ColumnFamily::Data && r.start.starts_with(&table.to_be_bytes())
+        })
     }
 
     pub fn open_snapshot(
@@ -276,7 +278,7 @@ impl Node {
             return Ok(None);
         };
         let max_bytes = max_bytes.min(CHUNK_BYTES);
-        let mut pairs: Vec<(Keyspace, Bytes, Bytes)> = Vec::new();
+        let mut pairs: Vec<(ColumnFamily, Bytes, Bytes)> = Vec::new();
         let mut bytes = 0;
         let mut full = false;
         while !full && open.at.0 < open.ranges.len() {
@@ -287,7 +289,7 @@ impl Node {
             open.snapshot.scan(&range, false, &mut |key, value| {
                 bytes += key.len() + value.len();
                 pairs.push((
-                    range.keyspace,
+                    range.column_family,
                     Bytes::copy_from_slice(key),
                     Bytes::copy_from_slice(value),
                 ));

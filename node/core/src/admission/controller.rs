@@ -11,6 +11,9 @@ use super::{Charge, Throttle, Usage};
 const GATEWAY_REQUESTS_MAX: usize = 20_000;
 /// The maximum number of transactions that one reactor coordinates.
 pub const TRANSACTIONS_MAX: usize = 4_000;
+/// The items that one reactor's read transactions may hold, in bytes. One read of 100 items of
+/// 400 KB fits.
+pub const TRANSACTION_READ_BYTES_MAX: usize = 48 << 20;
 /// The maximum number of requests in flight at a partition's leader.
 pub const PARTITION_REQUESTS_MAX: usize = 16_384;
 /// The default for the maximum number of request IDs in a partition's dedup table.
@@ -199,6 +202,11 @@ impl Controller {
         self.throttle_if(running >= TRANSACTIONS_MAX, Throttle::NodeTransactions)
     }
 
+    /// Lets a read transaction continue, if those of its coordinator hold `bytes` bytes together.
+    pub fn admit_transaction_reads(&self, bytes: usize) -> Result<(), Throttle> {
+        self.throttle_if(bytes > TRANSACTION_READ_BYTES_MAX, Throttle::ReadMemory)
+    }
+
     /// Admits a request to a leader that has `in_flight` others.
     pub fn admit_to_partition(&self, in_flight: usize) -> Result<(), Throttle> {
         let is_full = in_flight >= PARTITION_REQUESTS_MAX;
@@ -368,8 +376,10 @@ impl Controller {
     /// The size of a budget, in bytes.
     pub fn limit_bytes(&self, kind: MemoryKind) -> usize {
         match kind {
-            MemoryKind::Writes | MemoryKind::Dedup | MemoryKind::Mailboxes => self.memory / 8,
-            MemoryKind::Intents | MemoryKind::Responses => self.memory / 16,
+            MemoryKind::Responses => self.memory / 16,
+            // Half of this holds the largest transaction: 4 MB of new items, their old versions
+            // and their entries in five local indexes.
+            _ => self.memory / 8,
         }
     }
 

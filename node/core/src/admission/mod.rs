@@ -11,8 +11,8 @@
 //! | [`snapshot_bandwidth`] | Divides the node's bandwidth for replica moves among its reactors. |
 //! | [`space_backoff`] | Rejects new learners for a while after the disk was low on space. |
 //!
-//! The front ends limit connections and request bodies before a request is decoded. See
-//! `docs/limits.md`.
+//! A bounded queue that is full, such as a mailbox, reports that with [`Controller::reject`]. The
+//! front ends limit their own memory for connections, bodies and responses. See `docs/limits.md`.
 
 pub mod background;
 mod controller;
@@ -23,7 +23,7 @@ mod throttle;
 
 pub use controller::{
     AdmissionState, Controller, DEDUP_ENTRIES_MAX, EntriesLoad, MemoryKind, PARTITION_REQUESTS_MAX,
-    ProposalLoad, SizeClass, TRANSACTIONS_MAX, WriteLoad, WriteMemory,
+    ProposalLoad, SizeClass, TRANSACTION_READ_BYTES_MAX, TRANSACTIONS_MAX, WriteLoad, WriteMemory,
 };
 pub use memory::{Charge, ClassBytes, Usage};
 pub use throttle::Throttle;

@@ -57,7 +57,7 @@ pub struct Counts {
     /// Leader transfers that the scheduler requested to balance load.
     pub load_leader_transfers: u64,
     /// Partitions for which a new placement token was proposed, because the nodes' data was uneven.
-    pub repositioned: u64,
+    pub placement_token_changes: u64,
     /// Splits that replicas applied.
     pub splits: u64,
     /// Vote requests that were buffered because their replica did not exist yet.

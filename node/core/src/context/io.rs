@@ -18,7 +18,7 @@ use crate::meta::View;
 use crate::meta::wire::{Change, Outcome};
 use crate::partition::ReadResult;
 use crate::partition::split::SplitInit;
-use crate::store::{Batch, KeyRange, Keyspace, LogWrite};
+use crate::store::{Batch, ColumnFamily, KeyRange, LogWrite};
 
 /// A write transaction. Either all of its writes happen or none does.
 #[derive(Clone, Debug, PartialEq)]
@@ -94,7 +94,7 @@ pub enum Input {
     /// A piece of an open snapshot. `done` is set on the last piece.
     SnapshotPiece {
         transfer: u64,
-        pairs: Vec<(Keyspace, Bytes, Bytes)>,
+        pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
         done: bool,
     },
     /// A snapshot has been installed durably.
@@ -206,7 +206,7 @@ pub enum Output {
     /// Adds received snapshot data to a staging area.
     Stage {
         stage: u64,
-        pairs: Vec<(Keyspace, Bytes, Bytes)>,
+        pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
     },
     /// Discards a staging area.
     Unstage(u64),

@@ -40,7 +40,7 @@ use crate::scheduler::load::LoadScheduler;
 use crate::scheduler::progress::Progress;
 use crate::scheduler::reports::{Health, Reports};
 use crate::scheduler::restart_lock;
-use crate::store::{Batch, Keyspace};
+use crate::store::{Batch, ColumnFamily};
 use crate::time::Now;
 use crate::wire::{PeerMessage, RequestId};
 
@@ -321,7 +321,7 @@ impl Metadata {
             self.replica.applied_term = entry.term;
         }
         batch.put(
-            Keyspace::State,
+            ColumnFamily::State,
             replica_key(GroupId::META, ReplicaId(self.replica.replica)),
             self.replica.encode_to_vec(),
         );
@@ -383,8 +383,8 @@ impl Metadata {
                 .record(request.change.as_ref(), &outcome, now.mono_us);
             for row in &rows {
                 match &row.value {
-                    Some(value) => batch.put(Keyspace::Meta, row.key.clone(), value.clone()),
-                    None => batch.delete(Keyspace::Meta, row.key.clone()),
+                    Some(value) => batch.put(ColumnFamily::Meta, row.key.clone(), value.clone()),
+                    None => batch.delete(ColumnFamily::Meta, row.key.clone()),
                 }
             }
             if !rows.is_empty() {

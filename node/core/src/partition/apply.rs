@@ -15,7 +15,7 @@ use crate::api::Operation;
 use crate::consensus::RaftGroup;
 use crate::ids::{GroupId, ReplicaId};
 use crate::mutants::{Mutant, active};
-use crate::store::Keyspace;
+use crate::store::ColumnFamily;
 use crate::time::{HlcTimestamp, Now};
 use crate::wire::{Rejection, RequestId};
 
@@ -43,7 +43,7 @@ impl Partition {
             self.state.applied_term = entry.term;
         }
         fx.batch.put(
-            Keyspace::State,
+            ColumnFamily::State,
             replica_key(self.state.group(), ReplicaId(self.state.replica)),
             self.state.encode_to_vec(),
         );
@@ -213,22 +213,22 @@ impl Partition {
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch
-                .put(Keyspace::ChangeLog, key, change.encode_to_vec());
+                .put(ColumnFamily::ChangeLog, key, change.encode_to_vec());
         }
         counts::add(&mut self.state.counts, &write.counts);
         match write.record {
-            Some(record) => fx.batch.put(Keyspace::Data, write.row, record),
+            Some(record) => fx.batch.put(ColumnFamily::Data, write.row, record),
             None => {
                 if self.serving {
                     self.deletes.record_delete(&write.row, timestamp);
                 }
-                fx.batch.delete(Keyspace::Data, write.row);
+                fx.batch.delete(ColumnFamily::Data, write.row);
             }
         }
         for RowChange { row, record } in write.entries {
             match record {
-                Some(record) => fx.batch.put(Keyspace::Data, row, record),
-                None => fx.batch.delete(Keyspace::Data, row),
+                Some(record) => fx.batch.put(ColumnFamily::Data, row, record),
+                None => fx.batch.delete(ColumnFamily::Data, row),
             }
         }
     }

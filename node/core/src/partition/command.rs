@@ -9,7 +9,7 @@ use prost::Message;
 
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
-use crate::store::{KeyRange, Keyspace};
+use crate::store::{ColumnFamily, KeyRange};
 use crate::wire::RequestId;
 
 /// The command format that this version writes.
@@ -167,7 +167,8 @@ impl From<&Member> for ReplicaLocation {
     }
 }
 
-/// The persistent state of a replica. It is a row in [`Keyspace::State`], written in the same batch
+/// The persistent state of a replica. It is a row in [`ColumnFamily::State`], written in the same
+/// batch
 /// as the entries that the replica applies.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReplicaState {
@@ -323,7 +324,7 @@ pub fn replica_ranges(state: &ReplicaState) -> Vec<KeyRange> {
     let group = state.group();
     if group == GroupId::META {
         return vec![KeyRange {
-            keyspace: Keyspace::Meta,
+            column_family: ColumnFamily::Meta,
             start: Bytes::new(),
             end: Bytes::new(),
         }];
@@ -332,22 +333,22 @@ pub fn replica_ranges(state: &ReplicaState) -> Vec<KeyRange> {
     let (first, last) = prefix(Some(b'q'), group);
     vec![
         KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: state.start.clone(),
             end: state.end.clone(),
         },
         KeyRange {
-            keyspace: Keyspace::ChangeLog,
+            column_family: ColumnFamily::ChangeLog,
             start: from,
             end: to,
         },
         KeyRange {
-            keyspace: Keyspace::State,
+            column_family: ColumnFamily::State,
             start: intent_key(&state.start),
             end: intent_key(&state.end),
         },
         KeyRange {
-            keyspace: Keyspace::State,
+            column_family: ColumnFamily::State,
             start: first,
             end: last,
         },
@@ -381,9 +382,12 @@ mod tests {
             ..Default::default()
         };
         let ranges = replica_ranges(&state);
-        for keyspace in Keyspace::ALL {
+        for keyspace in ColumnFamily::ALL {
             let mut keys = Vec::new();
-            for range in ranges.iter().filter(|range| range.keyspace == keyspace) {
+            for range in ranges
+                .iter()
+                .filter(|range| range.column_family == keyspace)
+            {
                 keys.extend([&range.start, &range.end]);
             }
             assert!(keys.is_sorted(), "{keyspace:?}: {keys:?}");

@@ -32,7 +32,7 @@ use crate::api::ChangeLogState;
 use crate::consensus::RaftGroup;
 use crate::meta::indexes::ConsumerRole;
 use crate::mutants::{Mutant, active};
-use crate::store::{KeyRange, Keyspace};
+use crate::store::{ColumnFamily, KeyRange};
 use crate::time::Now;
 
 /// The ID of the tombstone GC consumer, which trails all indexes.
@@ -312,7 +312,7 @@ impl Partition {
         self.state.emptied = true;
         self.state.counts.clear();
         fx.batch.delete_range(KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: self.state.start.clone(),
             end: self.state.end.clone(),
         });
@@ -336,7 +336,7 @@ impl Partition {
             .map_or_else(|| log_end(group), |at| key_after(group, at));
         self.state.trimmed_to = min_checkpoint.unwrap_or_default();
         fx.batch.delete_range(KeyRange {
-            keyspace: Keyspace::ChangeLog,
+            column_family: ColumnFamily::ChangeLog,
             start: key_at(group, &[]),
             end,
         });

@@ -14,7 +14,7 @@ use super::command::{DedupEntry, request_key};
 use crate::admission::{ClassBytes, MemoryKind};
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
-use crate::store::{Batch, Keyspace};
+use crate::store::{Batch, ColumnFamily};
 use crate::time::HlcTimestamp;
 use crate::wire::RequestId;
 
@@ -95,7 +95,7 @@ impl DedupTable {
     /// Records the request that log entry `index` applied.
     pub fn insert(&mut self, group: GroupId, index: u64, entry: DedupEntry, batch: &mut Batch) {
         batch.put(
-            Keyspace::State,
+            ColumnFamily::State,
             request_key(group, index),
             entry.encode_to_vec(),
         );
@@ -164,7 +164,7 @@ impl DedupTable {
                 self.expired.1 -= bytes;
             }
             if self.order.front().is_none_or(|(next, ..)| *next != index) {
-                batch.delete(Keyspace::State, request_key(group, index));
+                batch.delete(ColumnFamily::State, request_key(group, index));
             }
         }
     }

@@ -26,7 +26,7 @@ use crate::admission::{Charge, EntriesLoad, Throttle};
 use crate::api::{Entry, Operation, RequestClass, Response, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
-use crate::store::Keyspace;
+use crate::store::ColumnFamily;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardResponse, Rejection};
 
@@ -336,8 +336,8 @@ impl Partition {
             counts::add(&mut self.state.counts, &changes.counts);
             for RowChange { row, record } in changes.rows {
                 match record {
-                    Some(record) => fx.batch.put(Keyspace::Data, row, record),
-                    None => fx.batch.delete(Keyspace::Data, row),
+                    Some(record) => fx.batch.put(ColumnFamily::Data, row, record),
+                    None => fx.batch.delete(ColumnFamily::Data, row),
                 }
             }
         } else {

@@ -29,12 +29,12 @@ use prost::Message;
 use raft::eraftpb::Entry;
 
 use super::command::{Command, CommandKind, RowChange, RowWrite, intent_key};
-use super::{Effect, Effects, Gated, Partition, ReplyTo, rejection, throttled};
+use super::{Effect, Effects, Partition, ReadIndexWaiter, ReplyTo, rejection, throttled};
 use crate::admission::{ClassBytes, MemoryKind, SizeClass, Throttle};
 use crate::api::{Attempt, Consistency, Finish, Operation, Response, WriteResponse};
 use crate::consensus::RaftGroup;
 use crate::mutants::{Mutant, active};
-use crate::store::{Batch, Keyspace};
+use crate::store::{Batch, ColumnFamily};
 use crate::time::{HlcTimestamp, Now};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
@@ -158,14 +158,18 @@ impl Intents {
     }
 
     fn put(&mut self, row: Bytes, intent: Intent, batch: &mut Batch) {
-        batch.put(Keyspace::State, intent_key(&row), intent.encode_to_vec());
+        batch.put(
+            ColumnFamily::State,
+            intent_key(&row),
+            intent.encode_to_vec(),
+        );
         self.load(row, intent);
     }
 
     fn take(&mut self, row: &Bytes, batch: &mut Batch) -> Option<Intent> {
         let intent = self.by_row.remove(row)?;
         self.uncount(row, &intent);
-        batch.delete(Keyspace::State, intent_key(row));
+        batch.delete(ColumnFamily::State, intent_key(row));
         Some(intent)
     }
 }
@@ -475,7 +479,9 @@ impl Partition {
             let reply = self.response(&forward, Response::Write(WriteResponse::default()));
             return match self.lease_until(group) > now.mono_us {
                 true => fx.reply(to, reply),
-                false => self.read_index_queue.push(Gated::Reply(reply, to)),
+                false => self
+                    .read_index_queue
+                    .push(ReadIndexWaiter::Reply(reply, to)),
             };
         }
         let row = finish.row.clone();

@@ -110,7 +110,7 @@ struct PendingWrite {
 
 /// A read or a response that must wait until ReadIndex has verified the leadership.
 #[derive(Debug)]
-enum Gated {
+enum ReadIndexWaiter {
     Read(Forward, ReplyTo),
     Reply(ForwardResponse, ReplyTo),
 }
@@ -137,7 +137,7 @@ enum PendingRead {
 /// A ReadIndex request in flight, with the reads and responses that wait for it.
 #[derive(Debug)]
 struct PendingReadIndex {
-    gated: Vec<Gated>,
+    waiters: Vec<ReadIndexWaiter>,
     sent_at: u64,
 }
 
@@ -157,9 +157,9 @@ pub struct Partition {
     /// Requests that wait for a leader to be ready, or for a split or leader transfer to finish.
     waiting: Vec<(Forward, ReplyTo)>,
     reading: BTreeMap<u64, PendingRead>,
-    read_index_queue: Vec<Gated>,
+    read_index_queue: Vec<ReadIndexWaiter>,
     read_index_sent: BTreeMap<u64, PendingReadIndex>,
-    confirmed: Vec<(u64, Vec<Gated>)>,
+    confirmed: Vec<(u64, Vec<ReadIndexWaiter>)>,
     entries: EntryQueue,
     pub intents: Intents,
     resolutions: Resolutions,
@@ -370,7 +370,9 @@ impl Partition {
             Some(Operation::Finish(_)) => self.on_finish(group, forward, to, now, fx),
             Some(Operation::Entries(_)) => self.on_entries(forward, to, admission_state, now, fx),
             _ if self.lease_until(group) > now.mono_us => self.read(forward, to, true, fx),
-            _ => self.read_index_queue.push(Gated::Read(forward, to)),
+            _ => self
+                .read_index_queue
+                .push(ReadIndexWaiter::Read(forward, to)),
         }
     }
 
@@ -457,7 +459,8 @@ impl Partition {
                 if generation == self.generation && held {
                     fx.reply(to, self.read_reply(&forward, result));
                 } else if generation == self.generation {
-                    self.read_index_queue.push(Gated::Read(forward, to));
+                    self.read_index_queue
+                        .push(ReadIndexWaiter::Read(forward, to));
                 } else {
                     self.reject_outdated_read(group, &forward, to, fx);
                 }
@@ -531,24 +534,24 @@ impl Partition {
         for (forward, to) in waiting {
             fx.reply(to, error_reply(&forward, Rejection::NotLeader));
         }
-        let gated = std::mem::take(&mut self.read_index_queue)
+        let waiters = std::mem::take(&mut self.read_index_queue)
             .into_iter()
             .chain(
                 std::mem::take(&mut self.read_index_sent)
                     .into_values()
-                    .flat_map(|c| c.gated),
+                    .flat_map(|c| c.waiters),
             )
             .chain(
                 std::mem::take(&mut self.confirmed)
                     .into_iter()
-                    .flat_map(|(_, gated)| gated),
+                    .flat_map(|(_, waiters)| waiters),
             );
-        for gated in gated {
-            match gated {
-                Gated::Read(forward, to) => {
+        for waiters in waiters {
+            match waiters {
+                ReadIndexWaiter::Read(forward, to) => {
                     fx.reply(to, error_reply(&forward, Rejection::NotLeader))
                 }
-                Gated::Reply(reply, to) => {
+                ReadIndexWaiter::Reply(reply, to) => {
                     let reply = ForwardResponse {
                         rejection: Some(Rejection::NotLeader as i32),
                         leader,

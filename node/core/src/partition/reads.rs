@@ -2,7 +2,8 @@
 
 use super::responses::rejection;
 use super::{
-    Effects, Gated, Partition, PendingRead, PendingReadIndex, ReadResult, ReplyTo, consumers,
+    Effects, Partition, PendingRead, PendingReadIndex, ReadIndexWaiter, ReadResult, ReplyTo,
+    consumers,
 };
 use crate::api::{ChangeLogState, Get, GetResponse, Operation, Response, RowsResponse};
 use crate::consensus::RaftGroup;
@@ -120,7 +121,7 @@ impl Partition {
             .collect();
         for context in timed_out {
             if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
-                self.read_index_queue.extend(read_index_sent.gated);
+                self.read_index_queue.extend(read_index_sent.waiters);
             }
         }
         if self.read_index_queue.is_empty() {
@@ -131,7 +132,7 @@ impl Partition {
         self.read_index_sent.insert(
             context,
             PendingReadIndex {
-                gated: std::mem::take(&mut self.read_index_queue),
+                waiters: std::mem::take(&mut self.read_index_queue),
                 sent_at: now.mono_us,
             },
         );
@@ -142,7 +143,7 @@ impl Partition {
     /// is applied.
     pub fn on_read_index(&mut self, context: u64, index: u64, fx: &mut Effects) {
         if let Some(read_index_sent) = self.read_index_sent.remove(&context) {
-            self.confirmed.push((index, read_index_sent.gated));
+            self.confirmed.push((index, read_index_sent.waiters));
             self.serve_read_index(fx);
         }
     }
@@ -153,13 +154,13 @@ impl Partition {
             .into_iter()
             .partition(|(index, _)| *index <= applied);
         self.confirmed = rest;
-        for gated in ready.into_iter().flat_map(|(_, gated)| gated) {
-            match gated {
-                Gated::Reply(reply, to) => fx.reply(to, reply),
-                Gated::Read(forward, to) if self.holds(&forward) => {
+        for waiters in ready.into_iter().flat_map(|(_, waiters)| waiters) {
+            match waiters {
+                ReadIndexWaiter::Reply(reply, to) => fx.reply(to, reply),
+                ReadIndexWaiter::Read(forward, to) if self.holds(&forward) => {
                     self.read(forward, to, false, fx)
                 }
-                Gated::Read(forward, to) => {
+                ReadIndexWaiter::Read(forward, to) => {
                     let reply = ForwardResponse {
                         records: self.records(Rejection::StaleRoute),
                         ..rejection(&forward, Rejection::StaleRoute, "")

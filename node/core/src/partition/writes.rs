@@ -16,8 +16,8 @@ use super::intents::{Intent, PrepareRow};
 use super::logging::Needed;
 use super::responses::{check_deadline, depends_on_read, rejection, throttled};
 use super::{
-    AdmissionState, Effects, Gated, Partition, PendingRead, PendingWrite, ReadResult, ReplyTo,
-    Stage, encode_record, evaluate,
+    AdmissionState, Effects, Partition, PendingRead, PendingWrite, ReadIndexWaiter, ReadResult,
+    ReplyTo, Stage, encode_record, evaluate,
 };
 use crate::admission::{ProposalLoad, Throttle, WriteLoad};
 use crate::api::{
@@ -208,7 +208,8 @@ impl Partition {
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
         } else {
-            self.read_index_queue.push(Gated::Reply(reply, writing.to));
+            self.read_index_queue
+                .push(ReadIndexWaiter::Reply(reply, writing.to));
             self.release(id, &row, fx);
         }
     }

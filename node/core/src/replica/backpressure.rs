@@ -9,9 +9,7 @@ use crate::context::replicas::{Replica, StateMachine};
 use crate::ids::GroupId;
 use crate::wire::{Backpressure, PeerMessage, Target};
 
-/// Partitions that retain fewer bytes than this are not the cause of a shortage.
-const RETAINED_BYTES_MIN: usize = 16 << 10;
-
+/// Evicts expired outcomes and sends backpressure, while the node is short of memory.
 pub fn tick_backpressure(cx: &mut Context) {
     if !cx.config.admission.needs_dedup_eviction() {
         return;
@@ -21,7 +19,7 @@ pub fn tick_backpressure(cx: &mut Context) {
         let StateMachine::Partition(partition) = machine else {
             continue;
         };
-        if partition.retained_bytes() < RETAINED_BYTES_MIN {
+        if partition.retained_bytes() == 0 {
             continue;
         }
         if !group.is_leader() {
@@ -30,12 +28,17 @@ pub fn tick_backpressure(cx: &mut Context) {
             cx.dirty.insert(*id);
         }
     }
+    // A follower with a full disk applies nothing, so its memory can neither grow nor shrink.
+    if cx.admission.reject_entries {
+        return;
+    }
     for (id, leader) in leaders {
         let message = PeerMessage::Backpressure(Backpressure { group: id.0 });
         cx.send(leader, Target::Group(id), Lane::Small, message);
     }
 }
 
+/// Handles a follower's backpressure at the leader.
 pub fn on_backpressure(cx: &mut Context, id: GroupId) {
     cx.propose(id, |partition, group, now| {
         partition.on_backpressure(now);
@@ -96,8 +99,13 @@ mod tests {
 
     #[test]
     fn follower_sends_backpressure_only_when_short_of_memory() {
-        for (bytes, expected) in [(1 << 20, 0), (40 << 20, 1)] {
+        for (bytes, is_disk_full, expected) in [
+            (1 << 20, false, 0),
+            (40 << 20, false, 1),
+            (40 << 20, true, 0),
+        ] {
             let mut cx = follower(bytes);
+            cx.admission.reject_entries = is_disk_full;
             tick_backpressure(&mut cx);
             let is_backpressure = |output: &&Output| matches!(output, Output::Send { to: LEADER, frame, .. } if kind_name(frame) == "backpressure");
             let outputs = &cx.outbox.outputs;

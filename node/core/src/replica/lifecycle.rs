@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::partition::command::{
     Command, CommandKind, ReplicaLocation, ReplicaState, replica_key, replica_ranges,
 };
-use crate::store::{Batch, CANCELLED, Keyspace, LogWrite, RecoveredLog};
+use crate::store::{Batch, CANCELLED, ColumnFamily, LogWrite, RecoveredLog};
 use crate::time::Now;
 use crate::wire::RaftMessage;
 
@@ -142,7 +142,7 @@ impl Lifecycle {
                 batch.delete_range(range);
             }
         }
-        batch.delete(Keyspace::State, replica_key(id, replica.group.replica));
+        batch.delete(ColumnFamily::State, replica_key(id, replica.group.replica));
         let replica_id = replica.group.replica;
         let is_metadata = id == GroupId::META;
         // Replica ids only grow, so one tombstone covers all earlier ones.
@@ -204,7 +204,10 @@ impl Lifecycle {
                 .into_iter()
                 .for_each(|range| batch.delete_range(range));
         }
-        batch.delete(Keyspace::State, replica_key(id, ReplicaId(state.replica)));
+        batch.delete(
+            ColumnFamily::State,
+            replica_key(id, ReplicaId(state.replica)),
+        );
         cx.outbox.push(Output::Write(batch));
         self.queue_range_release(ReplicaId(state.replica));
     }

@@ -15,7 +15,7 @@ use crate::meta_client::MetadataClient;
 use crate::meta_replica::{Metadata, Timing};
 use crate::partition::ReplyTo;
 use crate::partition::command::{ReplicaLocation, ReplicaState, replica_key, replica_ranges};
-use crate::store::{Batch, Keyspace, LogWrite};
+use crate::store::{Batch, ColumnFamily, LogWrite};
 use crate::wire::{PeerMessage, Target};
 
 /// Bootstraps a cluster. The local metadata replica makes the whole state durable before it
@@ -44,11 +44,11 @@ pub fn bootstrap(cx: &mut Context, state: MetaState) {
     let mut batch = Batch::default();
     for row in state.rows() {
         if let Some(value) = row.value {
-            batch.put(Keyspace::Meta, row.key, value);
+            batch.put(ColumnFamily::Meta, row.key, value);
         }
     }
     batch.put(
-        Keyspace::State,
+        ColumnFamily::State,
         replica_key(GroupId::META, replica_id),
         replica.encode_to_vec(),
     );
@@ -182,15 +182,15 @@ pub fn expire_metadata_state(cx: &mut Context) {
 /// Runs the control loops of the metadata leader. They do nothing on a follower.
 pub fn run_control_loops(cx: &mut Context) {
     let (now, tuning, timing) = (cx.now, cx.config.tuning, timing(cx));
-    let (mut transfers, mut repositioned) = (Vec::new(), 0);
+    let (mut transfers, mut placement_token_changes) = (Vec::new(), 0);
     cx.with_metadata(|metadata, group, _| {
         metadata.housekeeping(group, true, &timing);
         // New placement tokens come first, because they hold back the moves of `schedule`.
-        repositioned = metadata.rebalance_tokens(group, tuning.balance_delay_us, now);
+        placement_token_changes = metadata.rebalance_tokens(group, tuning.balance_delay_us, now);
         metadata.schedule(group, now);
         transfers = metadata.balance_load(group, f64::from(tuning.hot_requests), now);
     });
-    cx.counts.repositioned += repositioned;
+    cx.counts.placement_token_changes += placement_token_changes;
     cx.emit_metadata_events();
     for (to, transfer) in transfers {
         let target = Target::Group(GroupId(transfer.group));

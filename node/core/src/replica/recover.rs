@@ -24,7 +24,7 @@ use crate::partition::command::{Command, CommandKind, DedupEntry, ReplicaState, 
 use crate::partition::dedup::DedupTable;
 use crate::partition::intents::{Intent, Intents};
 use crate::store;
-use crate::store::{KeyRange, Keyspace, LogWrite, Reader, RecoveredLog};
+use crate::store::{ColumnFamily, KeyRange, LogWrite, Reader, RecoveredLog};
 
 /// Why a reactor cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -227,14 +227,14 @@ impl RangeReservations {
 fn kept_ranges(state: &ReplicaState) -> Vec<KeyRange> {
     replica_ranges(state)
         .into_iter()
-        .filter(|range| range.keyspace == Keyspace::State)
+        .filter(|range| range.column_family == ColumnFamily::State)
         .collect()
 }
 
 /// The states of all replicas in the engine.
 fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, ReplicaState>, Error> {
     let range = KeyRange {
-        keyspace: Keyspace::State,
+        column_family: ColumnFamily::State,
         start: Bytes::from_static(b"r"),
         end: Bytes::from_static(b"s"),
     };
@@ -261,7 +261,7 @@ fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, ReplicaState>, 
 fn read_metadata(store: &dyn Reader, replica: &ReplicaState) -> Result<MetaState, Error> {
     let mut state = MetaState::default();
     let ranges = replica_ranges(replica).into_iter();
-    for range in ranges.filter(|range| range.keyspace == Keyspace::Meta) {
+    for range in ranges.filter(|range| range.column_family == ColumnFamily::Meta) {
         store.scan(&range, false, &mut |key, value| {
             // A row that cannot be decoded was written by a newer version.
             let _ = state.put_row(key, Some(Bytes::copy_from_slice(value)));
@@ -271,12 +271,15 @@ fn read_metadata(store: &dyn Reader, replica: &ReplicaState) -> Result<MetaState
     Ok(state)
 }
 
-fn rows(store: &dyn Reader, ranges: &[KeyRange]) -> Result<Vec<(Keyspace, Bytes, Bytes)>, Error> {
+fn rows(
+    store: &dyn Reader,
+    ranges: &[KeyRange],
+) -> Result<Vec<(ColumnFamily, Bytes, Bytes)>, Error> {
     let mut out = Vec::new();
     for range in ranges {
         store.scan(range, false, &mut |key, value| {
             out.push((
-                range.keyspace,
+                range.column_family,
                 Bytes::copy_from_slice(key),
                 Bytes::copy_from_slice(value),
             ));
@@ -291,10 +294,10 @@ fn index_of_request(key: &[u8]) -> Option<u64> {
 }
 
 /// Builds the dedup table from a group's state rows, which must be in key order.
-pub(super) fn dedup_table_of(pairs: &[(Keyspace, Bytes, Bytes)]) -> DedupTable {
+pub(super) fn dedup_table_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> DedupTable {
     let mut table = DedupTable::default();
     for (keyspace, key, value) in pairs {
-        if let (Keyspace::State, Some(index)) = (keyspace, index_of_request(key)) {
+        if let (ColumnFamily::State, Some(index)) = (keyspace, index_of_request(key)) {
             if let Ok(dedup_entry) = DedupEntry::decode(value.clone()) {
                 table.load(index, dedup_entry);
             }
@@ -304,10 +307,10 @@ pub(super) fn dedup_table_of(pairs: &[(Keyspace, Bytes, Bytes)]) -> DedupTable {
 }
 
 /// Builds the intents from a group's state rows.
-pub(super) fn intents_of(pairs: &[(Keyspace, Bytes, Bytes)]) -> Intents {
+pub(super) fn intents_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Intents {
     let mut intents = Intents::default();
     for (keyspace, key, value) in pairs {
-        if *keyspace == Keyspace::State
+        if *keyspace == ColumnFamily::State
             && key.first() == Some(&b'i')
             && let Ok(intent) = Intent::decode(value.clone())
         {

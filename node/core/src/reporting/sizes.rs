@@ -21,7 +21,7 @@ use crate::partition::collections::Collections;
 use crate::partition::consumers::{ConsumerKind, key_at, log_end};
 use crate::partition::{Partition, collections};
 use crate::scheduler::split_size::SplitSize;
-use crate::store::{KeyRange, Keyspace};
+use crate::store::{ColumnFamily, KeyRange};
 
 /// The interval between measurements of a partition that has applied entries since, in µs.
 const INTERVAL_US: u64 = 10_000_000;
@@ -116,7 +116,7 @@ impl Reporter {
             return;
         };
         let range = KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: partition.state.start.clone(),
             end: partition.state.end.clone(),
         };
@@ -125,7 +125,7 @@ impl Reporter {
         let mut consumers = partition.state.consumers.iter();
         let is_kept = consumers.any(|consumer| consumer.kind() == ConsumerKind::Stream);
         let log = is_kept.then(|| KeyRange {
-            keyspace: Keyspace::ChangeLog,
+            column_family: ColumnFamily::ChangeLog,
             start: key_at(id, &[]),
             end: log_end(id),
         });

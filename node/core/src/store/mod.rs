@@ -32,7 +32,7 @@ use crate::ids::ReplicaId;
 /// A column family: an independently ordered set of keys. All column families are flushed together,
 /// atomically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Keyspace {
+pub enum ColumnFamily {
     /// Items and local secondary index entries, keyed by `table | token | partition key | index |
     /// sort keys`.
     Data,
@@ -44,12 +44,12 @@ pub enum Keyspace {
     Meta,
 }
 
-impl Keyspace {
-    pub const ALL: [Keyspace; 4] = [
-        Keyspace::Data,
-        Keyspace::ChangeLog,
-        Keyspace::State,
-        Keyspace::Meta,
+impl ColumnFamily {
+    pub const ALL: [ColumnFamily; 4] = [
+        ColumnFamily::Data,
+        ColumnFamily::ChangeLog,
+        ColumnFamily::State,
+        ColumnFamily::Meta,
     ];
 }
 
@@ -77,7 +77,7 @@ pub type Result<T> = std::result::Result<T, Error>;
 /// The keys `[start, end)` of one column family. An empty `end` means no upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
-    pub keyspace: Keyspace,
+    pub column_family: ColumnFamily,
     pub start: Bytes,
     pub end: Bytes,
 }
@@ -86,12 +86,12 @@ pub struct KeyRange {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     Put {
-        keyspace: Keyspace,
+        column_family: ColumnFamily,
         key: Bytes,
         value: Bytes,
     },
     Delete {
-        keyspace: Keyspace,
+        column_family: ColumnFamily,
         key: Bytes,
     },
     DeleteRange(KeyRange),
@@ -107,17 +107,22 @@ pub struct Batch {
 }
 
 impl Batch {
-    pub fn put(&mut self, keyspace: Keyspace, key: impl Into<Bytes>, value: impl Into<Bytes>) {
+    pub fn put(
+        &mut self,
+        column_family: ColumnFamily,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) {
         self.ops.push(Op::Put {
-            keyspace,
+            column_family,
             key: key.into(),
             value: value.into(),
         });
     }
 
-    pub fn delete(&mut self, keyspace: Keyspace, key: impl Into<Bytes>) {
+    pub fn delete(&mut self, column_family: ColumnFamily, key: impl Into<Bytes>) {
         self.ops.push(Op::Delete {
-            keyspace,
+            column_family,
             key: key.into(),
         });
     }
@@ -146,7 +151,7 @@ pub type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 /// Reads from a point in time ([`Snapshot`]) or from the latest state ([`Store`]).
 pub trait Reader {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>>;
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>>;
 
     /// Visits the pairs in `range` in ascending key order, or descending if `reverse` is set, until
     /// the visitor returns false.
@@ -197,7 +202,7 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
     ///
     /// The keys of each column family should arrive in ascending order. Otherwise, an
     /// implementation either sorts them or rejects the whole call.
-    fn stage(&self, stage: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> Result<()>;
+    fn stage(&self, stage: u64, pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Result<()>;
 
     /// Replaces the contents of the ranges in `clear` with the staged data (none, if `stage` is
     /// unknown), and applies `batch`.

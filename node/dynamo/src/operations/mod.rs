@@ -377,14 +377,16 @@ impl Context<'_> {
     }
 
     /// Validates and runs a typed request, with the same checks and errors as for its JSON body.
-    /// Sets the reservation to the memory that the request needs. The caller must reserve the
+    /// Grows the reservation to the memory that the request needs. The caller must reserve the
     /// memory of its response (see [`ItemWriter`](crate::ItemWriter)).
     ///
     /// # Errors
     /// The error to return to the client.
     pub async fn call<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
         let inspection = input::inspect(R::INPUT, &request);
-        self.memory.resize(inspection.bytes).await?;
+        // The caller's estimate also covers the unused capacity of the request's buffers.
+        let bytes = inspection.bytes.max(self.memory.bytes());
+        self.memory.resize(bytes).await?;
         if !inspection.is_valid {
             let body = input::to_json(&request)?;
             input::check(R::INPUT, &body)?;

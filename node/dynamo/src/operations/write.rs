@@ -14,7 +14,7 @@ use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::input::Structure;
 use crate::output::{self, Object};
-use crate::throttle::Throttle;
+use crate::throttle::ThrottlingDetails;
 use crate::values::{Layer, needs_older_layer};
 
 /// The origin of a write, which determines its validation and error messages.
@@ -183,7 +183,7 @@ pub(super) async fn send(
     let written = database.write(caller, write, context.deadline).await;
     written.map_err(|error| match error {
         api::Error::ThrottledBy(part) => {
-            Error::WriteThrottled(Throttle::of(part, table, context.region))
+            Error::WriteThrottled(ThrottlingDetails::of(part, table, context.region))
         }
         error => error.into(),
     })

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kv_core::meta::View;
 use kv_core::meta::records::{GroupRecord, Table};
 use kv_core::meta::wire::BeginSplit;
-use kv_core::store::{self, KeyRange, Keyspace, Store};
+use kv_core::store::{self, ColumnFamily, KeyRange, Store};
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::json::Checked;
 use kv_model::value::Item;
@@ -96,7 +96,7 @@ fn first_row(table: &Table, json: &str) -> Result<Bytes, ControlError> {
 
 fn data_range(group: &GroupRecord) -> KeyRange {
     KeyRange {
-        keyspace: Keyspace::Data,
+        column_family: ColumnFamily::Data,
         start: group.start.clone(),
         end: group.end.clone(),
     }
@@ -274,12 +274,12 @@ mod tests {
         for n in 0..100 {
             let hash = partition_key(&[Part::S(&format!("k{n}"))]);
             let row = row_key(3, token(&hash), &hash, ITEM_INDEX, &[]);
-            batch.put(Keyspace::Data, row, "v".repeat(100));
+            batch.put(ColumnFamily::Data, row, "v".repeat(100));
         }
         store.write(&batch).unwrap();
         let split = plan(&view, &store, 1, &request("")).unwrap();
         let left = KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: table_start(3),
             end: split.at,
         };

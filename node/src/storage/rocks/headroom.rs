@@ -8,7 +8,7 @@
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use kv_core::store::{Error, Keyspace, Result};
+use kv_core::store::{ColumnFamily, Error, Result};
 use rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES;
 
 use super::{Db, family, store_error};
@@ -52,8 +52,8 @@ impl Headroom {
     /// Returns [`Error::Full`] unless the memtables and `more` additional bytes could be flushed.
     pub fn check(&self, db: &Db, more: u64) -> Result<()> {
         let mut needed = more + self.family_buffer_bytes + METADATA_BYTES;
-        for keyspace in Keyspace::ALL {
-            let size = db.property_int_value_cf(family(db, keyspace), CUR_SIZE_ALL_MEM_TABLES);
+        for column_family in ColumnFamily::ALL {
+            let size = db.property_int_value_cf(family(db, column_family), CUR_SIZE_ALL_MEM_TABLES);
             needed += size
                 .map_err(|error| store_error("measure", error))?
                 .unwrap_or(0);

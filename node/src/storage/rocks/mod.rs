@@ -39,14 +39,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_core::store::{
-    Batch, Error, KeyRange, Keyspace, Op, Reader, Result, Snapshot, Space, Store, Visitor,
+    Batch, ColumnFamily, Error, KeyRange, Op, Reader, Result, Snapshot, Space, Store, Visitor,
 };
 use kv_disk::job::Job;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
-    ColumnFamily, DBWithThreadMode, ErrorKind, IteratorMode, Options, Range, ReadTier,
-    SingleThreaded, WriteBatch, WriteOptions,
+    DBWithThreadMode, ErrorKind, IteratorMode, Options, Range, ReadTier, SingleThreaded,
+    WriteBatch, WriteOptions,
 };
 
 use self::headroom::Headroom;
@@ -70,21 +70,21 @@ const SMALL_INSTALL_BYTES_MAX: usize = 1 << 20;
 /// The column family that holds install records.
 const JOBS: &str = "default";
 
-fn family_name(keyspace: Keyspace) -> &'static str {
-    match keyspace {
-        Keyspace::Data => "data",
-        Keyspace::ChangeLog => "changelog",
-        Keyspace::State => "state",
-        Keyspace::Meta => "meta",
+fn family_name(column_family: ColumnFamily) -> &'static str {
+    match column_family {
+        ColumnFamily::Data => "data",
+        ColumnFamily::ChangeLog => "changelog",
+        ColumnFamily::State => "state",
+        ColumnFamily::Meta => "meta",
     }
 }
 
-fn family(db: &Db, keyspace: Keyspace) -> &ColumnFamily {
-    db.cf_handle(family_name(keyspace))
+fn family(db: &Db, column_family: ColumnFamily) -> &rocksdb::ColumnFamily {
+    db.cf_handle(family_name(column_family))
         .expect("the engine is opened with all of its column families")
 }
 
-fn jobs(db: &Db) -> &ColumnFamily {
+fn jobs(db: &Db) -> &rocksdb::ColumnFamily {
     db.cf_handle(JOBS)
         .expect("RocksDB always has the default column family")
 }
@@ -135,10 +135,10 @@ impl RocksStore {
         let mut options = options::database(config, &cache).map_err(open_error)?;
         let pace = Pace::default();
         options.set_compaction_filter_factory(pace.clone());
-        let names = Keyspace::ALL.map(family_name).into_iter().chain([JOBS]);
+        let names = ColumnFamily::ALL.map(family_name).into_iter().chain([JOBS]);
         let families: Vec<_> = names
             .map(|name| {
-                let options = match name == family_name(Keyspace::Data) {
+                let options = match name == family_name(ColumnFamily::Data) {
                     true => options::items(&options),
                     false => options.clone(),
                 };
@@ -196,18 +196,18 @@ impl RocksStore {
             self.flush()?;
         }
         let folder = self.staging.folder(stage);
-        for keyspace in Keyspace::ALL {
+        for column_family in ColumnFamily::ALL {
             let names: Vec<String> = job
                 .files
                 .iter()
-                .filter(|file| file.0 == keyspace)
+                .filter(|file| file.0 == column_family)
                 .map(|file| file.1.clone())
                 .collect();
             if !names.is_empty() {
                 let links = stage::link(&folder, names.into_iter())?;
                 let _exclusive = self.ingesting.write();
                 let ingested = self.db.ingest_external_file_cf_opts(
-                    family(&self.db, keyspace),
+                    family(&self.db, column_family),
                     &options::ingest(),
                     links,
                 );
@@ -242,8 +242,8 @@ impl RocksStore {
     fn install_small(&self, stage: &Stage, clear: &[KeyRange], batch: &Batch) -> Result<()> {
         let mut all = WriteBatch::default();
         self.clear(&mut all, clear)?;
-        for (keyspace, key, value) in stage.buffered() {
-            all.put_cf(family(&self.db, keyspace), key, value);
+        for (column_family, key, value) in stage.buffered() {
+            all.put_cf(family(&self.db, column_family), key, value);
         }
         self.append(&mut all, batch)?;
         // Check for space before any of the data becomes visible.
@@ -268,11 +268,13 @@ impl RocksStore {
                     )));
                 }
                 Op::Put {
-                    keyspace,
+                    column_family,
                     key,
                     value,
-                } => out.put_cf(family(&self.db, *keyspace), key, value),
-                Op::Delete { keyspace, key } => out.delete_cf(family(&self.db, *keyspace), key),
+                } => out.put_cf(family(&self.db, *column_family), key, value),
+                Op::Delete { column_family, key } => {
+                    out.delete_cf(family(&self.db, *column_family), key)
+                }
                 Op::DeleteRange(range) => delete_range(&self.db, out, range),
             }
         }
@@ -295,8 +297,8 @@ impl RocksStore {
 }
 
 impl Reader for RocksStore {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
-        self.all.get(keyspace, key)
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
+        self.all.get(column_family, key)
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visitor: &mut Visitor<'_>) -> Result<()> {
@@ -330,7 +332,7 @@ impl Store for RocksStore {
         self.headroom.check(&self.db, 0)?;
         // Update the pacing first, because a flush waits for compactions that are far behind.
         self.pace.update(&self.db);
-        let [a, b, c, d] = Keyspace::ALL.map(|keyspace| family(&self.db, keyspace));
+        let [a, b, c, d] = ColumnFamily::ALL.map(|column_family| family(&self.db, column_family));
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db
             .flush_cfs_opt(&all, &options::flush())
@@ -349,7 +351,7 @@ impl Store for RocksStore {
         created.map_err(|error| store_error("checkpoint", error))
     }
 
-    fn stage(&self, stage: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> Result<()> {
+    fn stage(&self, stage: u64, pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Result<()> {
         self.staging.add(stage, pairs, &self.options)
     }
 
@@ -401,7 +403,7 @@ impl Store for RocksStore {
             return Ok(0);
         }
         let sizes = self.db.get_approximate_sizes_cf(
-            family(&self.db, range.keyspace),
+            family(&self.db, range.column_family),
             &[Range::new(&range.start, &end)],
         );
         Ok(sizes.first().copied().unwrap_or(0))
@@ -429,7 +431,7 @@ fn upper_bound(range: &KeyRange) -> Bytes {
 fn delete_range(db: &Db, batch: &mut WriteBatch, range: &KeyRange) {
     let end = upper_bound(range);
     if *range.start < *end {
-        batch.delete_range_cf(family(db, range.keyspace), &range.start[..], &end[..]);
+        batch.delete_range_cf(family(db, range.column_family), &range.start[..], &end[..]);
     }
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use kv_core::store::Keyspace;
+use kv_core::store::ColumnFamily;
 use rocksdb::compaction_filter::{CompactionFilter, Decision};
 use rocksdb::compaction_filter_factory::{CompactionFilterContext, CompactionFilterFactory};
 use rocksdb::properties::{ESTIMATE_PENDING_COMPACTION_BYTES, PropName, num_files_at_level};
@@ -44,8 +44,9 @@ impl Pace {
     /// backlog that cannot be read counts as infinite.
     pub fn update(&self, db: &Db) {
         let max_of = |property: &PropName| {
-            let of = |keyspace| db.property_int_value_cf(family(db, keyspace), property);
-            let all = Keyspace::ALL.map(|keyspace| of(keyspace).ok().flatten().unwrap_or(u64::MAX));
+            let of = |column_family| db.property_int_value_cf(family(db, column_family), property);
+            let all = ColumnFamily::ALL
+                .map(|column_family| of(column_family).ok().flatten().unwrap_or(u64::MAX));
             all.into_iter().fold(0, u64::max)
         };
         let slices = slices_for_backlog(

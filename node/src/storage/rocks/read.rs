@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_core::store::{KeyRange, Keyspace, Reader, Result, Snapshot, Visitor};
+use kv_core::store::{ColumnFamily, KeyRange, Reader, Result, Snapshot, Visitor};
 use rocksdb::{
     DBAccess, DBRawIteratorWithThreadMode, ReadOptions, ReadTier, SnapshotWithThreadMode,
 };
@@ -73,20 +73,20 @@ impl LiveReader {
         }
     }
 
-    fn get_from_engine(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get_from_engine(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
         let found = self
             .db
-            .get_pinned_cf_opt(family(&self.db, keyspace), key, &self.get)
+            .get_pinned_cf_opt(family(&self.db, column_family), key, &self.get)
             .map_err(|error| store_error("get", error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
 }
 
 impl Reader for LiveReader {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
-        let read = || self.get_from_engine(keyspace, key);
-        match keyspace {
-            Keyspace::Data => self.row_cache.get(key, read),
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
+        let read = || self.get_from_engine(column_family, key);
+        match column_family {
+            ColumnFamily::Data => self.row_cache.get(key, read),
             _ => read(),
         }
     }
@@ -96,7 +96,7 @@ impl Reader for LiveReader {
             return Ok(());
         };
         options.set_read_tier(self.tier);
-        let family = family(&self.db, range.keyspace);
+        let family = family(&self.db, range.column_family);
         visit(
             self.db.raw_iterator_cf_opt(family, options),
             reverse,
@@ -123,8 +123,8 @@ impl OwnedSnapshot {
 }
 
 impl Reader for OwnedSnapshot {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
-        let family = family(self.borrow_owner(), keyspace);
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
+        let family = family(self.borrow_owner(), column_family);
         let found = self
             .borrow_dependent()
             .get_pinned_cf(family, key)
@@ -139,7 +139,7 @@ impl Reader for OwnedSnapshot {
         // A snapshot scan reads a whole partition once, and would evict the blocks that requests
         // use.
         options.fill_cache(false);
-        let family = family(self.borrow_owner(), range.keyspace);
+        let family = family(self.borrow_owner(), range.column_family);
         visit(
             self.borrow_dependent().raw_iterator_cf_opt(family, options),
             reverse,

@@ -15,7 +15,7 @@
 use std::hash::BuildHasher;
 
 use bytes::Bytes;
-use kv_core::store::{Batch, Keyspace, Op, Result};
+use kv_core::store::{Batch, ColumnFamily, Op, Result};
 use lru::{DefaultHasher, LruCache};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
@@ -31,7 +31,7 @@ const ROWS_PER_STRIPE_MIN: usize = 8;
 /// The approximate overhead per row of the LRU list and the map.
 const ROW_OVERHEAD_BYTES: usize = 160;
 
-/// A striped LRU cache for rows of [`Keyspace::Data`].
+/// A striped LRU cache for rows of [`ColumnFamily::Data`].
 pub struct RowCache {
     stripes: Vec<Mutex<Stripe>>,
     stripe_bytes: usize,
@@ -77,7 +77,7 @@ impl RowCache {
         &self.stripes[self.hasher.hash_one(key) as usize % STRIPES]
     }
 
-    /// Returns a row of [`Keyspace::Data`]. On a miss, calls `read` to get it from the engine.
+    /// Returns a row of [`ColumnFamily::Data`]. On a miss, calls `read` to get it from the engine.
     pub fn get(
         &self,
         key: &[u8],
@@ -109,12 +109,15 @@ impl RowCache {
         let mut guard = WriteGuard(SmallVec::new());
         for op in &batch.ops {
             match op {
-                Op::Put { keyspace, key, .. } | Op::Delete { keyspace, key }
-                    if *keyspace == Keyspace::Data =>
+                Op::Put {
+                    column_family, key, ..
+                }
+                | Op::Delete { column_family, key }
+                    if *column_family == ColumnFamily::Data =>
                 {
                     guard.block(self.stripe(key), |stripe| stripe.invalidate(key));
                 }
-                Op::DeleteRange(range) if range.keyspace == Keyspace::Data => {
+                Op::DeleteRange(range) if range.column_family == ColumnFamily::Data => {
                     return self.begin_bulk_write();
                 }
                 _ => {}
@@ -203,12 +206,12 @@ mod tests {
     }
 
     /// Returns a batch for each way to change [`KEY`].
-    fn changes(keyspace: Keyspace) -> [Batch; 3] {
+    fn changes(column_family: ColumnFamily) -> [Batch; 3] {
         let [mut put, mut delete, mut range] = [(); 3].map(|()| Batch::default());
-        put.put(keyspace, KEY, "new");
-        delete.delete(keyspace, KEY);
+        put.put(column_family, KEY, "new");
+        delete.delete(column_family, KEY);
         range.delete_range(KeyRange {
-            keyspace,
+            column_family,
             start: Bytes::new(),
             end: Bytes::new(),
         });
@@ -217,7 +220,7 @@ mod tests {
 
     #[test]
     fn row_is_not_cached_during_write() {
-        for batch in changes(Keyspace::Data) {
+        for batch in changes(ColumnFamily::Data) {
             let cache = RowCache::new(BYTES);
             read_repeatedly(&cache, KEY, &"old".into(), || {});
             assert!(is_cached(&cache, KEY));
@@ -233,7 +236,7 @@ mod tests {
 
     #[test]
     fn read_concurrent_with_write_is_not_cached() {
-        for batch in changes(Keyspace::Data) {
+        for batch in changes(ColumnFamily::Data) {
             let cache = RowCache::new(BYTES);
             read_repeatedly(&cache, KEY, &"old".into(), || {
                 drop(cache.begin_write(&batch))
@@ -246,7 +249,7 @@ mod tests {
     fn writes_to_other_column_families_invalidate_nothing() {
         let cache = RowCache::new(BYTES);
         read_repeatedly(&cache, KEY, &"old".into(), || {});
-        for batch in changes(Keyspace::ChangeLog) {
+        for batch in changes(ColumnFamily::ChangeLog) {
             drop(cache.begin_write(&batch));
         }
         assert!(is_cached(&cache, KEY));

@@ -111,7 +111,7 @@ fn boundary_key(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Opti
     let mut found = None;
     let iterator = store
         .db
-        .raw_iterator_cf_opt(super::family(&store.db, range.keyspace), options);
+        .raw_iterator_cf_opt(super::family(&store.db, range.column_family), options);
     super::read::visit(iterator, last, &mut |key, _| {
         found = Some(Bytes::copy_from_slice(key));
         false

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
-use kv_core::store::{Error, Keyspace, Result};
+use kv_core::store::{ColumnFamily, Error, Result};
 use parking_lot::Mutex;
 use rocksdb::{Options, SstFileWriter};
 
@@ -28,12 +28,12 @@ pub struct Staging {
     stages: Mutex<BTreeMap<u64, Stage>>,
 }
 
-type Content = BTreeMap<Keyspace, Vec<(Bytes, Bytes)>>;
+type Content = BTreeMap<ColumnFamily, Vec<(Bytes, Bytes)>>;
 
 /// The data staged under one ID: finished files, files being written, and buffered pairs.
 #[derive(Debug, Default)]
 pub struct Stage {
-    pub files: Vec<(Keyspace, String)>,
+    pub files: Vec<(ColumnFamily, String)>,
     writing: Option<PendingFiles>,
     buffered: Content,
     buffered_bytes: usize,
@@ -43,7 +43,7 @@ pub struct Stage {
 #[derive(Debug)]
 struct PendingFiles {
     content: Arc<Content>,
-    files: Vec<(Keyspace, String)>,
+    files: Vec<(ColumnFamily, String)>,
     /// `None` if the thread has failed or could not be spawned.
     thread: Option<JoinHandle<Result<()>>>,
 }
@@ -51,10 +51,12 @@ struct PendingFiles {
 impl Stage {
     /// Iterates over the pairs that are not in a file yet, by column family and then in arrival
     /// order.
-    pub fn buffered(&self) -> impl Iterator<Item = (Keyspace, &Bytes, &Bytes)> {
+    pub fn buffered(&self) -> impl Iterator<Item = (ColumnFamily, &Bytes, &Bytes)> {
         let buffered = self.buffered.iter();
-        buffered.flat_map(|(&keyspace, pairs)| {
-            pairs.iter().map(move |(key, value)| (keyspace, key, value))
+        buffered.flat_map(|(&column_family, pairs)| {
+            pairs
+                .iter()
+                .map(move |(key, value)| (column_family, key, value))
         })
     }
 }
@@ -85,22 +87,22 @@ impl Staging {
     pub fn add(
         &self,
         id: u64,
-        pairs: &[(Keyspace, Bytes, Bytes)],
+        pairs: &[(ColumnFamily, Bytes, Bytes)],
         options: &Options,
     ) -> Result<()> {
         // Take the stage out of the map while writing files, so that stages do not block each
         // other.
         let mut stage = self.take(id);
-        let lengths: Vec<(Keyspace, usize)> = stage
+        let lengths: Vec<(ColumnFamily, usize)> = stage
             .buffered
             .iter()
-            .map(|(keyspace, buffered)| (*keyspace, buffered.len()))
+            .map(|(column_family, buffered)| (*column_family, buffered.len()))
             .collect();
         let bytes = stage.buffered_bytes;
-        for (keyspace, key, value) in pairs {
+        for (column_family, key, value) in pairs {
             stage
                 .buffered
-                .entry(*keyspace)
+                .entry(*column_family)
                 .or_default()
                 .push((key.clone(), value.clone()));
             stage.buffered_bytes += key.len() + value.len();
@@ -109,11 +111,15 @@ impl Staging {
         if stage.buffered_bytes >= self.file_bytes {
             added = self.begin_files(id, &mut stage, options);
             if added.is_err() {
-                stage
-                    .buffered
-                    .retain(|keyspace, _| lengths.iter().any(|(before, _)| before == keyspace));
-                for (keyspace, length) in lengths {
-                    stage.buffered.entry(keyspace).or_default().truncate(length);
+                stage.buffered.retain(|column_family, _| {
+                    lengths.iter().any(|(before, _)| before == column_family)
+                });
+                for (column_family, length) in lengths {
+                    stage
+                        .buffered
+                        .entry(column_family)
+                        .or_default()
+                        .truncate(length);
                 }
                 stage.buffered_bytes = bytes;
             }
@@ -217,7 +223,7 @@ impl Staging {
 /// Writes one file per column family. If any write fails, removes all of the files.
 fn write_files(
     folder: &Path,
-    files: &[(Keyspace, String)],
+    files: &[(ColumnFamily, String)],
     content: &Content,
     options: &Options,
 ) -> Result<()> {

@@ -61,14 +61,14 @@ fn cached_row_is_never_older_than_scan() {
     const ROW: &[u8] = b"row";
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let items = [everything(Keyspace::Data)];
+    let items = [everything(ColumnFamily::Data)];
     let number = |value: &[u8]| u64::from_be_bytes(value.try_into().unwrap());
     let write = |n: u64| {
         let value = Bytes::copy_from_slice(&n.to_be_bytes());
         let mut batch = Batch::default();
-        batch.put(Keyspace::Data, ROW, value.clone());
+        batch.put(ColumnFamily::Data, ROW, value.clone());
         if n.is_multiple_of(301) {
-            let pairs = [(Keyspace::Data, ROW.into(), value)];
+            let pairs = [(ColumnFamily::Data, ROW.into(), value)];
             store.stage(n, &pairs).unwrap();
             store.install(n, &items, &Batch::default()).unwrap();
         } else if n.is_multiple_of(2) || !store.write_at_once(&batch).unwrap() {
@@ -76,7 +76,7 @@ fn cached_row_is_never_older_than_scan() {
         }
     };
     let read = |minimum: u64| {
-        let got = number(&store.get(Keyspace::Data, ROW).unwrap().unwrap());
+        let got = number(&store.get(ColumnFamily::Data, ROW).unwrap().unwrap());
         assert!(got >= minimum, "{got} after {minimum}");
     };
     write(1);
@@ -105,9 +105,9 @@ fn nonblocking_write_does_nothing_during_stall() {
     let store = open(dir.path());
     let put = |key: &'static str| {
         let mut batch = Batch::default();
-        batch.put(Keyspace::Data, key, "v");
+        batch.put(ColumnFamily::Data, key, "v");
         let is_written = store.write_at_once(&batch).unwrap();
-        let found = store.get(Keyspace::Data, key.as_bytes()).unwrap();
+        let found = store.get(ColumnFamily::Data, key.as_bytes()).unwrap();
         assert_eq!(found.is_some(), is_written, "{key}");
         is_written
     };
@@ -115,7 +115,7 @@ fn nonblocking_write_does_nothing_during_stall() {
     store.flush().unwrap();
     let stop_at = |files| {
         let options = [("level0_stop_writes_trigger", files)];
-        let items = family(&store.db, Keyspace::Data);
+        let items = family(&store.db, ColumnFamily::Data);
         store.db.set_options_cf(items, &options).unwrap();
     };
     stop_at("1");
@@ -132,10 +132,10 @@ fn compactions_pause_only_with_small_backlog() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let never = [("disable_auto_compactions", "true")];
-    let log = family(&store.db, Keyspace::ChangeLog);
+    let log = family(&store.db, ColumnFamily::ChangeLog);
     store.db.set_options_cf(log, &never).unwrap();
     let mut batch = Batch::default();
-    batch.put(Keyspace::ChangeLog, "k", "v");
+    batch.put(ColumnFamily::ChangeLog, "k", "v");
     let rests = [(); 17].map(|()| {
         store.write(&batch).unwrap();
         store.flush().unwrap();
@@ -182,20 +182,20 @@ fn open_finishes_committed_install() {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path());
         let mut old = Batch::default();
-        old.put(Keyspace::Data, "m", "old");
-        old.put(Keyspace::Data, "z", "old");
+        old.put(ColumnFamily::Data, "m", "old");
+        old.put(ColumnFamily::Data, "z", "old");
         store.write(&old).unwrap();
         let pairs_in = [
-            (Keyspace::Data, "n".into(), "new".into()),
-            (Keyspace::ChangeLog, "c".into(), "new".into()),
+            (ColumnFamily::Data, "n".into(), "new".into()),
+            (ColumnFamily::ChangeLog, "c".into(), "new".into()),
         ];
         store.stage(5, &pairs_in).unwrap();
         let clear = [
-            range(Keyspace::Data, "a", "p"),
-            range(Keyspace::ChangeLog, "a", "p"),
+            range(ColumnFamily::Data, "a", "p"),
+            range(ColumnFamily::ChangeLog, "a", "p"),
         ];
         let mut batch = Batch::default();
-        batch.put(Keyspace::State, "applied", "1");
+        batch.put(ColumnFamily::State, "applied", "1");
         let job = commit_install(&store, 5, &clear, &batch);
         if stopped >= 1 {
             // One of the two column families was already ingested, and its links are gone.
@@ -203,14 +203,14 @@ fn open_finishes_committed_install() {
                 &store.staging.folder(5),
                 job.files
                     .iter()
-                    .filter(|f| f.0 == Keyspace::Data)
+                    .filter(|f| f.0 == ColumnFamily::Data)
                     .map(|f| f.1.clone()),
             )
             .unwrap();
             store
                 .db
                 .ingest_external_file_cf_opts(
-                    family(&store.db, Keyspace::Data),
+                    family(&store.db, ColumnFamily::Data),
                     &options::ingest(),
                     links,
                 )
@@ -223,25 +223,33 @@ fn open_finishes_committed_install() {
         }
         drop(store);
         let store = open(dir.path());
-        let keys: Vec<_> = pairs(&store, &everything(Keyspace::Data), false)
+        let keys: Vec<_> = pairs(&store, &everything(ColumnFamily::Data), false)
             .into_iter()
             .map(|pair| pair.0)
             .collect();
         assert_eq!(keys, ["n", "z"], "stopped at {stopped}");
         assert_eq!(
-            pairs(&store, &everything(Keyspace::ChangeLog), false).len(),
+            pairs(&store, &everything(ColumnFamily::ChangeLog), false).len(),
             1
         );
-        assert!(store.get(Keyspace::State, b"applied").unwrap().is_some());
+        assert!(
+            store
+                .get(ColumnFamily::State, b"applied")
+                .unwrap()
+                .is_some()
+        );
         assert_eq!(fs::read_dir(dir.path().join("staging")).unwrap().count(), 0);
         // The install does not run again, so later writes persist.
         let mut later = Batch::default();
-        later.put(Keyspace::Data, "n", "later");
+        later.put(ColumnFamily::Data, "n", "later");
         store.write(&later).unwrap();
         store.flush().unwrap();
         drop(store);
         assert_eq!(
-            open(dir.path()).get(Keyspace::Data, b"n").unwrap().unwrap(),
+            open(dir.path())
+                .get(ColumnFamily::Data, b"n")
+                .unwrap()
+                .unwrap(),
             "later"
         );
     }
@@ -264,17 +272,17 @@ fn small_install_uses_no_files() {
         };
         let store = open().unwrap();
         let mut old = Batch::default();
-        old.put(Keyspace::Data, "m", "old");
+        old.put(ColumnFamily::Data, "m", "old");
         store.write(&old).unwrap();
         let pairs_in = [
-            (Keyspace::Data, "n".into(), vec![7u8; bytes].into()),
-            (Keyspace::ChangeLog, "c".into(), "new".into()),
+            (ColumnFamily::Data, "n".into(), vec![7u8; bytes].into()),
+            (ColumnFamily::ChangeLog, "c".into(), "new".into()),
         ];
         store.stage(5, &pairs_in).unwrap();
-        assert!(pairs(&store, &everything(Keyspace::ChangeLog), false).is_empty());
+        assert!(pairs(&store, &everything(ColumnFamily::ChangeLog), false).is_empty());
         let mut batch = Batch::default();
-        batch.put(Keyspace::State, "applied", "1");
-        let clear = [range(Keyspace::Data, "a", "p")];
+        batch.put(ColumnFamily::State, "applied", "1");
+        let clear = [range(ColumnFamily::Data, "a", "p")];
         store.install(5, &clear, &batch).unwrap();
         let files = store.db.live_files().unwrap();
         // A large install creates several files: the ingested data, and the flushes of the range
@@ -283,14 +291,19 @@ fn small_install_uses_no_files() {
         assert_eq!(installs.count() > 1, bytes > SMALL_INSTALL_BYTES_MAX);
         drop(store);
         let store = open().unwrap();
-        let found = pairs(&store, &everything(Keyspace::Data), false);
+        let found = pairs(&store, &everything(ColumnFamily::Data), false);
         assert_eq!(found.len(), 1, "{bytes} bytes");
         assert_eq!(found[0].1.len(), bytes);
         assert_eq!(
-            pairs(&store, &everything(Keyspace::ChangeLog), false).len(),
+            pairs(&store, &everything(ColumnFamily::ChangeLog), false).len(),
             1
         );
-        assert!(store.get(Keyspace::State, b"applied").unwrap().is_some());
+        assert!(
+            store
+                .get(ColumnFamily::State, b"applied")
+                .unwrap()
+                .is_some()
+        );
     }
 }
 
@@ -306,7 +319,7 @@ fn large_random_runs_stay_consistent() {
         for _ in 0..40 {
             let mut batch = draw_batch(&mut choices);
             batch.put(
-                Keyspace::Data,
+                ColumnFamily::Data,
                 format!("big{}", choices.below(20)),
                 vec![round as u8; 100_000],
             );
@@ -318,9 +331,9 @@ fn large_random_runs_stay_consistent() {
         model.install(&job);
         drop(store);
         store = open(dir.path());
-        let found = Keyspace::ALL
+        let found = ColumnFamily::ALL
             .into_iter()
-            .map(|keyspace| pairs(&store, &everything(keyspace), false))
+            .map(|column_family| pairs(&store, &everything(column_family), false))
             .collect();
         assert!(model.crash(&found), "round {round}");
     }
@@ -333,20 +346,20 @@ fn deletes_reclaim_space_without_further_writes() {
     let store = open(dir.path());
     let keys: Vec<String> = (0..10_000).map(|i| format!("{i:05}")).collect();
     let bytes = || {
-        let range = everything(Keyspace::Data);
+        let range = everything(ColumnFamily::Data);
         store.approximate_bytes(&range).unwrap()
     };
     let mut batch = Batch::default();
     for key in &keys {
         let value: Vec<u8> = (0..100).map(|_| choices.below(256) as u8).collect();
-        batch.put(Keyspace::Data, key.clone(), value);
+        batch.put(ColumnFamily::Data, key.clone(), value);
     }
     store.write(&batch).unwrap();
     store.flush().unwrap();
     assert!(bytes() > 500_000, "{}", bytes());
     let mut batch = Batch::default();
     for key in &keys {
-        batch.delete(Keyspace::Data, key.clone());
+        batch.delete(ColumnFamily::Data, key.clone());
     }
     store.write(&batch).unwrap();
     store.flush().unwrap();
@@ -363,7 +376,7 @@ fn detects_bit_flip_in_sst_file() {
     let store = open(dir.path());
     let mut batch = Batch::default();
     for i in 0..500 {
-        batch.put(Keyspace::Data, format!("{i:04}"), vec![i as u8; 200]);
+        batch.put(ColumnFamily::Data, format!("{i:04}"), vec![i as u8; 200]);
     }
     store.write(&batch).unwrap();
     store.flush().unwrap();
@@ -379,12 +392,12 @@ fn detects_bit_flip_in_sst_file() {
     bytes[1000] ^= 1;
     fs::write(&largest, bytes).unwrap();
     let store = open(dir.path());
-    let scanned = store.scan(&everything(Keyspace::Data), false, &mut |_, _| true);
+    let scanned = store.scan(&everything(ColumnFamily::Data), false, &mut |_, _| true);
     assert!(matches!(scanned, Err(Error::Corrupt { .. })), "{scanned:?}");
     let bad = (0..500)
         .filter(|i| {
             matches!(
-                store.get(Keyspace::Data, format!("{i:04}").as_bytes()),
+                store.get(ColumnFamily::Data, format!("{i:04}").as_bytes()),
                 Err(Error::Corrupt { .. })
             )
         })
@@ -400,7 +413,7 @@ fn lost_files_are_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut batch = Batch::default();
-    batch.put(Keyspace::Data, "a", "b");
+    batch.put(ColumnFamily::Data, "a", "b");
     store.write(&batch).unwrap();
     store.flush().unwrap();
     drop(store);
@@ -427,7 +440,7 @@ fn retries_failed_staged_files() {
     fs::write(&folder, "").unwrap();
     let pair = |n: u32| {
         let key = format!("{n:02}");
-        (Keyspace::Data, key.into(), vec![n as u8; 200].into())
+        (ColumnFamily::Data, key.into(), vec![n as u8; 200].into())
     };
     let mut rejected = 0;
     for n in 0..20 {
@@ -441,7 +454,7 @@ fn retries_failed_staged_files() {
     store.install(7, &[], &Batch::default()).unwrap();
     for n in 0..20 {
         let found = store
-            .get(Keyspace::Data, format!("{n:02}").as_bytes())
+            .get(ColumnFamily::Data, format!("{n:02}").as_bytes())
             .unwrap();
         assert!(found.is_some_and(|value| value.len() == 200), "{n}");
     }
@@ -452,7 +465,7 @@ fn cached_reader_does_not_read_from_disk() {
     let dir = tempfile::tempdir().unwrap();
     let write = |store: &RocksStore, key: &'static str| {
         let mut batch = Batch::default();
-        batch.put(Keyspace::Data, key, "value");
+        batch.put(ColumnFamily::Data, key, "value");
         store.write(&batch).unwrap();
     };
     let store = open(dir.path());
@@ -461,15 +474,15 @@ fn cached_reader_does_not_read_from_disk() {
     drop(store);
     let store = open(dir.path());
     write(&store, "new");
-    let get = |key: &str| store.cached().get(Keyspace::Data, key.as_bytes());
+    let get = |key: &str| store.cached().get(ColumnFamily::Data, key.as_bytes());
     let scan = || {
-        let all = everything(Keyspace::Data);
+        let all = everything(ColumnFamily::Data);
         store.cached().scan(&all, false, &mut |_, _| true)
     };
     assert!(matches!(get("cold"), Err(Error::NotCached)));
     assert!(matches!(scan(), Err(Error::NotCached)));
     assert!(get("new").unwrap().is_some());
-    assert!(store.get(Keyspace::Data, b"cold").unwrap().is_some());
+    assert!(store.get(ColumnFamily::Data, b"cold").unwrap().is_some());
     assert!(get("cold").unwrap().is_some());
     scan().unwrap();
 }

@@ -8,7 +8,7 @@ use super::Error;
 use crate::admin_client::AdminClients;
 use crate::model::operations::OperationRequests;
 use crate::model::{Cluster, ClusterView, Inventory};
-use crate::plan::World;
+use crate::plan::PlanInput;
 
 /// A running cluster, as observed by one command.
 #[derive(Debug)]
@@ -60,8 +60,8 @@ impl ObservedCluster {
         &'a self,
         cluster: &'a Cluster,
         operations: &'a OperationRequests,
-    ) -> World<'a> {
-        World {
+    ) -> PlanInput<'a> {
+        PlanInput {
             cluster,
             inventory: &self.inventory,
             view: &self.view,
@@ -137,7 +137,7 @@ pub mod example {
             disk,
             pid: None,
             runs_for: None,
-            trouble: None,
+            not_running_reason: None,
             is_retired: false,
         }
     }

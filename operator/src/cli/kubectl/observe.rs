@@ -166,7 +166,7 @@ mod tests {
             disk: Disk::Used,
             pid: None,
             runs_for: None,
-            trouble: None,
+            not_running_reason: None,
             is_retired: false,
         };
         (NodeId(id), object)

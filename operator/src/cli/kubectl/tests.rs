@@ -139,7 +139,7 @@ fn drained() -> PreparedOperation {
         disk: Disk::Used,
         pid: None,
         runs_for: None,
-        trouble: None,
+        not_running_reason: None,
         is_retired: false,
     };
     let observed = ObservedCluster {

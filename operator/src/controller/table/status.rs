@@ -214,7 +214,7 @@ fn is_trouble(reason: &str) -> bool {
         Reason::RequestRejected,
     ]
     .iter()
-    .any(|trouble| trouble.to_string() == reason)
+    .any(|not_running_reason| not_running_reason.to_string() == reason)
 }
 
 /// Creates an event for a `KvTable`.

@@ -53,7 +53,7 @@ impl Fixture {
             disk: Disk::Used,
             pid: None,
             runs_for: None,
-            trouble: None,
+            not_running_reason: None,
             is_retired: false,
         };
         let now: Timestamp = now.parse().expect("a time");
@@ -83,7 +83,7 @@ impl Fixture {
 
     fn preview(&self, spec: &str) -> Preview {
         let cluster = cluster(spec);
-        let world = World {
+        let input = PlanInput {
             cluster: &cluster,
             inventory: &self.inventory,
             view: &ClusterView::default(),
@@ -92,7 +92,7 @@ impl Fixture {
             fresh_id: "",
             soaking: None,
         };
-        preview(&world, &self.known, None)
+        preview(&input, &self.known, None)
     }
 }
 

@@ -96,22 +96,22 @@ impl Cluster {
         }
     }
 
-    fn take(&mut self, step: &Certify, policy: &Policy) {
+    fn take(&mut self, step: &RotationStep, policy: &Policy) {
         match step {
-            Certify::TrustNext => {
+            RotationStep::TrustNext => {
                 assert!(self.trust.next.is_none(), "one at a time");
                 self.created += 1;
                 self.trust.next = Some(ca(self.created, self.now));
                 self.trust.rotated_for.clone_from(&policy.rotated_at);
             }
-            Certify::IssueByNext => self.trust.is_issuing = true,
-            Certify::DropOld => {
+            RotationStep::IssueByNext => self.trust.is_issuing = true,
+            RotationStep::DropOld => {
                 assert!(self.trust.is_issuing, "an issuing CA must remain");
                 self.trust.current = self.trust.next.take().expect("another one");
                 self.trust.is_issuing = false;
             }
-            Certify::RenewOperator => {}
-            Certify::Distribute(ids) => {
+            RotationStep::RenewOperator => {}
+            RotationStep::Distribute(ids) => {
                 let wanted = self.wanted();
                 for id in ids {
                     let given = &mut self.nodes[usize::try_from(id.0).expect("small") - 1].given;
@@ -121,7 +121,10 @@ impl Cluster {
                 }
             }
         }
-        if matches!(step, Certify::IssueByNext | Certify::RenewOperator) {
+        if matches!(
+            step,
+            RotationStep::IssueByNext | RotationStep::RenewOperator
+        ) {
             self.trust.operator_issuer = self.issuer();
             self.trust.operator_expires = self.now + 365 * DAY;
         }
@@ -187,13 +190,13 @@ proptest! {
 #[test]
 fn each_rotation_step_waits_for_all_nodes() {
     let (mut cluster, policy) = (Cluster::new(3), rotation_request("now"));
-    assert_eq!(cluster.decide(&policy).steps, [Certify::TrustNext]);
+    assert_eq!(cluster.decide(&policy).steps, [RotationStep::TrustNext]);
     cluster.reconcile(&policy, 1, 0);
-    let all = Certify::Distribute([1, 2, 3].map(NodeId).into());
+    let all = RotationStep::Distribute([1, 2, 3].map(NodeId).into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&all));
     // One node lags.
     cluster.reconcile(&policy, 1, 0b011);
-    let third = Certify::Distribute([NodeId(3)].into());
+    let third = RotationStep::Distribute([NodeId(3)].into());
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&third));
     assert_eq!(
         cluster.decide(&policy).waiting,
@@ -201,11 +204,11 @@ fn each_rotation_step_waits_for_all_nodes() {
         "a lagging node is not reported"
     );
     cluster.reconcile(&policy, 1, 0b100);
-    assert_eq!(cluster.decide(&policy).steps, [Certify::IssueByNext]);
+    assert_eq!(cluster.decide(&policy).steps, [RotationStep::IssueByNext]);
     cluster.reconcile(&policy, 1, 0);
     assert_eq!(cluster.decide(&policy).steps, std::slice::from_ref(&all));
     cluster.reconcile(&policy, 1, 0b111);
-    assert_eq!(cluster.decide(&policy).steps, [Certify::DropOld]);
+    assert_eq!(cluster.decide(&policy).steps, [RotationStep::DropOld]);
     cluster.reconcile(&policy, 1, 0);
     assert_eq!(
         cluster.decide(&policy).steps,
@@ -269,8 +272,8 @@ fn renews_old_certificates_with_the_same_ca() {
     assert_eq!(cluster.decide(&policy), Decision::default());
     cluster.now = 250 * DAY;
     let decision = cluster.decide(&policy);
-    let all = Certify::Distribute([1, 2, 3].map(NodeId).into());
-    assert_eq!(decision.steps, [Certify::RenewOperator, all]);
+    let all = RotationStep::Distribute([1, 2, 3].map(NodeId).into());
+    assert_eq!(decision.steps, [RotationStep::RenewOperator, all]);
     assert_eq!(decision.stage, Some("renewing certificates"));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-1");
@@ -292,7 +295,10 @@ fn sends_certificates_only_to_unresponsive_nodes_outside_a_rotation() {
     assert_eq!(cluster.decide(&Policy::default()), Decision::default());
     cluster.nodes[1].state = Some(State::Unresponsive);
     let decision = cluster.decide(&Policy::default());
-    assert_eq!(decision.steps, [Certify::Distribute([NodeId(2)].into())]);
+    assert_eq!(
+        decision.steps,
+        [RotationStep::Distribute([NodeId(2)].into())]
+    );
     assert_eq!(
         decision.stage, None,
         "resending certificates is not a rotation"
@@ -302,21 +308,21 @@ fn sends_certificates_only_to_unresponsive_nodes_outside_a_rotation() {
 #[test]
 fn uses_a_valid_supplied_ca_and_ignores_an_invalid_one() {
     let (mut cluster, policy) = (Cluster::new(3), rotation_request("now"));
-    cluster.trust.offered = Some(Offered::Rejected("no CA".into()));
+    cluster.trust.offered = Some(UserProvidedCa::Rejected("no CA".into()));
     assert_eq!(cluster.decide(&policy), Decision::default());
-    cluster.trust.offered = Some(Offered::Valid("ca-1".into()));
+    cluster.trust.offered = Some(UserProvidedCa::Valid("ca-1".into()));
     assert_eq!(
         cluster.decide(&policy),
         Decision::default(),
         "already in use"
     );
-    cluster.trust.offered = Some(Offered::Valid("ca-2".into()));
+    cluster.trust.offered = Some(UserProvidedCa::Valid("ca-2".into()));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-2");
-    cluster.trust.offered = Some(Offered::Valid("ca-3".into()));
+    cluster.trust.offered = Some(UserProvidedCa::Valid("ca-3".into()));
     cluster.reconcile(&policy, usize::MAX, u8::MAX);
     // A rotation in progress completes even if the Secret changes.
-    cluster.trust.offered = Some(Offered::Rejected("no CA".into()));
+    cluster.trust.offered = Some(UserProvidedCa::Rejected("no CA".into()));
     cluster.settle(&policy);
     assert_eq!(cluster.trust.current.fingerprint, "ca-3");
 }

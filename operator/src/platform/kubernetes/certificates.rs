@@ -12,7 +12,7 @@ use super::identity::IdentitySecret;
 use super::objects::NodeRef;
 use super::observer::SECRET_CACHE_TTL;
 use super::{Error, Observer};
-use crate::model::tls::Offered;
+use crate::model::tls::UserProvidedCa;
 use crate::platform::pki;
 
 /// Returns an entry of a Secret as UTF-8 text.
@@ -106,13 +106,13 @@ impl Observer {
     }
 
     /// Returns the state of the supplied CA for the planner.
-    pub(super) fn offered(&self) -> Option<Offered> {
+    pub(super) fn offered(&self) -> Option<UserProvidedCa> {
         let supplied_ca = self.supplied_ca.as_ref()?;
         let fingerprint = |pair: &pki::Pair| match pki::cert_info(&pair.cert) {
-            Ok(info) => Offered::Valid(info.fingerprint),
-            Err(error) => Offered::Rejected(error.to_string()),
+            Ok(info) => UserProvidedCa::Valid(info.fingerprint),
+            Err(error) => UserProvidedCa::Rejected(error.to_string()),
         };
-        let refused = |why: &String| Offered::Rejected(why.clone());
+        let refused = |why: &String| UserProvidedCa::Rejected(why.clone());
         Some(supplied_ca.pair.as_ref().map_or_else(refused, fingerprint))
     }
 }

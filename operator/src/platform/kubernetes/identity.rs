@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::desired::Desired;
 use super::error::Error;
 use super::{names, objects};
-use crate::model::Certify;
+use crate::model::RotationStep;
 use crate::model::tls::{Ca, Policy, Trust};
 use crate::platform::authorities::Authorities;
 use crate::platform::local::identity::{FORMAT, IdentityFile};
@@ -248,7 +248,7 @@ impl IdentitySecret {
     /// The certificates could not be generated.
     pub fn after_rotation_step(
         &self,
-        step: &Certify,
+        step: &RotationStep,
         desired: &Desired,
         offered: Option<&Pair>,
     ) -> Result<Option<Secret>, Error> {
@@ -259,12 +259,12 @@ impl IdentitySecret {
         };
         let before = &self.authorities;
         let authorities = match step {
-            Certify::TrustNext => before
+            RotationStep::TrustNext => before
                 .with_next(cluster_id, &desired.tls, offered)
                 .map_err(failed)?,
-            Certify::IssueByNext => before.issuing_by_next(),
-            Certify::DropOld => before.without_old(),
-            Certify::RenewOperator | Certify::Distribute(_) => before.clone(),
+            RotationStep::IssueByNext => before.issuing_by_next(),
+            RotationStep::DropOld => before.without_old(),
+            RotationStep::RenewOperator | RotationStep::Distribute(_) => before.clone(),
         };
         let now = Timestamp::now().as_second();
         let operator = if authorities.is_up_to_date(&self.operator, &desired.tls, now) {
@@ -443,15 +443,19 @@ mod tests {
         let mut stored = IdentitySecret::read(secret).expect("read");
         let first = stored.trust.clone();
         assert_eq!(first.operator_issuer, first.current.fingerprint);
-        let deliver = Certify::Distribute(BTreeSet::new());
-        for idle in [Certify::RenewOperator, Certify::DropOld, deliver] {
+        let deliver = RotationStep::Distribute(BTreeSet::new());
+        for idle in [RotationStep::RenewOperator, RotationStep::DropOld, deliver] {
             let after = stored
                 .after_rotation_step(&idle, &desired, None)
                 .expect("created");
             assert!(after.is_none(), "{idle:?} has nothing to do");
         }
         let mut marks = BTreeSet::from([stored.issuer_marker()]);
-        for step in [Certify::TrustNext, Certify::IssueByNext, Certify::DropOld] {
+        for step in [
+            RotationStep::TrustNext,
+            RotationStep::IssueByNext,
+            RotationStep::DropOld,
+        ] {
             let after = stored
                 .after_rotation_step(&step, &desired, None)
                 .expect("created");

@@ -179,8 +179,10 @@ impl Observer {
         let volume = self.cached(&self.caches.volumes, &names::volume(&node.name));
         let status = volume.as_ref().and_then(|volume| volume.status.as_ref());
         let is_unbound = status.is_some_and(|status| status.phase.as_deref() == Some("Pending"));
-        let trouble = node.trouble.as_ref();
-        is_unbound && trouble.is_some_and(|trouble| trouble.reason == Reason::CannotStart)
+        let not_running_reason = node.not_running_reason.as_ref();
+        is_unbound
+            && not_running_reason
+                .is_some_and(|not_running_reason| not_running_reason.reason == Reason::CannotStart)
     }
 
     pub(super) fn object(&self, id: NodeId, member: NodeRef) -> (NodeObject, Option<String>) {
@@ -191,7 +193,7 @@ impl Observer {
             .as_ref()
             .and_then(|set| set.spec.template.metadata.as_ref());
         let revision_tag = template.and_then(|meta| names::annotation(meta, names::REVISION));
-        let (phase, trouble) = match (&pod, self.failed_create.get(&id)) {
+        let (phase, not_running_reason) = match (&pod, self.failed_create.get(&id)) {
             (None, Some(failed_create)) => {
                 pod_state::failed_create(&member.name, failed_create.since, self.now)
             }
@@ -201,7 +203,8 @@ impl Observer {
         let hanging = pod
             .as_deref()
             .filter(|_| phase == Phase::Unknown && !self.is_formed());
-        let trouble = trouble.or_else(|| pod_state::stuck_terminating(hanging?));
+        let not_running_reason =
+            not_running_reason.or_else(|| pod_state::stuck_terminating(hanging?));
         let kube_node = pod
             .as_ref()
             .and_then(|pod| pod.spec.as_ref())
@@ -251,7 +254,7 @@ impl Observer {
             runs_for: pod
                 .as_deref()
                 .and_then(|pod| pod_state::runs_for(pod, self.now)),
-            trouble,
+            not_running_reason,
             is_retired: pod.as_deref().is_some_and(pod_state::is_retired),
         };
         (object, kube_node)

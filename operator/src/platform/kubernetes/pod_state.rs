@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{ContainerState, ContainerStateTerminated, Conta
 
 use super::names;
 use crate::crd::condition::Reason;
-use crate::model::{Phase, RETIRED_STATUS, Trouble};
+use crate::model::{NotRunningReason, Phase, RETIRED_STATUS};
 use crate::mutants::{Mutant, active};
 
 /// How long a pod may outlive its deletion deadline. This allows for a busy kubelet and clock skew.
@@ -32,7 +32,7 @@ const BACK_OFF: &str = "CrashLoopBackOff";
 
 /// Returns the phase of a node's process, and the problem that keeps it from running, if any.
 #[must_use]
-pub fn phase(pod: Option<&Pod>, now: Timestamp) -> (Phase, Option<Trouble>) {
+pub fn phase(pod: Option<&Pod>, now: Timestamp) -> (Phase, Option<NotRunningReason>) {
     let Some(pod) = pod else {
         return (Phase::Absent, None);
     };
@@ -102,7 +102,11 @@ pub fn lacks_pod(set: &StatefulSet) -> bool {
 
 /// Returns the state of a node whose `StatefulSet` has created no pod since `since`.
 #[must_use]
-pub fn failed_create(name: &str, since: Timestamp, now: Timestamp) -> (Phase, Option<Trouble>) {
+pub fn failed_create(
+    name: &str,
+    since: Timestamp,
+    now: Timestamp,
+) -> (Phase, Option<NotRunningReason>) {
     if now.duration_since(since) <= FAILED_CREATE_AFTER {
         return (Phase::Absent, None);
     }
@@ -119,11 +123,11 @@ fn container(pod: &Pod) -> Option<&ContainerStatus> {
         .find(|container| container.name == names::CONTAINER)
 }
 
-fn absent(reason: Reason, message: String) -> (Phase, Option<Trouble>) {
-    (Phase::Absent, Some(Trouble { reason, message }))
+fn absent(reason: Reason, message: String) -> (Phase, Option<NotRunningReason>) {
+    (Phase::Absent, Some(NotRunningReason { reason, message }))
 }
 
-fn container_phase(name: &str, container: &ContainerStatus) -> (Phase, Option<Trouble>) {
+fn container_phase(name: &str, container: &ContainerStatus) -> (Phase, Option<NotRunningReason>) {
     let state = container.state.clone().unwrap_or_default();
     if state.running.is_some() {
         return (Phase::Running, None);
@@ -221,7 +225,7 @@ pub fn runs_for(pod: &Pod, now: Timestamp) -> Option<Duration> {
 /// Describes a terminating pod on an unreachable Kubernetes node, whose name a new cluster needs.
 /// Returns `None` if the pod is not terminating or not scheduled.
 #[must_use]
-pub fn stuck_terminating(pod: &Pod) -> Option<Trouble> {
+pub fn stuck_terminating(pod: &Pod) -> Option<NotRunningReason> {
     pod.metadata.deletion_timestamp.as_ref()?;
     let kube_node = pod.spec.as_ref()?.node_name.as_deref()?;
     let name = pod.metadata.name.as_deref().unwrap_or_default();
@@ -229,7 +233,7 @@ pub fn stuck_terminating(pod: &Pod) -> Option<Trouble> {
         "{name} is stuck terminating on the unreachable Kubernetes node {kube_node}, and blocks the creation of the cluster: start that Kubernetes node, \
          or delete it (`kubectl delete node {kube_node}`)"
     );
-    Some(Trouble {
+    Some(NotRunningReason {
         reason: Reason::CannotStart,
         message,
     })
@@ -276,7 +280,7 @@ mod tests {
 
     use super::*;
 
-    fn of(pod: &Pod) -> (Phase, Option<Trouble>) {
+    fn of(pod: &Pod) -> (Phase, Option<NotRunningReason>) {
         phase(Some(pod), Timestamp::UNIX_EPOCH)
     }
 
@@ -416,9 +420,9 @@ mod tests {
             (280, Phase::Starting),
             (281, Phase::Absent),
         ] {
-            let (found, trouble) = phase(Some(&pod), at(seconds).0);
+            let (found, not_running_reason) = phase(Some(&pod), at(seconds).0);
             assert_eq!(found, expected, "{seconds}");
-            assert_eq!(trouble.is_some(), expected == Phase::Absent);
+            assert_eq!(not_running_reason.is_some(), expected == Phase::Absent);
         }
     }
 
@@ -444,25 +448,35 @@ mod tests {
             failed_create("rides-4", Timestamp::UNIX_EPOCH, now).1
         };
         assert_eq!(trouble_after(15), None);
-        let trouble = trouble_after(16).expect("trouble");
-        assert_eq!(trouble.reason, Reason::CannotStart);
-        assert!(trouble.message.contains("describe statefulset rides-4"));
+        let not_running_reason = trouble_after(16).expect("trouble");
+        assert_eq!(not_running_reason.reason, Reason::CannotStart);
+        assert!(
+            not_running_reason
+                .message
+                .contains("describe statefulset rides-4")
+        );
     }
 
     #[test]
     fn messages_include_the_cause() {
-        let (_, trouble) = of(&with_container(
+        let (_, not_running_reason) = of(&with_container(
             &json!({"waiting": {"reason": "CrashLoopBackOff"}}),
         ));
-        let trouble = trouble.expect("trouble");
-        assert_eq!(trouble.reason, Reason::NodesDown);
+        let not_running_reason = not_running_reason.expect("trouble");
+        assert_eq!(not_running_reason.reason, Reason::NodesDown);
         assert_eq!(
-            trouble.message,
+            not_running_reason.message,
             "rides-1-0 keeps exiting with status 74 (Error): kv-node: disk"
         );
         let conditions = json!([{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes"}]);
-        let (phase, trouble) = of(&pod(json!({"phase": "Pending", "conditions": conditions})));
+        let (phase, not_running_reason) =
+            of(&pod(json!({"phase": "Pending", "conditions": conditions})));
         assert_eq!(phase, Phase::Absent);
-        assert!(trouble.expect("trouble").message.contains("0/3 nodes"));
+        assert!(
+            not_running_reason
+                .expect("trouble")
+                .message
+                .contains("0/3 nodes")
+        );
     }
 }

@@ -18,8 +18,8 @@ use super::supervisor::Supervisor;
 use super::{Error, Event, dir, identity, launch, log, node_config, ports, tls};
 use crate::model::tls::Policy;
 use crate::model::{
-    Action, Addresses, Certify, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, Group,
-    Inventory, NodeObject, Phase,
+    Action, Addresses, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, GroupSettings,
+    Inventory, NodeObject, Phase, RotationStep,
 };
 use crate::platform::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
@@ -54,7 +54,7 @@ pub struct LocalPlatform {
     dir: Dir,
     options: Option<Options>,
     policy: Option<Policy>,
-    groups: Vec<Group>,
+    groups: Vec<GroupSettings>,
     supervisors: BTreeMap<NodeId, Supervisor>,
     events: Vec<Event>,
 }
@@ -185,13 +185,13 @@ impl LocalPlatform {
         )
     }
 
-    fn certify(&self, step: &Certify) -> Result<(), Error> {
+    fn certify(&self, step: &RotationStep) -> Result<(), Error> {
         let path = self.dir.identity();
         let Some(IdentityFile { cluster_id, .. }) = identity::read(&path)? else {
             return Err(Error::IdentityMissing { path });
         };
         let given = match step {
-            Certify::Distribute(ids) => ids.clone(),
+            RotationStep::Distribute(ids) => ids.clone(),
             _ => BTreeSet::new(),
         };
         let configs = self.configs()?;
@@ -401,7 +401,7 @@ impl LocalPlatform {
             key: node.key(),
         };
         let own = (id.0, config.name.as_str(), node.clone());
-        let give = Certify::Distribute([id].into());
+        let give = RotationStep::Distribute([id].into());
         let policy = self.policy.clone().unwrap_or_default();
         tls::apply_step(
             &self.dir,
@@ -474,8 +474,8 @@ impl LocalPlatform {
             runs_for: supervisor.uptime(Instant::now()),
             // A node that was just restarted may crash again, so the supervisor decides when the
             // problem is resolved.
-            trouble: if matches!(phase, Phase::Absent | Phase::Running) {
-                supervisor.trouble()
+            not_running_reason: if matches!(phase, Phase::Absent | Phase::Running) {
+                supervisor.not_running_reason()
             } else {
                 None
             },
@@ -555,7 +555,7 @@ impl Platform for LocalPlatform {
             Action::Stop(id) | Action::Restart { id, .. } => self.stop(*id),
             Action::Forget { id, deletes_disk } => self.remove_node(*id, *deletes_disk),
             Action::MarkFormed { initial_members } => self.mark_formed(initial_members),
-            Action::Certify(step) => self.certify(step),
+            Action::RotationStep(step) => self.certify(step),
         }
     }
 }

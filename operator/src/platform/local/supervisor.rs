@@ -11,7 +11,7 @@ use super::dir::NodeDir;
 use super::process::Process;
 use super::{Error, log};
 use crate::crd::condition::Reason;
-use crate::model::{Phase, RETIRED_STATUS, Trouble};
+use crate::model::{NotRunningReason, Phase, RETIRED_STATUS};
 
 /// A platform event, for the progress output.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +96,7 @@ pub(super) struct Supervisor {
     next_start: Option<Instant>,
     /// Whether the last process started successfully before it exited.
     had_started: bool,
-    trouble: Option<Trouble>,
+    not_running_reason: Option<NotRunningReason>,
     is_retired: bool,
 }
 
@@ -112,7 +112,7 @@ impl Supervisor {
             backoff: Backoff::default(),
             next_start: None,
             had_started: false,
-            trouble: None,
+            not_running_reason: None,
             is_retired: false,
         }
     }
@@ -127,8 +127,8 @@ impl Supervisor {
         running.map(|running| now.duration_since(running.since))
     }
 
-    pub fn trouble(&self) -> Option<Trouble> {
-        self.trouble.clone()
+    pub fn not_running_reason(&self) -> Option<NotRunningReason> {
+        self.not_running_reason.clone()
     }
 
     /// Returns whether the last exit status means that the node's disk can never be used again.
@@ -183,7 +183,7 @@ impl Supervisor {
         let delay = self.backoff.failed(Duration::ZERO);
         self.next_start = Some(now + delay);
         self.had_started = false;
-        self.trouble = Some(Trouble {
+        self.not_running_reason = Some(NotRunningReason {
             reason: Reason::CannotStart,
             message: error.to_owned(),
         });
@@ -230,7 +230,7 @@ impl Supervisor {
             (Some(_), true) => Phase::Terminating,
             (Some(running), false) => {
                 if now.duration_since(running.since) > STARTED_AFTER {
-                    self.trouble = None;
+                    self.not_running_reason = None;
                 }
                 Phase::Running
             }
@@ -270,7 +270,7 @@ impl Supervisor {
         if self.is_terminating {
             self.is_terminating = false;
             self.signalled_at = None;
-            self.trouble = None;
+            self.not_running_reason = None;
             events.push(Event::Stopped {
                 name: self.name.clone(),
             });
@@ -286,7 +286,7 @@ impl Supervisor {
             self.name,
             self.dir.log().display()
         );
-        self.trouble = Some(Trouble {
+        self.not_running_reason = Some(NotRunningReason {
             reason: Reason::NodesDown,
             message,
         });

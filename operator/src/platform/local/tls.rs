@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Error;
 use super::dir::{Dir, NodeDir, create_dir, read_file, write_file};
 use crate::admin_client::TlsPaths;
-use crate::model::Certify;
+use crate::model::RotationStep;
 use crate::model::tls::{Policy, Trust};
 use crate::platform::authorities::Authorities;
 use crate::platform::pki::{self, Pair, Subject};
@@ -229,19 +229,19 @@ pub fn apply_step<'a>(
     dir: &Dir,
     cluster_id: &str,
     policy: &Policy,
-    step: &Certify,
+    step: &RotationStep,
     nodes: impl Iterator<Item = (u64, &'a str, NodeDir)>,
 ) -> Result<(), Error> {
     let Some(authorities) = read(dir)? else {
         return ensure_all(dir, cluster_id, policy, nodes).map(drop);
     };
     let after = match step {
-        Certify::TrustNext => authorities
+        RotationStep::TrustNext => authorities
             .with_next(cluster_id, policy, None)
             .map_err(failed(&ca_path(dir)))?,
-        Certify::IssueByNext => authorities.issuing_by_next(),
-        Certify::DropOld => authorities.without_old(),
-        Certify::RenewOperator | Certify::Distribute(_) => authorities.clone(),
+        RotationStep::IssueByNext => authorities.issuing_by_next(),
+        RotationStep::DropOld => authorities.without_old(),
+        RotationStep::RenewOperator | RotationStep::Distribute(_) => authorities.clone(),
     };
     if after != authorities {
         store(dir, &after)?;
@@ -250,9 +250,9 @@ pub fn apply_step<'a>(
     publish(dir, &after)?;
     let issuer = Issuer::new(after, cluster_id, policy);
     match step {
-        Certify::IssueByNext | Certify::RenewOperator => issuer.issue_operator(dir),
-        Certify::Distribute(_) => { nodes }.try_for_each(|node| issuer.issue_node(node)),
-        Certify::TrustNext | Certify::DropOld => Ok(()),
+        RotationStep::IssueByNext | RotationStep::RenewOperator => issuer.issue_operator(dir),
+        RotationStep::Distribute(_) => { nodes }.try_for_each(|node| issuer.issue_node(node)),
+        RotationStep::TrustNext | RotationStep::DropOld => Ok(()),
     }
 }
 
@@ -299,7 +299,7 @@ mod tests {
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");
         std::fs::remove_dir_all(dir.tls()).expect("removed");
-        let give = Certify::Distribute([kv_ring::NodeId(1)].into());
+        let give = RotationStep::Distribute([kv_ring::NodeId(1)].into());
         apply_step(&dir, "c-1", &policy, &give, nodes()).expect("done");
         let trust = trust(&dir).expect("read").expect("exists");
         assert_eq!(trust.operator_issuer, trust.current.fingerprint);
@@ -318,11 +318,12 @@ mod tests {
         let first = trust(&dir).expect("read").expect("exists");
         assert_eq!(first.operator_issuer, first.current.fingerprint);
 
-        let give = Certify::Distribute([kv_ring::NodeId(1)].into());
-        let step = |step: &Certify| apply_step(&dir, "c-1", &policy, step, nodes()).expect("done");
+        let give = RotationStep::Distribute([kv_ring::NodeId(1)].into());
+        let step =
+            |step: &RotationStep| apply_step(&dir, "c-1", &policy, step, nodes()).expect("done");
         let node = || read_pair(&dir.node("rides-1").cert(), &dir.node("rides-1").key());
         let old = node().expect("read");
-        step(&Certify::TrustNext);
+        step(&RotationStep::TrustNext);
         // Simulate a crash before the bundle was published.
         std::fs::write(ca_path(&dir), "").expect("written");
         step(&give);
@@ -330,7 +331,7 @@ mod tests {
         assert_eq!(bundle.matches("BEGIN").count(), 2);
         assert_eq!(node().expect("read"), old, "the old CA still issues");
 
-        step(&Certify::IssueByNext);
+        step(&RotationStep::IssueByNext);
         let rotated = trust(&dir).expect("read").expect("exists");
         let next = rotated.next.expect("the next CA").fingerprint;
         assert_eq!(rotated.operator_issuer, next);
@@ -339,8 +340,8 @@ mod tests {
         step(&give);
         assert_ne!(node().expect("read"), old);
 
-        step(&Certify::DropOld);
-        step(&Certify::DropOld);
+        step(&RotationStep::DropOld);
+        step(&RotationStep::DropOld);
         let last = trust(&dir).expect("read").expect("exists");
         assert_eq!((last.current.fingerprint, last.next), (next, None));
         let ca = read_pair(&ca_path(&dir), &ca_key_path(&dir)).expect("read");

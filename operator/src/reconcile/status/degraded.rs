@@ -51,14 +51,15 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     }
     let troubles = |reason| -> Vec<&str> {
         let of_reason = |node: &&NodeObject| {
-            let trouble = node.trouble.as_ref();
+            let not_running_reason = node.not_running_reason.as_ref();
             // The platform may keep restarting a node that the cluster no longer needs.
-            trouble.is_some_and(|trouble| trouble.reason == reason) && !inputs.is_gone(node.id.0)
+            not_running_reason.is_some_and(|not_running_reason| not_running_reason.reason == reason)
+                && !inputs.is_gone(node.id.0)
         };
         let troubled = nodes.values().filter(of_reason);
         troubled
-            .filter_map(|node| node.trouble.as_ref())
-            .map(|trouble| trouble.message.as_str())
+            .filter_map(|node| node.not_running_reason.as_ref())
+            .map(|not_running_reason| not_running_reason.message.as_str())
             .collect()
     };
     for reason in [Reason::CannotStart, Reason::NodesDown] {

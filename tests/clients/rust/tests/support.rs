@@ -20,7 +20,7 @@ use aws_sdk_dynamodb::types::{
 
 pub type Item = HashMap<String, AttributeValue>;
 
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of waiters on their own accelerated clock, on which they poll every 20 seconds.
 const WAITERS_PATIENCE: Duration = Duration::from_secs(3600);
 
@@ -194,7 +194,7 @@ where
 
 /// Polls until there is a result, and returns it.
 pub async fn eventually<A>(what: &str, mut poll: impl AsyncFnMut() -> Option<A>) -> A {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(found) = poll().await {
             return found;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_core::meta::records::{Index, Table};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::record::Record;
 
@@ -51,7 +51,7 @@ fn leader_rows(reactors: &[(&Reactor, &MemoryStore)], keyspace: u64) -> Result<R
         let replicas = reactor.inspect();
         for (_, state) in replicas.filter(|(g, state)| g.is_leader() && state.table == keyspace) {
             let range = KeyRange {
-                keyspace: Keyspace::Data,
+                column_family: ColumnFamily::Data,
                 start: state.start.clone(),
                 end: state.end.clone(),
             };

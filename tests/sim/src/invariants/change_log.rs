@@ -11,7 +11,7 @@ use kv_core::ids::GroupId;
 use kv_core::partition::command::{ChangeRecord, ReplicaState, replica_ranges};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{Keyspace, Reader};
+use kv_core::store::{ColumnFamily, Reader};
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use prost::Message as _;
 
@@ -44,13 +44,16 @@ impl ChangeLogs {
             }
             let (mut data, mut changes) = (Pairs::new(), Vec::new());
             for range in replica_ranges(state) {
-                if !matches!(range.keyspace, Keyspace::Data | Keyspace::ChangeLog) {
+                if !matches!(
+                    range.column_family,
+                    ColumnFamily::Data | ColumnFamily::ChangeLog
+                ) {
                     continue;
                 }
                 let read = store.scan(&range, false, &mut |key, value| {
                     let value = Bytes::copy_from_slice(value);
-                    match range.keyspace {
-                        Keyspace::ChangeLog => changes.push(ChangeRecord::decode(value)),
+                    match range.column_family {
+                        ColumnFamily::ChangeLog => changes.push(ChangeRecord::decode(value)),
                         // Entries of local indexes have no changes of their own.
                         _ if is_item(key) => data.push((Bytes::copy_from_slice(key), value)),
                         _ => {}

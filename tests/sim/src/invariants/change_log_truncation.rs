@@ -8,7 +8,7 @@ use kv_core::ids::GroupId;
 use kv_core::partition::consumers::{key_after, key_at};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 
 use super::Result;
 use crate::schedule::FAULTS_END_US;
@@ -53,7 +53,7 @@ impl ShortLogs {
                     continue;
                 }
                 let behind = KeyRange {
-                    keyspace: Keyspace::ChangeLog,
+                    column_family: ColumnFamily::ChangeLog,
                     start: key_at(group.id, &[]),
                     end: key_after(group.id, &mark.at),
                 };

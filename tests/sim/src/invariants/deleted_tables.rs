@@ -5,7 +5,7 @@
 use kv_core::partition::consumers::ConsumerKind;
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 
 use super::Result;
 
@@ -15,7 +15,7 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
             continue;
         }
         let items = KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: state.start.clone(),
             end: state.end.clone(),
         };

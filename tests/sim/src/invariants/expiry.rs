@@ -6,7 +6,7 @@ use kv_core::partition::command::ChangeRecord;
 use kv_core::partition::consumers::{key_at, log_end};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 use kv_core::time::HlcTimestamp;
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
@@ -27,7 +27,7 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
             continue;
         }
         let range = KeyRange {
-            keyspace: Keyspace::ChangeLog,
+            column_family: ColumnFamily::ChangeLog,
             start: key_at(group.id, &[]),
             end: log_end(group.id),
         };

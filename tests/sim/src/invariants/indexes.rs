@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_core::meta::records::Table;
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, RowKey, decode_tuple};
 use kv_model::encoding::record::Record;
@@ -46,7 +46,7 @@ impl Indexes {
                 continue;
             }
             let range = KeyRange {
-                keyspace: Keyspace::Data,
+                column_family: ColumnFamily::Data,
                 start: state.start.clone(),
                 end: state.end.clone(),
             };

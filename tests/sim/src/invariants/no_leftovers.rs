@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_core::partition::command::{replica_key, replica_ranges};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 
 use super::Result;
 
@@ -18,7 +18,7 @@ const WITHIN_US: u64 = 5_000_000;
 /// A key that sorts after all others.
 static END: Bytes = Bytes::from_static(&[0xff; 32]);
 
-type Row = (Keyspace, Bytes);
+type Row = (ColumnFamily, Bytes);
 type Rows = BTreeSet<Row>;
 
 #[derive(Debug, Default)]
@@ -44,8 +44,8 @@ impl NoLeftovers {
             left.entry(row).or_insert(at_us);
         }
         match left.iter().find(|(_, since)| at_us >= **since + WITHIN_US) {
-            Some(((keyspace, row), _)) => Err(format!(
-                "{} rows belong to no local replica, the first is {row:?} in {keyspace:?}",
+            Some(((column_family, row), _)) => Err(format!(
+                "{} rows belong to no local replica, the first is {row:?} in {column_family:?}",
                 left.len()
             )),
             _ => Ok(()),
@@ -57,9 +57,9 @@ impl NoLeftovers {
 pub fn owned(reactor: &Reactor) -> Vec<KeyRange> {
     let mut owned = Vec::new();
     let mut own = |start: Bytes, end: Bytes| {
-        let keyspace = Keyspace::State;
+        let column_family = ColumnFamily::State;
         owned.push(KeyRange {
-            keyspace,
+            column_family,
             start,
             end,
         });
@@ -85,8 +85,10 @@ pub fn owned(reactor: &Reactor) -> Vec<KeyRange> {
 /// Returns the rows that lie outside all `owned` ranges.
 fn orphans(owned: &[KeyRange], store: &MemoryStore) -> std::result::Result<Rows, String> {
     let mut orphans = Rows::new();
-    for keyspace in Keyspace::ALL {
-        let here = owned.iter().filter(|range| range.keyspace == keyspace);
+    for column_family in ColumnFamily::ALL {
+        let here = owned
+            .iter()
+            .filter(|range| range.column_family == column_family);
         let mut ranges: Vec<(&Bytes, &Bytes)> = here
             .map(|range| match range.end.is_empty() {
                 true => (&range.start, &END),
@@ -99,12 +101,12 @@ fn orphans(owned: &[KeyRange], store: &MemoryStore) -> std::result::Result<Rows,
         for (start, end) in ranges {
             if at < *start {
                 let between = KeyRange {
-                    keyspace,
+                    column_family,
                     start: at.clone(),
                     end: start.clone(),
                 };
                 let read = store.scan(&between, false, &mut |key, _| {
-                    orphans.insert((keyspace, Bytes::copy_from_slice(key)));
+                    orphans.insert((column_family, Bytes::copy_from_slice(key)));
                     true
                 });
                 read.map_err(|error| error.to_string())?;
@@ -123,7 +125,7 @@ mod tests {
 
     fn range(start: &'static str, end: &'static str) -> KeyRange {
         KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: Bytes::from_static(start.as_bytes()),
             end: Bytes::from_static(end.as_bytes()),
         }
@@ -134,7 +136,7 @@ mod tests {
         let store = MemoryStore::default();
         let mut batch = Batch::default();
         for key in ["b", "d", "m", "x"] {
-            batch.put(Keyspace::Data, key, "");
+            batch.put(ColumnFamily::Data, key, "");
         }
         store.write(&batch).unwrap();
         let mut leftovers = NoLeftovers::default();

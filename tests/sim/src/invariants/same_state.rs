@@ -7,7 +7,7 @@ use kv_core::ids::GroupId;
 use kv_core::partition::command::{ReplicaState, replica_key, replica_ranges};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{Keyspace, Reader};
+use kv_core::store::{ColumnFamily, Reader};
 use prost::Message as _;
 
 use super::Result;
@@ -26,7 +26,7 @@ impl SameState {
             }
             // The engine must hold the state that the reactor considers applied.
             let row = store
-                .get(Keyspace::State, &replica_key(group.id, group.replica))
+                .get(ColumnFamily::State, &replica_key(group.id, group.replica))
                 .map_err(|e| e.to_string())?;
             let stored = row.and_then(|row| ReplicaState::decode(row).ok());
             if stored.as_ref() != Some(state) {

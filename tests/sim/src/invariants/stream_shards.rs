@@ -4,7 +4,7 @@
 use kv_core::partition::consumers::{ConsumerKind, key_after, key_at, log_position};
 use kv_core::reactor::Reactor;
 use kv_core::store::memory::MemoryStore;
-use kv_core::store::{KeyRange, Keyspace, Reader};
+use kv_core::store::{ColumnFamily, KeyRange, Reader};
 
 use super::Result;
 
@@ -19,7 +19,7 @@ pub fn check(reactor: &Reactor, store: &MemoryStore) -> Result {
             .filter(|f| f.kind() == ConsumerKind::Stream);
         for closed in streams.flat_map(|consumer| &consumer.closed) {
             let behind = KeyRange {
-                keyspace: Keyspace::ChangeLog,
+                column_family: ColumnFamily::ChangeLog,
                 start: key_after(group.id, &closed.end),
                 end: key_at(group.id, &log_position(closed.next, 0, 0)),
             };

@@ -53,9 +53,9 @@ use kv_core::ids::GroupId;
 use kv_core::lease_read::ReadGuard;
 use kv_core::reactor::Input;
 use kv_core::store::Batch;
+use kv_core::store::ColumnFamily;
 use kv_core::store::Error;
 use kv_core::store::KeyRange;
-use kv_core::store::Keyspace;
 use kv_core::store::Reader as _;
 use kv_core::store::Store as _;
 use std::collections::BTreeMap;
@@ -537,7 +537,7 @@ impl World {
                 if let Some(read_delegate) = self.node(node).view.read_delegate(group) {
                     read_delegate.meter.record_read(&row, 0);
                 }
-                let found = match self.node(node).disk.store.get(Keyspace::Data, &row) {
+                let found = match self.node(node).disk.store.get(ColumnFamily::Data, &row) {
                     Ok(found) => found,
                     Err(error) => return self.stop_on_error(node, &error),
                 };

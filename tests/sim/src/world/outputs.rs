@@ -14,8 +14,8 @@ use kv_core::reactor::Fatal;
 use kv_core::reactor::Input;
 use kv_core::reactor::Output;
 use kv_core::read;
+use kv_core::store::ColumnFamily;
 use kv_core::store::Error;
-use kv_core::store::Keyspace;
 use kv_core::store::Reader as _;
 use kv_core::store::Store as _;
 use kv_core::wire;
@@ -175,7 +175,9 @@ impl World {
 
     pub(super) fn execute_snapshot(&mut self, id: u64, reactor: u32, output: Output) {
         if let Output::OpenSnapshot { ranges, .. } = &output
-            && let Some(range) = ranges.iter().find(|r| r.keyspace == Keyspace::Data)
+            && let Some(range) = ranges
+                .iter()
+                .find(|r| r.column_family == ColumnFamily::Data)
         {
             self.on_snapshot_opened(id, &range.start);
         }
@@ -255,7 +257,9 @@ impl World {
     ) -> Result<ReadResult, Error> {
         let store = &self.node(id).disk.store;
         Ok(match operation {
-            Operation::Get(get) if raw => ReadResult::Record(store.get(Keyspace::Data, &get.row)?),
+            Operation::Get(get) if raw => {
+                ReadResult::Record(store.get(ColumnFamily::Data, &get.row)?)
+            }
             Operation::Get(get) => ReadResult::Response(api::Response::Get(read::get(store, get)?)),
             Operation::Page(page) => match read::page(store, page) {
                 Ok(paged) => ReadResult::Response(api::Response::Page(paged)),
@@ -265,7 +269,7 @@ impl World {
             Operation::Entries(entries) => {
                 let found = entries.entries.iter();
                 let found = found.map(|entry| {
-                    let record = store.get(Keyspace::Data, &entry.row)?;
+                    let record = store.get(ColumnFamily::Data, &entry.row)?;
                     Ok(record.as_deref().and_then(StoredEntry::of))
                 });
                 ReadResult::Records(found.collect::<Result<_, Error>>()?)

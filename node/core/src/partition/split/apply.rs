@@ -13,8 +13,8 @@ use crate::partition::command::{
 };
 use crate::partition::intents::Intents;
 use crate::partition::membership::highest_replica;
-use crate::partition::{Effects, Gated, Partition, ReplyTo, Stage, consumers, rejection};
-use crate::store::{KeyRange, Keyspace};
+use crate::partition::{Effects, Partition, ReadIndexWaiter, ReplyTo, Stage, consumers, rejection};
+use crate::store::{ColumnFamily, KeyRange};
 use crate::time::HlcTimestamp;
 use crate::wire::{Forward, ForwardResponse, Rejection};
 
@@ -62,25 +62,25 @@ impl Partition {
         if child.replica == 0 {
             // This replica is no longer a member, so this node does not keep the child's rows.
             fx.batch.delete_range(KeyRange {
-                keyspace: Keyspace::State,
+                column_family: ColumnFamily::State,
                 start: intent_key(&child.start),
                 end: intent_key(&child.end),
             });
             fx.batch.delete_range(KeyRange {
-                keyspace: Keyspace::Data,
+                column_family: ColumnFamily::Data,
                 start: child.start,
                 end: child.end,
             });
         } else {
             for (number, dedup_entry) in &requests {
                 fx.batch.put(
-                    Keyspace::State,
+                    ColumnFamily::State,
                     request_key(child.group(), *number),
                     dedup_entry.encode_to_vec(),
                 );
             }
             fx.batch.put(
-                Keyspace::State,
+                ColumnFamily::State,
                 replica_key(child.group(), ReplicaId(child.replica)),
                 child.encode_to_vec(),
             );
@@ -169,18 +169,18 @@ impl Partition {
             }
         }
         let read_index_sent = std::mem::take(&mut self.read_index_sent).into_values();
-        let gated = std::mem::take(&mut self.read_index_queue)
+        let waiters = std::mem::take(&mut self.read_index_queue)
             .into_iter()
-            .chain(read_index_sent.flat_map(|c| c.gated))
+            .chain(read_index_sent.flat_map(|c| c.waiters))
             .chain(
                 std::mem::take(&mut self.confirmed)
                     .into_iter()
-                    .flat_map(|(_, gated)| gated),
+                    .flat_map(|(_, waiters)| waiters),
             );
-        for gated in gated {
-            match gated {
-                Gated::Read(forward, to) => stale.push((forward, to)),
-                Gated::Reply(reply, to) => fx.reply(
+        for waiters in waiters {
+            match waiters {
+                ReadIndexWaiter::Read(forward, to) => stale.push((forward, to)),
+                ReadIndexWaiter::Reply(reply, to) => fx.reply(
                     to,
                     ForwardResponse {
                         rejection: Some(Rejection::StaleRoute as i32),

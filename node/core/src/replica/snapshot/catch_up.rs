@@ -28,7 +28,7 @@ use crate::ids::{GroupId, ReplicaId};
 use crate::meta::View;
 use crate::mutants::{Mutant, active};
 use crate::store;
-use crate::store::{Batch, KeyRange, Keyspace, Reader};
+use crate::store::{Batch, ColumnFamily, KeyRange, Reader};
 use crate::time::Now;
 use crate::wire::codec;
 
@@ -135,7 +135,7 @@ fn may_install(group: &RaftGroup, to: ReplicaId, view: &View, now: Now) -> bool 
 /// [`partition::command`](crate::partition::command), but are not part of the replica's content.
 fn rows(group: GroupId, from: u64) -> KeyRange {
     KeyRange {
-        keyspace: Keyspace::State,
+        column_family: ColumnFamily::State,
         start: row(group, from),
         end: row(GroupId(group.0 + 1), 0),
     }
@@ -204,7 +204,7 @@ impl CatchUpLogs {
             };
             catch_up.bytes += bytes.len() as u64;
             catch_up.span.last = (entry.index, entry.term);
-            batch.put(Keyspace::State, row(group, entry.index), bytes);
+            batch.put(ColumnFamily::State, row(group, entry.index), bytes);
         }
     }
 }
@@ -337,7 +337,7 @@ impl Snapshots {
         &mut self,
         cx: &mut Context,
         transfer: u64,
-        pairs: &[(Keyspace, Bytes, Bytes)],
+        pairs: &[(ColumnFamily, Bytes, Bytes)],
     ) -> bool {
         let Some((id, to)) = self.catch_up_logs.reads.remove(&transfer) else {
             return false;
@@ -358,7 +358,7 @@ impl Snapshots {
 pub fn delete_catch_up_logs(cx: &mut Context, store: &dyn Reader) -> store::Result<()> {
     let mut batch = Batch::default();
     let mut left = KeyRange {
-        keyspace: Keyspace::State,
+        column_family: ColumnFamily::State,
         start: Bytes::from_static(b"t"),
         end: Bytes::from_static(b"u"),
     };
@@ -635,9 +635,9 @@ mod tests {
         let store = MemoryStore::default();
         let mut batch = Batch::default();
         for (group, index) in [(GROUP, 7), (GROUP, 8), (GroupId(4), 1)] {
-            batch.put(Keyspace::State, row(group, index), Bytes::new());
+            batch.put(ColumnFamily::State, row(group, index), Bytes::new());
         }
-        batch.put(Keyspace::State, Bytes::from_static(b"u"), Bytes::new());
+        batch.put(ColumnFamily::State, Bytes::from_static(b"u"), Bytes::new());
         store.write(&batch).unwrap();
         for output in start(&store).step([], NOW) {
             if let Output::Write(batch) = output {
@@ -646,7 +646,7 @@ mod tests {
         }
         let mut left = Vec::new();
         let all = KeyRange {
-            keyspace: Keyspace::State,
+            column_family: ColumnFamily::State,
             start: Bytes::new(),
             end: Bytes::new(),
         };

@@ -15,7 +15,7 @@ use crate::meta::records::Role;
 use crate::partition::command::{replica_key, replica_ranges};
 use crate::replica::recover::{dedup_table_of, intents_of};
 use crate::scheduler::plan;
-use crate::store::{Batch, Keyspace, LogWrite};
+use crate::store::{Batch, ColumnFamily, LogWrite};
 use crate::version;
 use crate::wire::{PeerMessage, RaftMessage, SnapshotAck, SnapshotChunk, Target};
 
@@ -175,7 +175,7 @@ impl Snapshots {
         }
         let mut batch = Batch::default();
         batch.put(
-            Keyspace::State,
+            ColumnFamily::State,
             replica_key(id, replica_id),
             state.encode_to_vec(),
         );

@@ -28,7 +28,7 @@ use receive::Receivers;
 use send::Senders;
 
 use self::catch_up::CatchUpLogs;
-use crate::store::Keyspace;
+use crate::store::ColumnFamily;
 
 /// The size of a chunk, in bytes.
 const CHUNK_BYTES: usize = 512 << 10;
@@ -55,15 +55,15 @@ pub struct Snapshots {
     repairs: bool,
 }
 
-fn keyspace_number(keyspace: Keyspace) -> u32 {
+fn keyspace_number(keyspace: ColumnFamily) -> u32 {
     match keyspace {
-        Keyspace::Data => 0,
-        Keyspace::ChangeLog => 1,
-        Keyspace::State => 2,
-        Keyspace::Meta => 3,
+        ColumnFamily::Data => 0,
+        ColumnFamily::ChangeLog => 1,
+        ColumnFamily::State => 2,
+        ColumnFamily::Meta => 3,
     }
 }
 
-fn keyspace_of(number: u32) -> Option<Keyspace> {
-    Keyspace::ALL.get(number as usize).copied()
+fn keyspace_of(number: u32) -> Option<ColumnFamily> {
+    ColumnFamily::ALL.get(number as usize).copied()
 }

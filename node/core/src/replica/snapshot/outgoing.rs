@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::context::io::Lane;
 use crate::ids::{GroupId, ReplicaId};
 use crate::scheduler::plan;
-use crate::store::Keyspace;
+use crate::store::ColumnFamily;
 use crate::wire::{PeerMessage, SnapshotAck, Target};
 
 impl Snapshots {
@@ -43,7 +43,7 @@ impl Snapshots {
         &mut self,
         cx: &mut Context,
         transfer: u64,
-        pairs: Vec<(Keyspace, Bytes, Bytes)>,
+        pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
         done: bool,
     ) {
         if self.send_catch_up_page(cx, transfer, &pairs) {

@@ -10,7 +10,7 @@ use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
 use crate::partition::command::ReplicaState;
-use crate::store::Keyspace;
+use crate::store::ColumnFamily;
 use crate::time::Now;
 use crate::wire::{SnapshotAck, SnapshotChunk};
 
@@ -25,7 +25,7 @@ pub struct IncomingSnapshot {
     pub stage: u64,
     last_message_us: u64,
     /// The rows that the core also keeps in memory: the dedup table and the intents.
-    pub kept: Vec<(Keyspace, Bytes, Bytes)>,
+    pub kept: Vec<(ColumnFamily, Bytes, Bytes)>,
     /// The metadata rows so far. They are decoded as they arrive, so that no chunk is kept.
     pub metadata: MetaState,
     pub state: Option<ReplicaState>,
@@ -45,10 +45,10 @@ impl IncomingSnapshot {
         let mut pairs = Vec::with_capacity(chunk.pairs.len());
         for pair in chunk.pairs {
             let keyspace = keyspace_of(pair.column_family).ok_or(Malformed)?;
-            if keyspace == Keyspace::State {
+            if keyspace == ColumnFamily::State {
                 let row = (keyspace, pair.key.clone(), pair.value.clone());
                 self.kept.push(row);
-            } else if keyspace == Keyspace::Meta {
+            } else if keyspace == ColumnFamily::Meta {
                 // The sender is an authenticated voter, so an unreadable row is from a newer
                 // version.
                 let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));

@@ -13,7 +13,7 @@ use crate::context::io::Output;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::partition::command::{ReplicaState, replica_ranges};
-use crate::store::Keyspace;
+use crate::store::ColumnFamily;
 use crate::time::Now;
 use crate::wire::{Pair, SnapshotAck, SnapshotChunk};
 
@@ -84,14 +84,14 @@ pub struct Senders {
     next: u64,
     /// Completed transfers, with the time at which to notify Raft, in monotonic µs.
     done: Vec<(u64, GroupId, ReplicaId)>,
-    throttle: Throttle,
+    throttle: RateLimit,
     /// By led group: the bytes that learners have acknowledged.
     moved: BTreeMap<GroupId, u64>,
 }
 
 /// The bandwidth limit for moves: a token bucket that holds the bytes of one second.
 #[derive(Debug, Default)]
-struct Throttle {
+struct RateLimit {
     /// Bytes per second, or 0 for no limit.
     limit: u64,
     budget: f64,
@@ -102,7 +102,7 @@ struct Throttle {
     waiting: VecDeque<u64>,
 }
 
-impl Throttle {
+impl RateLimit {
     fn piece(&self) -> usize {
         match self.limit {
             0 => CHUNK_BYTES,
@@ -236,7 +236,7 @@ impl Senders {
     pub fn on_piece(
         &mut self,
         transfer: u64,
-        pairs: Vec<(Keyspace, Bytes, Bytes)>,
+        pairs: Vec<(ColumnFamily, Bytes, Bytes)>,
         done: bool,
         current: &ReplicaState,
         reply_reactor: u32,
@@ -573,7 +573,7 @@ mod tests {
 
     #[test]
     fn new_limit_ignores_earlier_bytes() {
-        let mut throttle = Throttle::default();
+        let mut throttle = RateLimit::default();
         throttle.refill(0, now(1_000_000));
         throttle.spend(1 << 40);
         throttle.refill(1 << 20, now(1_100_000));
@@ -593,7 +593,13 @@ mod tests {
             };
             assert!(senders.begin(message(), NodeId(2), &state, 1, now(0), &mut out));
             let transfer = *senders.sending.keys().next().unwrap();
-            let pairs = |n| vec![(Keyspace::Data, Bytes::from_static(b"k"), vec![0; n].into())];
+            let pairs = |n| {
+                vec![(
+                    ColumnFamily::Data,
+                    Bytes::from_static(b"k"),
+                    vec![0; n].into(),
+                )]
+            };
             let wants = |out: &mut Vec<Output>| {
                 let wanted = out.iter().any(|o| matches!(o, Output::ReadSnapshot { .. }));
                 out.clear();
@@ -655,7 +661,7 @@ mod tests {
         assert!(!senders.is_limited());
         out.clear();
         let pairs = vec![(
-            Keyspace::Data,
+            ColumnFamily::Data,
             Bytes::from_static(b"k"),
             vec![0; 100_000].into(),
         )];

@@ -15,7 +15,7 @@ use crate::partition::intents::Intents;
 use crate::partition::split::SplitInit;
 use crate::replica::lifecycle::{CAMPAIGN_TICKS, Lifecycle};
 use crate::replica::snapshot::Snapshots;
-use crate::store::{Batch, Keyspace, LogWrite};
+use crate::store::{Batch, ColumnFamily, LogWrite};
 
 impl Lifecycle {
     /// Initializes the replica of a child that was split off on this node. Returns `None` if no
@@ -108,7 +108,7 @@ impl Lifecycle {
         for range in replica_ranges(&state) {
             batch.delete_range(range);
         }
-        batch.delete(Keyspace::State, replica_key(id, replica_id));
+        batch.delete(ColumnFamily::State, replica_key(id, replica_id));
         cx.outbox.push(Output::Write(batch));
         self.queue_range_release(replica_id);
         if self.unclaimed_logs.remove(&replica_id).is_some() {

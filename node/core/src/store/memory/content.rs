@@ -7,56 +7,56 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::store::{Batch, KeyRange, Keyspace, Op, Visitor};
+use crate::store::{Batch, ColumnFamily, KeyRange, Op, Visitor};
 
 type Map = BTreeMap<Bytes, Bytes>;
 
 /// Cloning only increments four reference counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Content {
-    maps: [Arc<Map>; Keyspace::ALL.len()],
+    maps: [Arc<Map>; ColumnFamily::ALL.len()],
 }
 
 impl Content {
-    pub(super) fn map(&self, keyspace: Keyspace) -> &Arc<Map> {
-        &self.maps[keyspace as usize]
+    pub(super) fn map(&self, column_family: ColumnFamily) -> &Arc<Map> {
+        &self.maps[column_family as usize]
     }
 
-    fn map_mut(&mut self, keyspace: Keyspace) -> &mut Map {
-        Arc::make_mut(&mut self.maps[keyspace as usize])
+    fn map_mut(&mut self, column_family: ColumnFamily) -> &mut Map {
+        Arc::make_mut(&mut self.maps[column_family as usize])
     }
 
     pub(super) fn apply(&mut self, batch: &Batch) {
         for op in &batch.ops {
             match op {
                 Op::Put {
-                    keyspace,
+                    column_family,
                     key,
                     value,
-                } => self.put(*keyspace, key.clone(), value.clone()),
-                Op::Delete { keyspace, key } => {
-                    self.map_mut(*keyspace).remove(key);
+                } => self.put(*column_family, key.clone(), value.clone()),
+                Op::Delete { column_family, key } => {
+                    self.map_mut(*column_family).remove(key);
                 }
                 Op::DeleteRange(range) => self.clear(range),
             }
         }
     }
 
-    pub(super) fn put(&mut self, keyspace: Keyspace, key: Bytes, value: Bytes) {
-        self.map_mut(keyspace).insert(key, value);
+    pub(super) fn put(&mut self, column_family: ColumnFamily, key: Bytes, value: Bytes) {
+        self.map_mut(column_family).insert(key, value);
     }
 
     pub(super) fn clear(&mut self, range: &KeyRange) {
         let Some(bounds) = bounds(range) else { return };
         let keys: Vec<Bytes> = self
-            .map(range.keyspace)
+            .map(range.column_family)
             .range::<[u8], _>(bounds)
             .map(|(key, _)| key.clone())
             .collect();
         if keys.is_empty() {
             return; // Avoid copying the map.
         }
-        let map = self.map_mut(range.keyspace);
+        let map = self.map_mut(range.column_family);
         for key in keys {
             map.remove(&key);
         }
@@ -68,7 +68,7 @@ impl Content {
     ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Bytes)> {
         bounds(range)
             .into_iter()
-            .flat_map(|bounds| self.map(range.keyspace).range::<[u8], _>(bounds))
+            .flat_map(|bounds| self.map(range.column_family).range::<[u8], _>(bounds))
     }
 
     pub(super) fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) {

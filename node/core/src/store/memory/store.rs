@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use super::Fault;
 use super::content::Content;
 use crate::store::{
-    Batch, Error, KeyRange, Keyspace, Reader, Result, Snapshot, Space, Store, Visitor,
+    Batch, ColumnFamily, Error, KeyRange, Reader, Result, Snapshot, Space, Store, Visitor,
 };
 
 /// The maximum number of unflushed batches. Beyond it, the oldest become durable, as when an engine
@@ -33,7 +33,7 @@ struct Disk {
     durable: Content,
     tail: VecDeque<Batch>,
     /// Staged data is lost in a crash.
-    staged: BTreeMap<u64, Vec<(Keyspace, Bytes, Bytes)>>,
+    staged: BTreeMap<u64, Vec<(ColumnFamily, Bytes, Bytes)>>,
     checkpoints: BTreeMap<PathBuf, Content>,
     fault: Fault,
     corrupt: Vec<KeyRange>,
@@ -113,11 +113,11 @@ impl Disk {
 }
 
 impl Reader for MemoryStore {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
         let disk = self.disk.lock();
         disk.fault.on_read()?;
-        check_key(&disk.corrupt, keyspace, key)?;
-        Ok(disk.current.map(keyspace).get(key).cloned())
+        check_key(&disk.corrupt, column_family, key)?;
+        Ok(disk.current.map(column_family).get(key).cloned())
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
@@ -164,7 +164,7 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn stage(&self, stage: u64, pairs: &[(Keyspace, Bytes, Bytes)]) -> Result<()> {
+    fn stage(&self, stage: u64, pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Result<()> {
         let mut disk = self.disk.lock();
         disk.fault.on_write()?;
         let staged = disk.staged.entry(stage).or_default();
@@ -192,8 +192,8 @@ impl Store for MemoryStore {
             disk.corrupt.retain(|bad| !covers(range, bad));
             all.delete_range(range.clone());
         }
-        for (keyspace, key, value) in staged {
-            all.put(keyspace, key, value);
+        for (column_family, key, value) in staged {
+            all.put(column_family, key, value);
         }
         all.ops.extend_from_slice(&batch.ops);
         disk.write(&all);
@@ -260,9 +260,9 @@ struct View {
 }
 
 impl Reader for View {
-    fn get(&self, keyspace: Keyspace, key: &[u8]) -> Result<Option<Bytes>> {
-        check_key(&self.corrupt, keyspace, key)?;
-        Ok(self.content.map(keyspace).get(key).cloned())
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
+        check_key(&self.corrupt, column_family, key)?;
+        Ok(self.content.map(column_family).get(key).cloned())
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
@@ -276,9 +276,9 @@ impl Reader for View {
 
 impl Snapshot for View {}
 
-fn check_key(corrupt: &[KeyRange], keyspace: Keyspace, key: &[u8]) -> Result<()> {
+fn check_key(corrupt: &[KeyRange], column_family: ColumnFamily, key: &[u8]) -> Result<()> {
     let touches = |bad: &KeyRange| {
-        bad.keyspace == keyspace
+        bad.column_family == column_family
             && *key >= bad.start[..]
             && (bad.end.is_empty() || *key < bad.end[..])
     };
@@ -290,14 +290,14 @@ fn check_key(corrupt: &[KeyRange], keyspace: Keyspace, key: &[u8]) -> Result<()>
 }
 
 fn overlaps(a: &KeyRange, b: &KeyRange) -> bool {
-    a.keyspace == b.keyspace
+    a.column_family == b.column_family
         && (a.end.is_empty() || b.start < a.end)
         && (b.end.is_empty() || a.start < b.end)
 }
 
 /// Returns whether `outer` contains all of `inner`.
 fn covers(outer: &KeyRange, inner: &KeyRange) -> bool {
-    outer.keyspace == inner.keyspace
+    outer.column_family == inner.column_family
         && outer.start <= inner.start
         && (outer.end.is_empty() || (!inner.end.is_empty() && inner.end <= outer.end))
 }
@@ -315,12 +315,15 @@ mod tests {
 
     fn put(key: &'static str) -> Batch {
         let mut batch = Batch::default();
-        batch.put(Keyspace::Data, key, "v");
+        batch.put(ColumnFamily::Data, key, "v");
         batch
     }
 
     fn has(store: &MemoryStore, key: &str) -> bool {
-        store.get(Keyspace::Data, key.as_bytes()).unwrap().is_some()
+        store
+            .get(ColumnFamily::Data, key.as_bytes())
+            .unwrap()
+            .is_some()
     }
 
     #[test]
@@ -360,7 +363,7 @@ mod tests {
         assert_eq!(store.space().unwrap().free, 0);
         store.set_fault(Fault::Failed);
         assert!(matches!(
-            store.get(Keyspace::Data, b"a"),
+            store.get(ColumnFamily::Data, b"a"),
             Err(Error::Failed(_))
         ));
     }
@@ -368,8 +371,9 @@ mod tests {
     #[test]
     fn rejects_unsorted_staged_keys() {
         let store = MemoryStore::default();
-        let pair = |keyspace, key: &'static str| (keyspace, Bytes::from(key), Bytes::new());
-        let (data, state) = (Keyspace::Data, Keyspace::State);
+        let pair =
+            |column_family, key: &'static str| (column_family, Bytes::from(key), Bytes::new());
+        let (data, state) = (ColumnFamily::Data, ColumnFamily::State);
         let staged = store.stage(1, &[pair(state, "q"), pair(data, "b")]);
         assert!(staged.is_ok());
         for keys in [&["r", "i"][..], &["q"]] {
@@ -383,20 +387,20 @@ mod tests {
     fn reads_report_corruption_until_install() {
         let store = MemoryStore::default();
         let range = |start: &'static str, end: &'static str| KeyRange {
-            keyspace: Keyspace::Data,
+            column_family: ColumnFamily::Data,
             start: start.into(),
             end: end.into(),
         };
         store.corrupt(range("b", "c"));
         assert!(matches!(
-            store.get(Keyspace::Data, b"b"),
+            store.get(ColumnFamily::Data, b"b"),
             Err(Error::Corrupt { .. })
         ));
         assert!(matches!(
             store.scan(&range("a", ""), false, &mut |_, _| true),
             Err(Error::Corrupt { .. })
         ));
-        assert!(store.get(Keyspace::Data, b"c").is_ok());
+        assert!(store.get(ColumnFamily::Data, b"c").is_ok());
         store
             .install(1, &[range("a", "z")], &Batch::default())
             .unwrap();

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::{Choices, StoreHarness};
-use crate::store::{Batch, KeyRange, Keyspace, Op, Reader, Store};
+use crate::store::{Batch, ColumnFamily, KeyRange, Op, Reader, Store};
 
 /// Runs every check. The randomized check runs once per seed.
 pub fn all<H: StoreHarness>(harness: &mut H, seeds: Range<u64>) {
@@ -24,16 +24,20 @@ pub fn all<H: StoreHarness>(harness: &mut H, seeds: Range<u64>) {
     }
 }
 
-pub fn range(keyspace: Keyspace, start: impl Into<Bytes>, end: impl Into<Bytes>) -> KeyRange {
+pub fn range(
+    column_family: ColumnFamily,
+    start: impl Into<Bytes>,
+    end: impl Into<Bytes>,
+) -> KeyRange {
     KeyRange {
-        keyspace,
+        column_family,
         start: start.into(),
         end: end.into(),
     }
 }
 
-pub fn everything(keyspace: Keyspace) -> KeyRange {
-    range(keyspace, "", "")
+pub fn everything(column_family: ColumnFamily) -> KeyRange {
+    range(column_family, "", "")
 }
 
 /// Returns the pairs of a range, in scan order.
@@ -59,16 +63,16 @@ fn keys(reader: &(impl Reader + ?Sized), range: &KeyRange, reverse: bool) -> Vec
         .collect()
 }
 
-fn batch(pairs: &[(Keyspace, &'static str, &'static str)]) -> Batch {
+fn batch(pairs: &[(ColumnFamily, &'static str, &'static str)]) -> Batch {
     let mut batch = Batch::default();
-    for (keyspace, key, value) in pairs {
-        batch.put(*keyspace, *key, *value);
+    for (column_family, key, value) in pairs {
+        batch.put(*column_family, *key, *value);
     }
     batch
 }
 
-fn get(reader: &(impl Reader + ?Sized), keyspace: Keyspace, key: &str) -> Option<Bytes> {
-    reader.get(keyspace, key.as_bytes()).expect("get")
+fn get(reader: &(impl Reader + ?Sized), column_family: ColumnFamily, key: &str) -> Option<Bytes> {
+    reader.get(column_family, key.as_bytes()).expect("get")
 }
 
 fn order_and_bounds<H: StoreHarness>(harness: &mut H) {
@@ -76,11 +80,11 @@ fn order_and_bounds<H: StoreHarness>(harness: &mut H) {
     let mut batch = Batch::default();
     let all: [&[u8]; 6] = [b"", b"\0", b"a", b"a\0", b"ab", b"\xff\xff"];
     for key in all.iter().rev() {
-        batch.put(Keyspace::Data, *key, *key);
-        batch.put(Keyspace::Meta, *key, "other");
+        batch.put(ColumnFamily::Data, *key, *key);
+        batch.put(ColumnFamily::Meta, *key, "other");
     }
     store.write(&batch).expect("write");
-    let data = |start: &'static [u8], end: &'static [u8]| range(Keyspace::Data, start, end);
+    let data = |start: &'static [u8], end: &'static [u8]| range(ColumnFamily::Data, start, end);
     for (range, expected) in [
         (data(b"", b""), &all[..]),
         (data(b"\0", b""), &all[1..]),
@@ -101,35 +105,35 @@ fn order_and_bounds<H: StoreHarness>(harness: &mut H) {
         visited < 2
     };
     store
-        .scan(&everything(Keyspace::Data), false, two)
+        .scan(&everything(ColumnFamily::Data), false, two)
         .expect("scan");
     assert_eq!(visited, 2, "a scan stops when the visitor returns false");
     assert_eq!(
-        keys(&store, &everything(Keyspace::State), false),
+        keys(&store, &everything(ColumnFamily::State), false),
         Vec::<Bytes>::new()
     );
     assert_eq!(
-        store.get(Keyspace::Data, b"").expect("get"),
+        store.get(ColumnFamily::Data, b"").expect("get"),
         Some(Bytes::new()),
         "an empty key with an empty value"
     );
-    assert_eq!(store.get(Keyspace::Data, b"b").expect("get"), None);
+    assert_eq!(store.get(ColumnFamily::Data, b"b").expect("get"), None);
 }
 
 fn batches_apply_in_order<H: StoreHarness>(harness: &mut H) {
     let store = harness.fresh();
     let mut batch = batch(&[
-        (Keyspace::Data, "a", "1"),
-        (Keyspace::Data, "b", "1"),
-        (Keyspace::Data, "a", "2"),
+        (ColumnFamily::Data, "a", "1"),
+        (ColumnFamily::Data, "b", "1"),
+        (ColumnFamily::Data, "a", "2"),
     ]);
-    batch.delete(Keyspace::Data, "b");
-    batch.delete_range(range(Keyspace::Data, "c", "e"));
-    batch.put(Keyspace::Data, "d", "3");
+    batch.delete(ColumnFamily::Data, "b");
+    batch.delete_range(range(ColumnFamily::Data, "c", "e"));
+    batch.put(ColumnFamily::Data, "d", "3");
     store.write(&batch).expect("write");
     store.write(&Batch::default()).expect("an empty batch");
     assert_eq!(
-        pairs(&store, &everything(Keyspace::Data), false),
+        pairs(&store, &everything(ColumnFamily::Data), false),
         [("a".into(), "2".into()), ("d".into(), Bytes::from("3"))]
     );
 }
@@ -138,23 +142,29 @@ fn snapshots_ignore_later_writes<H: StoreHarness>(harness: &mut H) {
     let store = harness.fresh();
     store
         .write(&batch(&[
-            (Keyspace::Data, "a", "1"),
-            (Keyspace::State, "s", "1"),
+            (ColumnFamily::Data, "a", "1"),
+            (ColumnFamily::State, "s", "1"),
         ]))
         .expect("write");
     let snapshot = store.snapshot().expect("snapshot");
-    let mut later = batch(&[(Keyspace::Data, "b", "2"), (Keyspace::State, "s", "2")]);
-    later.delete_range(range(Keyspace::Data, "a", "b"));
+    let mut later = batch(&[
+        (ColumnFamily::Data, "b", "2"),
+        (ColumnFamily::State, "s", "2"),
+    ]);
+    later.delete_range(range(ColumnFamily::Data, "a", "b"));
     store.write(&later).expect("write");
     store.flush().expect("flush");
-    assert_eq!(keys(&*snapshot, &everything(Keyspace::Data), false), ["a"]);
     assert_eq!(
-        get(&*snapshot, Keyspace::State, "s").as_deref(),
+        keys(&*snapshot, &everything(ColumnFamily::Data), false),
+        ["a"]
+    );
+    assert_eq!(
+        get(&*snapshot, ColumnFamily::State, "s").as_deref(),
         Some(&b"1"[..])
     );
-    assert_eq!(keys(&store, &everything(Keyspace::Data), false), ["b"]);
+    assert_eq!(keys(&store, &everything(ColumnFamily::Data), false), ["b"]);
     assert_eq!(
-        get(&store, Keyspace::State, "s").as_deref(),
+        get(&store, ColumnFamily::State, "s").as_deref(),
         Some(&b"2"[..])
     );
 }
@@ -162,35 +172,38 @@ fn snapshots_ignore_later_writes<H: StoreHarness>(harness: &mut H) {
 fn range_deletes<H: StoreHarness>(harness: &mut H) {
     let store = harness.fresh();
     let fill = batch(&[
-        (Keyspace::Data, "a", ""),
-        (Keyspace::Data, "b", ""),
-        (Keyspace::Data, "c", ""),
-        (Keyspace::Meta, "b", ""),
+        (ColumnFamily::Data, "a", ""),
+        (ColumnFamily::Data, "b", ""),
+        (ColumnFamily::Data, "c", ""),
+        (ColumnFamily::Meta, "b", ""),
     ]);
     let delete = |range: KeyRange| Batch {
         ops: vec![Op::DeleteRange(range)],
     };
     store.write(&fill).expect("write");
     store
-        .write(&delete(range(Keyspace::Data, "b", "c")))
+        .write(&delete(range(ColumnFamily::Data, "b", "c")))
         .expect("delete");
-    assert_eq!(keys(&store, &everything(Keyspace::Data), false), ["a", "c"]);
-    assert_eq!(keys(&store, &everything(Keyspace::Meta), false), ["b"]);
+    assert_eq!(
+        keys(&store, &everything(ColumnFamily::Data), false),
+        ["a", "c"]
+    );
+    assert_eq!(keys(&store, &everything(ColumnFamily::Meta), false), ["b"]);
     store
-        .write(&delete(range(Keyspace::Data, "c", "b")))
+        .write(&delete(range(ColumnFamily::Data, "c", "b")))
         .expect("an empty range");
     store
-        .write(&delete(range(Keyspace::Data, "b", "")))
+        .write(&delete(range(ColumnFamily::Data, "b", "")))
         .expect("delete to the end");
-    assert_eq!(keys(&store, &everything(Keyspace::Data), true), ["a"]);
+    assert_eq!(keys(&store, &everything(ColumnFamily::Data), true), ["a"]);
     store.flush().expect("flush");
     let store = harness.crash(store, 0);
-    assert_eq!(keys(&store, &everything(Keyspace::Data), true), ["a"]);
+    assert_eq!(keys(&store, &everything(ColumnFamily::Data), true), ["a"]);
     store
-        .write(&delete(everything(Keyspace::Data)))
+        .write(&delete(everything(ColumnFamily::Data)))
         .expect("delete all");
     assert_eq!(
-        keys(&store, &everything(Keyspace::Data), true),
+        keys(&store, &everything(ColumnFamily::Data), true),
         Vec::<Bytes>::new()
     );
 }
@@ -198,17 +211,17 @@ fn range_deletes<H: StoreHarness>(harness: &mut H) {
 fn flush_covers_all_column_families<H: StoreHarness>(harness: &mut H) {
     let mut store = harness.fresh();
     for choice in 0..4 {
-        for (i, keyspace) in Keyspace::ALL.into_iter().enumerate() {
+        for (i, column_family) in ColumnFamily::ALL.into_iter().enumerate() {
             let mut batch = Batch::default();
-            batch.put(keyspace, format!("k{choice}"), format!("{i}"));
+            batch.put(column_family, format!("k{choice}"), format!("{i}"));
             store.write(&batch).expect("write");
         }
         store.flush().expect("flush");
         store = harness.crash(store, choice);
-        for keyspace in Keyspace::ALL {
+        for column_family in ColumnFamily::ALL {
             assert!(
-                get(&store, keyspace, &format!("k{choice}")).is_some(),
-                "flushed {keyspace:?} survives"
+                get(&store, column_family, &format!("k{choice}")).is_some(),
+                "flushed {column_family:?} survives"
             );
         }
     }
@@ -218,77 +231,88 @@ fn install_replaces_data_durably<H: StoreHarness>(harness: &mut H) {
     for choice in 0..4 {
         let mut store = harness.fresh();
         let old = [
-            (Keyspace::Data, "a", "old"),
-            (Keyspace::Data, "m", "old"),
-            (Keyspace::Data, "z", "old"),
-            (Keyspace::ChangeLog, "m", "old"),
+            (ColumnFamily::Data, "a", "old"),
+            (ColumnFamily::Data, "m", "old"),
+            (ColumnFamily::Data, "z", "old"),
+            (ColumnFamily::ChangeLog, "m", "old"),
         ];
         store.write(&batch(&old)).expect("write");
         if choice % 2 == 0 {
             store.flush().expect("flush");
         }
-        let staged = |keyspace, key: &'static str| (keyspace, Bytes::from(key), Bytes::from("new"));
+        let staged = |column_family, key: &'static str| {
+            (column_family, Bytes::from(key), Bytes::from("new"))
+        };
         store
             .stage(
                 7,
                 &[
-                    staged(Keyspace::Data, "b"),
-                    staged(Keyspace::ChangeLog, "n"),
+                    staged(ColumnFamily::Data, "b"),
+                    staged(ColumnFamily::ChangeLog, "n"),
                 ],
             )
             .expect("stage");
         store
             .stage(
                 7,
-                &[staged(Keyspace::Data, "c"), staged(Keyspace::Data, "n")],
+                &[
+                    staged(ColumnFamily::Data, "c"),
+                    staged(ColumnFamily::Data, "n"),
+                ],
             )
             .expect("stage more");
         let clear = [
-            range(Keyspace::Data, "b", "y"),
-            range(Keyspace::ChangeLog, "m", "o"),
+            range(ColumnFamily::Data, "b", "y"),
+            range(ColumnFamily::ChangeLog, "m", "o"),
         ];
         store
-            .install(7, &clear, &batch(&[(Keyspace::State, "applied", "9")]))
+            .install(7, &clear, &batch(&[(ColumnFamily::State, "applied", "9")]))
             .expect("install");
         for attempt in 0..2 {
             assert_eq!(
-                keys(&store, &everything(Keyspace::Data), false),
+                keys(&store, &everything(ColumnFamily::Data), false),
                 ["a", "b", "c", "n", "z"],
                 "attempt {attempt}"
             );
-            assert_eq!(keys(&store, &everything(Keyspace::ChangeLog), false), ["n"]);
             assert_eq!(
-                get(&store, Keyspace::State, "applied").as_deref(),
+                keys(&store, &everything(ColumnFamily::ChangeLog), false),
+                ["n"]
+            );
+            assert_eq!(
+                get(&store, ColumnFamily::State, "applied").as_deref(),
                 Some(&b"9"[..])
             );
             store = harness.crash(store, choice);
         }
         // A write after an install overrides the installed data, even after a crash.
         store
-            .write(&batch(&[(Keyspace::Data, "c", "newer")]))
+            .write(&batch(&[(ColumnFamily::Data, "c", "newer")]))
             .expect("write");
         store.flush().expect("flush");
         store = harness.crash(store, choice);
         assert_eq!(
-            get(&store, Keyspace::Data, "c").as_deref(),
+            get(&store, ColumnFamily::Data, "c").as_deref(),
             Some(&b"newer"[..])
         );
         // With nothing staged, the install only clears the range.
         store
-            .install(8, &[range(Keyspace::Data, "b", "y")], &Batch::default())
+            .install(8, &[range(ColumnFamily::Data, "b", "y")], &Batch::default())
             .expect("install nothing");
         store = harness.crash(store, choice);
-        assert_eq!(keys(&store, &everything(Keyspace::Data), false), ["a", "z"]);
+        assert_eq!(
+            keys(&store, &everything(ColumnFamily::Data), false),
+            ["a", "z"]
+        );
     }
 }
 
 fn staged_data_is_invisible_and_discarded<H: StoreHarness>(harness: &mut H) {
     let store = harness.fresh();
-    let pair = |key: &'static str| (Keyspace::Data, Bytes::from(key), Bytes::new());
+    let pair = |key: &'static str| (ColumnFamily::Data, Bytes::from(key), Bytes::new());
     store.stage(1, &[pair("a")]).expect("stage");
     store.stage(2, &[pair("b")]).expect("stage");
     assert_eq!(
-        keys(&store, &everything(Keyspace::Data), false),
+        keys(&store, &everything(ColumnFamily::Data), false),
         Vec::<Bytes>::new()
     );
     store.unstage(1).expect("unstage");
@@ -297,7 +321,7 @@ fn staged_data_is_invisible_and_discarded<H: StoreHarness>(harness: &mut H) {
         .install(1, &[], &Batch::default())
         .expect("install an unstaged ID");
     assert_eq!(
-        keys(&store, &everything(Keyspace::Data), false),
+        keys(&store, &everything(ColumnFamily::Data), false),
         Vec::<Bytes>::new()
     );
     let store = harness.crash(store, 0);
@@ -305,7 +329,7 @@ fn staged_data_is_invisible_and_discarded<H: StoreHarness>(harness: &mut H) {
         .install(2, &[], &Batch::default())
         .expect("install an ID that a restart discarded");
     assert_eq!(
-        keys(&store, &everything(Keyspace::Data), false),
+        keys(&store, &everything(ColumnFamily::Data), false),
         Vec::<Bytes>::new()
     );
 }
@@ -316,7 +340,7 @@ fn unsorted_staged_keys_are_rejected_or_sorted<H: StoreHarness>(harness: &mut H)
     let store = harness.fresh();
     // The values are long enough to make a file-based store write staging files.
     let value = |byte: u8| Bytes::from(vec![byte; 60]);
-    let pair = |key: &'static str, byte| (Keyspace::State, Bytes::from(key), value(byte));
+    let pair = |key: &'static str, byte| (ColumnFamily::State, Bytes::from(key), value(byte));
     let first = [pair("q1", 1), pair("q3", 1), pair("i1", 1), pair("q1", 2)];
     let then = [pair("q2", 1), pair("i2", 1)];
     let staged = [&first[..], &then].map(|pairs| store.stage(1, pairs).is_ok());
@@ -333,7 +357,7 @@ fn unsorted_staged_keys_are_rejected_or_sorted<H: StoreHarness>(harness: &mut H)
     let expected: Vec<_> = expected
         .map(|(key, byte)| (Bytes::from(key), value(byte)))
         .collect();
-    let found = pairs(&store, &everything(Keyspace::State), false);
+    let found = pairs(&store, &everything(ColumnFamily::State), false);
     assert_eq!(found, expected);
 }
 
@@ -341,18 +365,18 @@ fn checkpoints_are_complete_stores<H: StoreHarness>(harness: &mut H) {
     let store = harness.fresh();
     store
         .write(&batch(&[
-            (Keyspace::Data, "flushed", ""),
-            (Keyspace::Meta, "m", "1"),
+            (ColumnFamily::Data, "flushed", ""),
+            (ColumnFamily::Meta, "m", "1"),
         ]))
         .expect("write");
     store.flush().expect("flush");
     store
-        .write(&batch(&[(Keyspace::Data, "unflushed", "")]))
+        .write(&batch(&[(ColumnFamily::Data, "unflushed", "")]))
         .expect("write");
     let dir = harness.unused_path(&store);
     store.checkpoint(&dir).expect("checkpoint");
     store
-        .write(&batch(&[(Keyspace::Data, "later", "")]))
+        .write(&batch(&[(ColumnFamily::Data, "later", "")]))
         .expect("write");
     assert!(
         store.checkpoint(&dir).is_err(),
@@ -360,20 +384,20 @@ fn checkpoints_are_complete_stores<H: StoreHarness>(harness: &mut H) {
     );
     let copy = harness.open_checkpoint(&store, &dir);
     assert_eq!(
-        keys(&copy, &everything(Keyspace::Data), false),
+        keys(&copy, &everything(ColumnFamily::Data), false),
         ["flushed", "unflushed"]
     );
-    assert_eq!(keys(&copy, &everything(Keyspace::Meta), false), ["m"]);
-    copy.write(&batch(&[(Keyspace::Data, "apart", "")]))
+    assert_eq!(keys(&copy, &everything(ColumnFamily::Meta), false), ["m"]);
+    copy.write(&batch(&[(ColumnFamily::Data, "apart", "")]))
         .expect("write");
-    assert_eq!(get(&store, Keyspace::Data, "apart"), None);
+    assert_eq!(get(&store, ColumnFamily::Data, "apart"), None);
 }
 
 fn sizes_and_samples<H: StoreHarness>(harness: &mut H) {
     let store = harness.fresh();
     assert_eq!(
         store
-            .split_sample(&everything(Keyspace::Data), 3)
+            .split_sample(&everything(ColumnFamily::Data), 3)
             .expect("sample"),
         Vec::<Bytes>::new()
     );
@@ -382,14 +406,14 @@ fn sizes_and_samples<H: StoreHarness>(harness: &mut H) {
         let mut batch = Batch::default();
         for i in 0..250 {
             let value: Vec<u8> = (0..64).flat_map(|_| choices.draw().to_le_bytes()).collect();
-            batch.put(Keyspace::Data, format!("{:05}", chunk * 250 + i), value);
+            batch.put(ColumnFamily::Data, format!("{:05}", chunk * 250 + i), value);
         }
         store.write(&batch).expect("write");
         if chunk == 5 {
             store.flush().expect("flush");
         }
     }
-    let data = |start: &'static str, end: &'static str| range(Keyspace::Data, start, end);
+    let data = |start: &'static str, end: &'static str| range(ColumnFamily::Data, start, end);
     let whole = store.approximate_bytes(&data("", "")).expect("size");
     assert!(
         (500_000..2_500_000).contains(&whole),
@@ -433,9 +457,9 @@ fn sizes_and_samples<H: StoreHarness>(harness: &mut H) {
 type Dump = Vec<Vec<(Bytes, Bytes)>>;
 
 fn dump(store: &impl Store) -> Dump {
-    Keyspace::ALL
+    ColumnFamily::ALL
         .into_iter()
-        .map(|keyspace| pairs(store, &everything(keyspace), false))
+        .map(|column_family| pairs(store, &everything(column_family), false))
         .collect()
 }
 
@@ -494,43 +518,45 @@ pub struct Model {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Content(std::collections::BTreeMap<(Keyspace, Bytes), Bytes>);
+struct Content(std::collections::BTreeMap<(ColumnFamily, Bytes), Bytes>);
 
 impl Content {
     fn apply(&mut self, batch: &Batch) {
         for op in batch.ops.clone() {
             match op {
                 Op::Put {
-                    keyspace,
+                    column_family,
                     key,
                     value,
                 } => {
-                    self.0.insert((keyspace, key), value);
+                    self.0.insert((column_family, key), value);
                 }
-                Op::Delete { keyspace, key } => {
-                    self.0.remove(&(keyspace, key));
+                Op::Delete { column_family, key } => {
+                    self.0.remove(&(column_family, key));
                 }
                 Op::DeleteRange(range) => self
                     .0
-                    .retain(|(keyspace, key), _| !holds(&range, *keyspace, key)),
+                    .retain(|(column_family, key), _| !holds(&range, *column_family, key)),
             }
         }
     }
 
     fn dump(&self) -> Dump {
-        let of = |keyspace| {
+        let of = |column_family| {
             self.0
                 .iter()
-                .filter(move |(key, _)| key.0 == keyspace)
+                .filter(move |(key, _)| key.0 == column_family)
                 .map(|(key, value)| (key.1.clone(), value.clone()))
                 .collect()
         };
-        Keyspace::ALL.into_iter().map(of).collect()
+        ColumnFamily::ALL.into_iter().map(of).collect()
     }
 }
 
-fn holds(range: &KeyRange, keyspace: Keyspace, key: &Bytes) -> bool {
-    keyspace == range.keyspace && *key >= range.start && (range.end.is_empty() || *key < range.end)
+fn holds(range: &KeyRange, column_family: ColumnFamily, key: &Bytes) -> bool {
+    column_family == range.column_family
+        && *key >= range.start
+        && (range.end.is_empty() || *key < range.end)
 }
 
 impl Model {
@@ -563,7 +589,7 @@ impl Model {
         let content = self.current().0;
         let mut found: Vec<_> = content
             .into_iter()
-            .filter(|((keyspace, key), _)| holds(range, *keyspace, key))
+            .filter(|((column_family, key), _)| holds(range, *column_family, key))
             .map(|((_, key), value)| (key, value))
             .collect();
         if reverse {
@@ -591,7 +617,7 @@ impl Model {
 /// A randomly generated install.
 #[derive(Clone, Debug)]
 pub struct Job {
-    pub staged: Vec<(Keyspace, Bytes, Bytes)>,
+    pub staged: Vec<(ColumnFamily, Bytes, Bytes)>,
     pub clear: Vec<KeyRange>,
     pub batch: Batch,
 }
@@ -603,14 +629,14 @@ impl Job {
         for i in 10..60 {
             if choices.one_in(4) {
                 staged.push((
-                    range.keyspace,
+                    range.column_family,
                     Bytes::from(format!("k{i}")),
                     draw_value(choices),
                 ));
             }
         }
         let mut batch = Batch::default();
-        batch.put(Keyspace::State, "applied", draw_value(choices));
+        batch.put(ColumnFamily::State, "applied", draw_value(choices));
         Job {
             staged,
             clear: vec![range],
@@ -632,16 +658,16 @@ impl Job {
         let mut batch = Batch {
             ops: self.clear.iter().cloned().map(Op::DeleteRange).collect(),
         };
-        for (keyspace, key, value) in self.staged.iter().cloned() {
-            batch.put(keyspace, key, value);
+        for (column_family, key, value) in self.staged.iter().cloned() {
+            batch.put(column_family, key, value);
         }
         batch.ops.extend_from_slice(&self.batch.ops);
         batch
     }
 }
 
-fn draw_keyspace(choices: &mut Choices) -> Keyspace {
-    Keyspace::ALL[choices.below(4) as usize]
+fn draw_keyspace(choices: &mut Choices) -> ColumnFamily {
+    ColumnFamily::ALL[choices.below(4) as usize]
 }
 
 fn draw_key(choices: &mut Choices) -> Bytes {
@@ -659,7 +685,7 @@ fn draw_range(choices: &mut Choices) -> KeyRange {
         draw_key(choices)
     };
     KeyRange {
-        keyspace: draw_keyspace(choices),
+        column_family: draw_keyspace(choices),
         start: draw_key(choices),
         end,
     }

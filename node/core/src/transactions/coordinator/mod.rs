@@ -48,8 +48,6 @@ use crate::time::{HlcTimestamp, Now};
 const PREPARE_TIMEOUT_US: u64 = 4_000_000;
 /// The maximum number of rounds that a read transaction runs to find two with the same versions.
 const READ_ROUNDS: u32 = 8;
-/// The items that all running reads may hold, in bytes. One read of 100 items of 400 KB fits.
-const READ_BYTES_MAX: usize = 48 << 20;
 /// The delay before a throttled request is retried, in µs.
 const RETRY_US: u64 = 50_000;
 /// The timeout of a query for a record, in µs.

@@ -3,8 +3,7 @@
 
 use bytes::Bytes;
 
-use super::{Coordinator, Purpose, READ_BYTES_MAX, READ_ROUNDS, ReadTransaction};
-use crate::admission::Throttle;
+use super::{Coordinator, Purpose, READ_ROUNDS, ReadTransaction};
 use crate::api::{Error, Get, GetResponse, Operation};
 use crate::context::Context;
 use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
@@ -99,8 +98,7 @@ impl Coordinator {
             version
         });
         reading.left -= 1;
-        if *read_bytes > READ_BYTES_MAX {
-            let throttle = cx.config.admission.reject(Throttle::ReadMemory);
+        if let Err(throttle) = cx.config.admission.admit_transaction_reads(*read_bytes) {
             let error = TransactError::Failed(throttle.into());
             return self.end_reading(cx, number, Err(error));
         }

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Purpose, READ_BYTES_MAX, WriteTransaction};
+use super::{Purpose, WriteTransaction};
+use crate::admission::TRANSACTION_READ_BYTES_MAX;
 use crate::api::{Action, Caller, Error, Get, GetResponse, WriteResponse};
 use crate::context::io::{Output, TransactError, TransactRead, TransactResult};
 use crate::reactor::{Reactor, fixtures};
@@ -291,7 +292,7 @@ fn rereads_only_changed_items() {
 #[test]
 fn bounds_memory_of_read_transactions() {
     let mut reactor = reads(3);
-    let half = Bytes::from(vec![0; READ_BYTES_MAX / 2]);
+    let half = Bytes::from(vec![0; TRANSACTION_READ_BYTES_MAX / 2]);
     for at in 0..2 {
         reactor.coordinator.on_transaction_read(
             &mut reactor.cx,

@@ -36,7 +36,7 @@ use crate::input::{Structure, TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS};
 use crate::memory::ItemWriter;
 use crate::output;
 use crate::requests::{ReadItem, TransactGetItems, TransactWriteItems, WriteItem};
-use crate::throttle::Throttle;
+use crate::throttle::ThrottlingDetails;
 
 /// The maximum total size of a transaction's items and values, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 4 << 20;
@@ -419,7 +419,7 @@ fn reason(error: api::Error, table: &Table, region: &str) -> Reason {
         }
         api::Error::Throttled(_) => Reason::new("ThrottlingError", Error::from(error).to_string()),
         api::Error::ThrottledBy(part) => {
-            let throttle = Throttle::of(part, table, region);
+            let throttle = ThrottlingDetails::of(part, table, region);
             let code = match throttle.is_provisioned() {
                 true => "ProvisionedThroughputExceeded",
                 false => "ThrottlingError",

@@ -39,10 +39,11 @@ impl KubernetesPlatform {
         let pod = self
             .observer
             .cached(&self.observer.caches.pods, &member.name_of_pod());
-        let trouble = self.observer.object(id, member).0.trouble;
+        let not_running_reason = self.observer.object(id, member).0.not_running_reason;
         applied_settings(set.as_deref()).0 > 0
             && pod.is_none_or(|pod| pod_state::will_restart(&pod))
-            && trouble.is_none_or(|trouble| trouble.reason != Reason::CannotStart)
+            && not_running_reason
+                .is_none_or(|not_running_reason| not_running_reason.reason != Reason::CannotStart)
     }
 
     /// Whether a node has the desired template and should be running, but has not shown that it

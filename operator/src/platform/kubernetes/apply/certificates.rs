@@ -12,7 +12,7 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::KubernetesPlatform;
-use crate::model::Certify;
+use crate::model::RotationStep;
 use crate::platform::kubernetes::certificates::{files, text};
 use crate::platform::kubernetes::identity::IdentitySecret;
 use crate::platform::kubernetes::inventory::applied_settings;
@@ -30,14 +30,14 @@ impl KubernetesPlatform {
     ///
     /// # Errors
     /// A request failed, or a certificate could not be issued.
-    pub(super) async fn certify(&mut self, step: &Certify) -> Result<(), Error> {
+    pub(super) async fn certify(&mut self, step: &RotationStep) -> Result<(), Error> {
         let after = match step {
-            Certify::Distribute(ids) => return self.deliver(ids).await,
+            RotationStep::Distribute(ids) => return self.deliver(ids).await,
             step => {
                 let offered = self.observer.supplied_pair();
                 // If the spec names a Secret, no CA is generated in its place.
                 let is_named = self.observer.desired.tls.secret_name.is_some();
-                if *step == Certify::TrustNext && is_named && offered.is_none() {
+                if *step == RotationStep::TrustNext && is_named && offered.is_none() {
                     return Ok(());
                 }
                 self.observer

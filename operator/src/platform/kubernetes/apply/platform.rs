@@ -146,7 +146,7 @@ impl Platform for KubernetesPlatform {
             Action::Stop(id) => self.stop(*id).await,
             Action::Forget { id, deletes_disk } => self.forget(*id, *deletes_disk).await,
             Action::MarkFormed { initial_members } => self.mark_formed(initial_members).await,
-            Action::Certify(step) => self.certify(step).await,
+            Action::RotationStep(step) => self.certify(step).await,
         };
         if let Action::Start { id, .. } = action {
             self.record_rejection(*id, &result);
@@ -198,6 +198,6 @@ const fn is_independent(action: &Action) -> bool {
             | Action::Restart { .. }
             | Action::Stop(_)
             | Action::Forget { .. }
-            | Action::Certify(_)
+            | Action::RotationStep(_)
     )
 }

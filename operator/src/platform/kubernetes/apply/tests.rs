@@ -689,8 +689,8 @@ async fn restores_a_deleted_node_secret() {
     platform.observer.reader = writer.reader();
     platform.writer = writer;
     platform.observe().await.expect("observed");
-    let deliver = crate::model::Certify::Distribute([NodeId(1)].into());
-    let deliver = Action::Certify(deliver);
+    let deliver = crate::model::RotationStep::Distribute([NodeId(1)].into());
+    let deliver = Action::RotationStep(deliver);
     platform.apply(&deliver).await.expect("delivered");
     let sent = requests.take();
     let is_secret = |uri: &str| uri.contains("/secrets/rides-1?");
@@ -722,9 +722,9 @@ async fn reports_a_stuck_pod_that_blocks_bootstrap() {
         let node = &seen.nodes[&NodeId(1)];
         assert_eq!(node.phase, Phase::Unknown);
         let message = node
-            .trouble
+            .not_running_reason
             .as_ref()
-            .map(|trouble| trouble.message.as_str());
+            .map(|not_running_reason| not_running_reason.message.as_str());
         let advice = "start that Kubernetes node, or delete it (`kubectl delete node worker-2`)";
         assert_eq!(
             message.is_some_and(|message| message.contains(advice)),
