@@ -26,7 +26,8 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// The options of jemalloc. By default it keeps freed memory for ten seconds. Large requests free
 /// theirs so quickly that this can add more than 100 MiB to the peak of a small node.
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
-#[unsafe(export_name = "_rjem_malloc_conf")]
+#[cfg_attr(target_os = "linux", unsafe(export_name = "malloc_conf"))]
+#[cfg_attr(not(target_os = "linux"), unsafe(export_name = "_rjem_malloc_conf"))]
 static ALLOCATOR_OPTIONS: &[u8; 46] = b"dirty_decay_ms:200,oversize_threshold:2097152\0";
 
 /// A node of a ringkv cluster.
