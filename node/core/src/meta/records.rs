@@ -378,7 +378,7 @@ pub struct GroupRecord {
     #[prost(uint64, tag = "2")]
     pub table: u64,
     /// The partition holds the rows `[start, end)` of
-    /// [`ColumnFamily::Data`](crate::store::Keyspace::Data).
+    /// [`ColumnFamily::Data`](crate::store::ColumnFamily::Data).
     #[prost(bytes = "bytes", tag = "3")]
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "4")]
