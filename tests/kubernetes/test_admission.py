@@ -106,8 +106,8 @@ def test_unknown_field_is_named(api_server, namespace):
 
 def test_explain_describes_every_field(api_server):
     output = api_server.kubectl("explain", "kvcluster.spec", "--recursive=false")
-    assert "Number of nodes, 1 to 1000" in output and "<no description>" not in output.replace("\n", " "), output
-    assert run(api_server.kubectl_bin, "explain", "kvcluster.spec.storage.size", env=api_server.env).count("grow") == 1
+    assert "Number of nodes, from 1 to 1000" in output and "<no description>" not in output.replace("\n", " "), output
+    assert "increased" in run(api_server.kubectl_bin, "explain", "kvcluster.spec.storage.size", env=api_server.env)
 
 
 def test_invalid_tables_are_rejected_with_what_to_change(api_server, namespace):

@@ -475,9 +475,11 @@ def is_registered(metric):
     name = family(metric).removeprefix(start)
     # The encoder appends the unit if it was registered separately.
     names = {name, re.sub(r"_(seconds|bytes|ratio)$", "", name)}
+    # The error counters of the APIs are registered with their prefix.
+    names.add(family(metric).removeprefix("ringkv_"))
     files = [file for path in SOURCES[start] for file in ([ROOT / path] if path.endswith(".rs") else (ROOT / path).rglob("*.rs"))]
     source = "".join(file.read_text() for file in files)
-    return any(re.search(rf'"{name}",\s*"', source) for name in names)
+    return any(re.search(rf'"{name}",\s*(format!\()?"', source) for name in names)
 
 
 def test_is_registered_rejects_unknown_metrics():
