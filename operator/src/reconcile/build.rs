@@ -175,7 +175,7 @@ fn restart(cluster: &Cluster, id: NodeId, incarnation: u64, revision: String) ->
         node_id: id.0,
         incarnation,
         ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
-        reason: "restart".to_owned(),
+        reason: "the operator is restarting it".to_owned(),
         allow_unavailable: cluster.allow_unavailable,
     };
     // With fewer than three replicas, a Raft group loses its quorum when any member stops.

@@ -38,7 +38,7 @@ use crate::partition::command::{Command, CommandKind, ReplicaState, replica_key}
 use crate::scheduler::balance::{Balancer, PendingBalance};
 use crate::scheduler::load::LoadScheduler;
 use crate::scheduler::progress::Progress;
-use crate::scheduler::reports::{Health, Reports};
+use crate::scheduler::reports::{DOWN_US, Health, Reports};
 use crate::scheduler::restart_lock;
 use crate::store::{Batch, ColumnFamily};
 use crate::time::Now;
@@ -141,6 +141,9 @@ pub struct Metadata {
     builds: Builds,
     /// When this replica began to serve as leader, in monotonic µs.
     served_from: u64,
+    /// By node: when its last start was registered, in monotonic µs. A node cannot report before it
+    /// has registered, so its silence counts only from then.
+    registered_at: BTreeMap<u64, u64>,
     /// Since when the metadata has had a leader without a long gap, as far as this replica knows,
     /// in monotonic µs.
     has_leader_from: u64,
@@ -184,6 +187,7 @@ impl Metadata {
             progress: Progress::default(),
             builds: Builds::default(),
             served_from: 0,
+            registered_at: BTreeMap::new(),
             has_leader_from: 0,
             has_leader_at: 0,
             housekept_at: None,
@@ -201,6 +205,8 @@ impl Metadata {
     pub fn expire(&mut self, now: Now) {
         self.source.release_idle(now.mono_us);
         self.rejected_splits.expire(now.mono_us);
+        self.registered_at
+            .retain(|_, at_us| now.mono_us < *at_us + DOWN_US);
     }
 
     pub fn on_request(
@@ -381,6 +387,11 @@ impl Metadata {
             self.record_events(&request, before, &rows);
             self.rejected_splits
                 .record(request.change.as_ref(), &outcome, now.mono_us);
+            if let Some(Change::Register(start)) = &request.change
+                && !rows.is_empty()
+            {
+                self.registered_at.insert(start.node, now.mono_us);
+            }
             for row in &rows {
                 match &row.value {
                     Some(value) => batch.put(ColumnFamily::Meta, row.key.clone(), value.clone()),

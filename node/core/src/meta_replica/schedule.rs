@@ -281,8 +281,9 @@ impl Metadata {
             let is_reporting = self.reports.node(node.id).is_some_and(|h| {
                 now.mono_us < h.at_us + DOWN_US && h.incarnation == node.incarnation
             });
+            let is_silent = !is_reporting && !self.registered_at.contains_key(&node.id);
             let event = match node.state() {
-                NodeState::Up | NodeState::Draining if !is_reporting && node.down_since_ms == 0 => {
+                NodeState::Up | NodeState::Draining if is_silent && node.down_since_ms == 0 => {
                     NodeEvent::Unreachable
                 }
                 NodeState::Down | NodeState::Draining
@@ -435,6 +436,24 @@ mod tests {
         );
         assert_eq!(changes(6, late), [(3, NodeEvent::MarkFailed)]);
         assert_eq!(changes(6, 2 * DOWN_US), [], "the whole cluster was down");
+    }
+
+    #[test]
+    fn a_node_that_has_just_registered_gets_time_to_report() {
+        let mut metadata = Metadata::new(ReplicaState::default(), cluster(3));
+        let start_us = 2 * DOWN_US;
+        metadata.registered_at.insert(3, start_us);
+        let mut is_marked_down = |mono_us| {
+            let now = Now {
+                mono_us,
+                wall_ms: 1,
+            };
+            metadata.expire(now);
+            let changes = metadata.node_changes(now);
+            changes.iter().any(|change| change.node == 3)
+        };
+        assert!(!is_marked_down(start_us + DOWN_US - 1));
+        assert!(is_marked_down(start_us + DOWN_US));
     }
 
     #[test]
