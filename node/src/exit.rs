@@ -105,9 +105,8 @@ impl ExitStatus {
                 "Check the disk and the kernel's log; if the disk is failing, replace the node with one that has a new id."
             }
             ExitStatus::Temporary => "Restart the node later.",
-            ExitStatus::WrongIdentity => {
-                "Start the node with its own disk and certificate and a build that supports the cluster version, or with an empty disk under a new node id."
-            }
+            // The remedy depends on the cause, so the message of each cause gives it.
+            ExitStatus::WrongIdentity => "A restart alone does not fix this.",
             ExitStatus::DiskFull => {
                 "Free space on the data directory's disk or enlarge it, then start the node again."
             }

@@ -145,6 +145,10 @@ pub enum ControlError {
         "invalid key for the table: its key attributes are {0}; give them in DynamoDB JSON, such as {{\"pk\":{{\"S\":\"a\"}}}}"
     )]
     InvalidKey(String),
+    /// `INVALID_ARGUMENT`: an argument of an administrator's command is invalid. Holds a message in
+    /// the terms of the command line.
+    #[error("{0}")]
+    InvalidArgument(String),
     /// `FAILED_PRECONDITION`: the current state does not allow the change, or the change was
     /// planned for an earlier state.
     #[error("{0}")]
@@ -173,9 +177,9 @@ impl From<ControlError> for Status {
             | ControlError::ShuttingDown => Status::unavailable(message),
             ControlError::Timeout => Status::deadline_exceeded(message),
             ControlError::Conflict { .. } => Status::already_exists(message),
-            ControlError::Invalid { .. } | ControlError::InvalidKey(_) => {
-                Status::invalid_argument(message)
-            }
+            ControlError::Invalid { .. }
+            | ControlError::InvalidKey(_)
+            | ControlError::InvalidArgument(_) => Status::invalid_argument(message),
         }
     }
 }

@@ -3,12 +3,15 @@
 
 use std::path::Path;
 
-use kv_core::reactor::RecoverError;
+use kv_core::reactor::{Fatal, RecoverError};
 
 use crate::exit::ExitStatus;
 use crate::runtime::{self, FatalError};
 use crate::storage::{DataDir, OpenError};
 use crate::telemetry::log_exit;
+
+/// The remedy for a disk that has lost data.
+const REPLACE: &str = "; replace the node with one that has a new id and an empty disk";
 
 /// The reason why a node exits or cannot start.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +57,11 @@ impl From<FatalError> for Failure {
             FatalError::Full(_) => ExitStatus::DiskFull,
             FatalError::Corrupt(_) => ExitStatus::Corrupt,
         };
-        Failure::new(status, error)
+        let remedy = match &error {
+            FatalError::Core(Fatal::DiskRolledBack(_) | Fatal::Inconsistent(_)) => REPLACE,
+            _ => "",
+        };
+        Failure::new(status, format!("{error}{remedy}"))
     }
 }
 
@@ -84,7 +91,8 @@ pub(super) fn retire(dir: &Path, failure: &Failure) {
 }
 
 pub(super) fn mark_retired(dir: &Path, failure: &Failure) {
-    if let Err(error) = DataDir::retire(dir, &failure.message) {
+    // A retired node prints its own remedy.
+    if let Err(error) = DataDir::retire(dir, failure.message.trim_end_matches(REPLACE)) {
         tracing::error!(%error, "cannot record on disk that this node is retired");
     }
 }
@@ -108,4 +116,16 @@ pub(super) fn start_failure(dir: &Path, error: runtime::StartError) -> Failure {
     };
     retire(dir, &failure);
     failure
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_disk_that_lost_data_must_be_replaced() {
+        let message = |fatal| Failure::from(FatalError::Core(fatal)).message;
+        assert!(message(Fatal::DiskRolledBack("why".into())).ends_with(REPLACE));
+        assert_eq!(message(Fatal::OldBuild("why".into())), "why");
+    }
 }

@@ -42,6 +42,12 @@ pub enum DropReason {
 }
 
 impl DropReason {
+    /// Whether the drop deserves a warning. Gossip is advisory, and is still addressed to removed
+    /// nodes for a while.
+    pub(super) fn is_logged(self, lane: Lane) -> bool {
+        !(lane == Lane::Gossip && self == DropReason::NoAddress)
+    }
+
     pub fn as_str(self) -> &'static str {
         match self {
             DropReason::Full => "full",
@@ -222,5 +228,17 @@ impl Metrics {
             received_messages: self.received_messages.get_or_create_owned(&label),
             received_bytes: self.received_bytes.get_or_create_owned(&label),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gossip_to_a_removed_node_is_not_logged() {
+        assert!(!DropReason::NoAddress.is_logged(Lane::Gossip));
+        assert!(DropReason::NoAddress.is_logged(Lane::Small));
+        assert!(DropReason::TooLarge.is_logged(Lane::Gossip));
     }
 }

@@ -298,6 +298,9 @@ impl Shared {
     /// Counts and logs a message that will not be sent.
     fn dropped(&self, to: NodeId, lane: Lane, reason: DropReason, payload: &[u8]) {
         self.metrics.count_dropped(lane, reason);
+        if !reason.is_logged(lane) {
+            return;
+        }
         let kind = (lane == Lane::Gossip).then_some("gossip");
         self.drop_logs[reason as usize].dropped(reason.as_str(), to, kind, payload);
     }

@@ -14,10 +14,24 @@ use crate::admin::ControlError;
 
 /// Large enough for the longest DynamoDB key, however its JSON is escaped.
 const KEY_JSON_LEN_MAX: usize = 64 << 10;
-pub const NO_TABLE: ControlError = ControlError::Invalid {
-    field: "table",
-    problem: "the account has no table with this name; check the table name and the account",
-};
+
+/// Returns the error for a table that does not exist.
+pub fn no_table(account: &str, table: &str) -> ControlError {
+    ControlError::InvalidArgument(format!(
+        "account {account} has no table named {table}; check the table name and --account"
+    ))
+}
+
+fn no_partition(request: &SplitRequest) -> ControlError {
+    let table = &request.table;
+    ControlError::InvalidArgument(match request.group {
+        0 => format!("table {table} has no partition to split; retry when the table is active"),
+        id => format!(
+            "table {table} has no partition {id}; list its partitions with `top partitions`, or \
+             omit --partition"
+        ),
+    })
+}
 
 /// Builds the metadata command for a manual split.
 ///
@@ -31,12 +45,11 @@ pub fn plan(
     request: &SplitRequest,
 ) -> Result<BeginSplit, ControlError> {
     let table = view.state.table_named(&request.account, &request.table);
-    let table = table.ok_or(NO_TABLE)?;
+    let table = table.ok_or_else(|| no_table(&request.account, &request.table))?;
     if request.key_json.len() > KEY_JSON_LEN_MAX {
-        return Err(ControlError::Invalid {
-            field: "key_json",
-            problem: "must be at most 64 KiB long",
-        });
+        return Err(ControlError::InvalidArgument(
+            "the split key is longer than 64 KiB; pass a shorter key to --at".to_owned(),
+        ));
     }
     let at = match request.key_json.is_empty() {
         true => None,
@@ -49,10 +62,7 @@ pub fn plan(
     };
     let group = group
         .filter(|group| group.table == table.id)
-        .ok_or(ControlError::Invalid {
-            field: "group",
-            problem: "the table has no such partition",
-        })?;
+        .ok_or_else(|| no_partition(request))?;
     let at = match at {
         Some(at) => at,
         None => sample_split_key(view, store, group, local_node)?,
@@ -259,10 +269,20 @@ mod tests {
             ..request("")
         };
         let error = plan(&view, &store, 1, &unknown_table).unwrap_err();
-        assert!(matches!(
-            error,
-            ControlError::Invalid { field: "table", .. }
-        ));
+        assert_eq!(
+            error.to_string(),
+            "account a has no table named other; check the table name and --account"
+        );
+        let unknown_partition = SplitRequest {
+            group: 9,
+            ..request("")
+        };
+        let error = plan(&view, &store, 1, &unknown_partition).unwrap_err();
+        let message = error.to_string();
+        assert!(
+            message.starts_with("table t has no partition 9; "),
+            "{message}"
+        );
     }
 
     #[test]

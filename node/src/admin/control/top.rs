@@ -94,7 +94,7 @@ fn table_filter(view: &View, request: &GetTopRequest) -> Result<Option<u64>, Con
     }
     match view.state.table_named(&request.account, &request.table) {
         Some(table) => Ok(Some(table.id)),
-        None => Err(splits::NO_TABLE),
+        None => Err(splits::no_table(&request.account, &request.table)),
     }
 }
 
@@ -372,7 +372,7 @@ mod tests {
         };
         assert_eq!(of("", ""), Ok(vec![8, 7, 9]));
         assert_eq!(of("a", "rides"), Ok(vec![8, 7]));
-        assert_eq!(of("b", "rides"), Err(splits::NO_TABLE));
+        assert_eq!(of("b", "rides"), Err(splits::no_table("b", "rides")));
     }
 
     #[test]
