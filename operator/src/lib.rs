@@ -27,4 +27,5 @@ pub mod model;
 pub mod mutants;
 pub mod plan;
 pub mod platform;
+mod plural;
 pub mod reconcile;

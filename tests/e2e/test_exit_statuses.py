@@ -302,7 +302,7 @@ def test_crashing_node_is_restarted_with_backoff(cluster, tmp_path):
     rides = cluster(nodes=1, node_binary=program)
     rides.start(wait=False)
     for span in ("100 ms", "200 ms", "400 ms", "800 ms"):
-        rides.operator.wait_for_line(f"rides-1 terminated: exit status: 70, last log line: kv-node: a test: nothing works.; restarting in {span}", 60)
+        rides.operator.wait_for_line(f"rides-1 terminated: exit status: 70, last log line: kv-node: a test: nothing works; restarting in {span}", 60)
     assert rides.condition("Ready")[0] != "True"
 
 

@@ -17,7 +17,7 @@ def window(**fields):
 INVALID_SPECS = [
     ({"nodes": 0}, "spec.nodes", "must be at least 1, got 0"),
     ({"nodes": 1001}, "spec.nodes", "must be at most 1000, got 1001"),
-    ({"nodes": 2, "replicationFactor": 3}, "spec.replicationFactor", "each replica needs its own node, got 3 replicas for 2 nodes"),
+    ({"nodes": 2, "replicationFactor": 3}, "spec.replicationFactor", "each replica needs its own node, got 3 while spec.nodes is 2"),
     ({"nodes": 3, "zones": []}, "spec.zones", "must list at least one zone"),
     ({"nodes": 3, "zones": ["a", "a"]}, "spec.zones", "must not contain duplicates"),
     ({"nodes": 3, "zones": ["Zone"]}, "spec.zones", "must be DNS labels"),

@@ -70,6 +70,7 @@ fn with_rules(
             .and_then(|schema| schema.open_api_v3_schema.as_mut());
         if let Some(root) = schema {
             add_rules(root, name_rule.clone(), rules.clone());
+            unwrap_descriptions(root);
         }
     }
     crd
@@ -85,6 +86,46 @@ fn add_rules(root: &mut JSONSchemaProps, name_rule: ValidationRule, rules: Vec<V
         spec.x_kubernetes_validations = Some(rules);
         forbid_null(spec);
     }
+}
+
+/// Removes the line breaks of wrapped doc comments, because `kubectl explain` wraps the text again.
+fn unwrap_descriptions(schema: &mut JSONSchemaProps) {
+    schema.description = schema.description.as_deref().map(join_lines);
+    for property in schema
+        .properties
+        .iter_mut()
+        .flat_map(|all| all.values_mut())
+    {
+        unwrap_descriptions(property);
+    }
+    if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
+        unwrap_descriptions(item);
+    }
+}
+
+/// Joins the lines of each paragraph and of each list item.
+fn join_lines(text: &str) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    let mut is_in_list = false;
+    for line in text.lines() {
+        let words = line.trim();
+        let previous = lines.last_mut().filter(|previous| !previous.is_empty());
+        // A wrapped sentence may also end with a number at the start of a line.
+        let may_be_numbered = is_in_list || previous.as_ref().is_none_or(|it| it.ends_with(':'));
+        let number = words.split_once(". ").map(|(number, _)| number);
+        let is_item = words.starts_with("- ")
+            || words.starts_with("* ")
+            || (may_be_numbered && number.is_some_and(|number| number.parse::<u8>().is_ok()));
+        is_in_list = is_item || (is_in_list && !words.is_empty());
+        match previous {
+            Some(previous) if !is_item && !words.is_empty() => {
+                previous.push(' ');
+                previous.push_str(words);
+            }
+            _ => lines.push(line.trim_end().to_owned()),
+        }
+    }
+    lines.join("\n")
 }
 
 /// Makes all fields non-nullable. The API server then prunes nulls, so CEL's `has()` treats a null
@@ -119,6 +160,14 @@ mod tests {
                 "{path} is out of date; run `make generate`"
             );
         }
+    }
+
+    #[test]
+    fn joins_paragraphs_and_keeps_lists() {
+        assert_eq!(
+            join_lines("From 0 to\n1. More.\n\nModes:\n- a\n  b\n- c\n\n1. x\n2. y"),
+            "From 0 to 1. More.\n\nModes:\n- a b\n- c\n\n1. x\n2. y"
+        );
     }
 
     #[test]

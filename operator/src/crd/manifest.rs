@@ -352,7 +352,7 @@ status:
             (
                 "spec:\n  nodes: 2\n  replicationFactor: 3\n",
                 "7: spec.replicationFactor: must be at most spec.nodes, because each replica needs \
-                 its own node, got 3 replicas for 2 nodes",
+                 its own node, got 3 while spec.nodes is 2",
             ),
         ];
         for (body, expected) in cases {

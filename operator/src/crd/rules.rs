@@ -115,11 +115,11 @@ pub const RULES: &[Rule] = &[
         cel: "!has(self.replicationFactor) || self.nodes < 1 || self.replicationFactor <= self.nodes",
         message: "must be at most spec.nodes, because each replica needs its own node",
         got: Some(Got {
-            format: "%d replicas for %d nodes",
+            format: "%d while spec.nodes is %d",
             cel: "self.replicationFactor, self.nodes",
             rust: |spec| {
                 format!(
-                    "{} replicas for {} nodes",
+                    "{} while spec.nodes is {}",
                     spec.replication_factor(),
                     spec.nodes
                 )
@@ -295,9 +295,9 @@ pub const RULES: &[Rule] = &[
         message: "counts must add up to spec.nodes, or at most to spec.nodes if one group omits \
             count; change a count or spec.nodes",
         got: Some(Got {
-            format: "%d for %d nodes",
+            format: "%d while spec.nodes is %d",
             cel: "self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum(), self.nodes",
-            rust: |spec| format!("{} for {} nodes", total_count(spec), spec.nodes),
+            rust: |spec| format!("{} while spec.nodes is {}", total_count(spec), spec.nodes),
         }),
         check: Check::Spec(|spec| {
             let is_open = groups(spec).iter().any(|group| group.count.is_none());

@@ -135,6 +135,9 @@ pub struct NodeStatus {
     /// while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting
     /// down. `Down`: not running. `Unknown`: the state cannot be determined.
     pub state: NodeState,
+    /// Release of ringkv that the node last reported, such as `0.1.0`. Omitted until it responds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
     /// URL of the node's DynamoDB API. Omitted until the node has an address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<String>,

@@ -674,8 +674,12 @@ impl<'a> PlanContext<'a> {
             || held;
         let newer = self.newer_version();
         plan.newer_version = newer;
+        let soak = u64::try_from(self.input.cluster.soak.as_millis()).unwrap_or(u64::MAX);
+        plan.soak_ends_ms = newer.map(|newer| match self.input.soaking {
+            Some((version, since)) if version == newer => since.saturating_add(soak),
+            _ => self.input.now_ms.saturating_add(soak),
+        });
         let soaked = |(version, since): (u32, u64)| {
-            let soak = u64::try_from(self.input.cluster.soak.as_millis()).unwrap_or(u64::MAX);
             newer == Some(version) && self.input.now_ms >= since.saturating_add(soak)
         };
         let due = self.input.soaking.filter(|&soaking| soaked(soaking));

@@ -12,6 +12,7 @@ use super::membership::Vacancy;
 use super::tokens::{self, MembershipChanges};
 use crate::model::DesiredMember;
 use crate::model::WEIGHT_DEFAULT;
+use crate::plural::plural;
 
 /// The expected effects of a spec.
 #[derive(Clone, Debug, Default, PartialEq, serde::Serialize)]
@@ -279,9 +280,12 @@ fn estimate_moves(
     }
     if known.without_quorum > 0 {
         preview.forbidden.push(format!(
-            "{} Raft groups (partitions or the cluster metadata) have no quorum and cannot move; \
-             start the nodes that hold them",
-            known.without_quorum
+            "{} no quorum and cannot move; start the nodes that hold the replicas",
+            plural(
+                known.without_quorum,
+                "Raft group (a partition or the cluster metadata) has",
+                "Raft groups (partitions or the cluster metadata) have"
+            )
         ));
     }
 }

@@ -10,6 +10,7 @@ use kv_proto::admin::GetNodeStatusResponse;
 use kv_ring::{Member, MemberState, NodeId, Ring, Token};
 
 use super::tokens::{self, MembershipChanges};
+use crate::plural::plural;
 
 /// A node rejects writes below this much free space, or below [`RESERVE_PERCENT`] if that is more.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -138,7 +139,7 @@ pub fn describe(lacking: &[Shortfall], name: impl Fn(NodeId) -> String) -> Strin
         .checked_sub(NAMED_MAX)
         .filter(|&more| more > 0)
     {
-        parts.push(format!("{more} more nodes lack space"));
+        parts.push(plural(more, "more node lacks", "more nodes lack") + " space");
     }
     parts.join(", ")
 }

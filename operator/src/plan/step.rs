@@ -173,6 +173,8 @@ pub struct Plan {
     pub is_outside_window: bool,
     /// A version that all nodes support but that is not enabled yet.
     pub newer_version: Option<u32>,
+    /// The end of the soak period of `newer_version`, in milliseconds since the Unix epoch.
+    pub soak_ends_ms: Option<u64>,
     /// The stage of the certificate rotation, if one is in progress.
     pub certificates: Option<&'static str>,
     /// The reason why the supplied CA is unusable.

@@ -12,6 +12,7 @@ use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
 use crate::model::{Cluster, Defaults, Disk, NodeObject, Phase};
 use crate::plan::{Plan, Step, plan};
+use crate::plural::plural;
 
 /// An operation that the user requests. Nodes are identified by name or ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -242,9 +243,9 @@ fn drain_obstacle(
     if !holds_data(node) {
         None
     } else if remaining.len() < replication_factor {
-        let remaining = remaining.len();
+        let remaining = plural(remaining.len(), "node", "nodes");
         Some(format!(
-            "the replication factor is {replication_factor}, but only {remaining} nodes would remain"
+            "the replication factor is {replication_factor}, but only {remaining} would remain"
         ))
     } else if is_last_in_zone && !spec.leaves_zone(&known.nodes, node.id) {
         Some("replicas would have to share a zone".to_owned())

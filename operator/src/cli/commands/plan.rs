@@ -8,6 +8,7 @@ use crate::crd::KvCluster;
 use crate::model::operations::OperationRequests;
 use crate::model::{Defaults, validate};
 use crate::plan::preview::{Preview, preview};
+use crate::plural::plural;
 
 /// Returns the preview for `object`, formatted for printing.
 ///
@@ -82,7 +83,8 @@ fn table(preview: &Preview) -> String {
     let eta = eta_seconds.map_or_else(String::new, |eta| format!(", about {eta} s"));
     let _ = writeln!(
         text,
-        "to move: {partitions} partition replicas, {}{eta}",
+        "to move: {}, {}{eta}",
+        plural(partitions, "partition replica", "partition replicas"),
         size(*bytes)
     );
     for reason in forbidden {

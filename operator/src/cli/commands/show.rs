@@ -8,6 +8,7 @@ use indicatif::HumanDuration;
 use super::Error;
 use crate::crd::condition::{self, ConditionType};
 use crate::crd::{IndexBuildStatus, KvCluster, PlanStatus};
+use crate::plural::plural;
 
 /// The percentage of its replica limit from which a node's limit is shown.
 const NEAR_LIMIT_PERCENT: u64 = 80;
@@ -47,8 +48,9 @@ fn table(object: &KvCluster) -> String {
     // Writing to a String does not fail.
     let _ = writeln!(
         text,
-        "cluster {name}, id {id}, {} of {} nodes up",
-        status.nodes_up, object.spec.nodes
+        "cluster {name}, id {id}, {} of {} up",
+        status.nodes_up,
+        plural(object.spec.nodes, "node", "nodes")
     );
     let none = String::from("-");
     let mut rows = vec![
@@ -56,6 +58,7 @@ fn table(object: &KvCluster) -> String {
             "NAME",
             "ZONE",
             "STATE",
+            "VERSION",
             "ENDPOINT",
             "SHARE",
             "LEADERS",
@@ -69,6 +72,7 @@ fn table(object: &KvCluster) -> String {
             node.name.clone(),
             node.zone.clone(),
             node.state.to_string(),
+            node.version.clone().unwrap_or_else(|| none.clone()),
             node.endpoint.clone().unwrap_or_else(|| none.clone()),
             format!("{:.1} %", node.share * 100.0),
             node.leaders.to_string(),
@@ -80,7 +84,7 @@ fn table(object: &KvCluster) -> String {
         text.push_str(&columns(&rows));
     } else {
         // Omit the PID column on Kubernetes, or if no node is running.
-        let rows: Vec<[String; 7]> = rows.into_iter().map(without_pid).collect();
+        let rows: Vec<[String; 8]> = rows.into_iter().map(without_pid).collect();
         text.push_str(&columns(&rows));
     }
     if let Some(plan) = &status.plan {
@@ -114,9 +118,9 @@ fn partitions(count: u64, limit: Option<u64>) -> String {
     }
 }
 
-fn without_pid(row: [String; 8]) -> [String; 7] {
-    let [name, zone, state, endpoint, share, leaders, partitions, _] = row;
-    [name, zone, state, endpoint, share, leaders, partitions]
+fn without_pid(row: [String; 9]) -> [String; 8] {
+    let [rest @ .., _] = row;
+    rest
 }
 
 fn index_build_line(build: &IndexBuildStatus) -> String {
@@ -207,5 +211,24 @@ mod tests {
             line(50),
             "3 partitions to move; 100 B of 150 B moved, 0 B/s"
         );
+    }
+
+    #[test]
+    fn shows_the_version_of_each_node() {
+        let object = "
+            apiVersion: ringkv.dev/v1alpha1
+            kind: KvCluster
+            metadata: {name: rides}
+            spec: {nodes: 1}";
+        let node = "{name: rides-1, id: 1, zone: a, state: Up, version: 0.2.0, share: 1.0, \
+                    leaders: 1, partitions: 1}";
+        let mut object: KvCluster = serde_yaml::from_str(object).expect("a cluster");
+        object.status = Some(crate::crd::KvClusterStatus {
+            nodes: vec![serde_yaml::from_str(node).expect("a node")],
+            ..Default::default()
+        });
+        let text = table(&object);
+        assert!(text.contains(" of 1 node up\n"), "{text}");
+        assert!(text.contains("rides-1  a     Up     0.2.0"), "{text}");
     }
 }

@@ -149,7 +149,7 @@ impl Operator {
             binaries,
             ports,
         };
-        let terminal = Terminal::new();
+        let terminal = Terminal::new(dir.clone());
         terminal.print_line(&format!("cluster {name} in {}", dir.root().display()));
         Ok(Self {
             watch: Watch::new(&file, text),

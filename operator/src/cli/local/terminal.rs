@@ -15,27 +15,33 @@ use crate::cli::commands::show;
 use crate::crd::condition::{self, ConditionType};
 use crate::crd::{KvClusterStatus, NodeState};
 use crate::model::event::{self as action, Kind};
-use crate::platform::local::Event;
+use crate::platform::local::dir::Dir;
+use crate::platform::local::{Event, log};
 
 /// The maximum number of progress bars.
 const BARS_MAX: usize = 8;
+/// How long partitions must be under-replicated before that is printed. They briefly count as
+/// under-replicated at the end of a scale-in.
+const UNDER_REPLICATED_AFTER: Duration = Duration::from_secs(10);
 
-/// Prints progress to standard error.
+/// Prints progress to standard error, and saves it in the cluster's directory.
 #[derive(Debug)]
 pub struct Terminal {
+    dir: Dir,
     spinner: Option<ProgressBar>,
     all: MultiProgress,
     bars: BTreeMap<u64, ProgressBar>,
     step: Option<(String, Option<String>)>,
     since: Instant,
-    is_ready: bool,
-    has_printed_hints: bool,
+    has_been_ready: bool,
+    /// Since when partitions are under-replicated, and whether that was printed.
+    under_replicated: Option<(Instant, bool)>,
 }
 
 impl Terminal {
     /// Creates the output, and starts measuring the time until the cluster is ready.
     #[must_use]
-    pub fn new() -> Self {
+    pub fn new(dir: Dir) -> Self {
         let all = MultiProgress::new();
         let spinner = stderr().is_terminal().then(|| {
             let bar = all.add(ProgressBar::new_spinner());
@@ -46,18 +52,21 @@ impl Terminal {
             bar
         });
         Self {
+            dir,
             spinner,
             all,
             bars: BTreeMap::new(),
             step: None,
             since: Instant::now(),
-            is_ready: false,
-            has_printed_hints: false,
+            has_been_ready: false,
+            under_replicated: None,
         }
     }
 
     /// Prints a line above the spinner and progress bars.
     pub fn print_line(&self, line: &str) {
+        // A full or read-only disk must not stop the operator.
+        let _ = log::append(&self.dir, line);
         match &self.spinner {
             Some(_) => self.all.suspend(|| print(line)),
             None => print(line),
@@ -152,36 +161,50 @@ impl Terminal {
                 condition::find(&before.conditions, type_).is_none_or(|b| b.reason != text)
             };
             if let Some(now) = now.filter(|now| now.status == "True" && is_new(&now.reason)) {
-                // Exits and failed starts were already printed as events.
+                // Exits and failed starts were already printed as events. Under-replication is
+                // printed below.
                 if !matches!(
                     now.reason.as_str(),
-                    "NodesDown" | "CannotStart" | "NodesUnresponsive" | "StepFailed"
+                    "NodesDown"
+                        | "CannotStart"
+                        | "NodesUnresponsive"
+                        | "StepFailed"
+                        | "UnderReplicated"
                 ) {
                     self.print_line(&format!("{}: {}", now.reason, now.message));
                 }
             }
         }
+        self.report_under_replication(after, Instant::now());
         let is_ready = condition::holds(&after.conditions, ConditionType::Ready);
-        match (self.is_ready, is_ready) {
-            (false, true) => {
-                self.print_line(&format!(
-                    "leaders elected, ready in {}",
-                    format_duration(self.since.elapsed())
-                ));
-                if !std::mem::replace(&mut self.has_printed_hints, true) {
-                    self.print_line(&hints(after, dir, &program()));
-                }
-            }
-            (true, false) => self.since = Instant::now(),
-            _ => {}
+        if is_ready && !std::mem::replace(&mut self.has_been_ready, true) {
+            self.print_line(&format!(
+                "leaders elected, ready in {}",
+                format_duration(self.since.elapsed())
+            ));
+            self.print_line(&hints(after, dir, &program()));
         }
-        self.is_ready = is_ready;
         let ready = condition::find(&after.conditions, ConditionType::Ready);
         self.wait_for(
             ready
                 .filter(|_| !is_ready)
                 .map(|ready| ready.message.as_str()),
         );
+    }
+
+    /// Prints that partitions are under-replicated, once that has lasted for a while.
+    fn report_under_replication(&mut self, status: &KvClusterStatus, now: Instant) {
+        let degraded = condition::find(&status.conditions, ConditionType::Degraded);
+        let Some(degraded) = degraded.filter(|degraded| degraded.reason == "UnderReplicated")
+        else {
+            self.under_replicated = None;
+            return;
+        };
+        let (since, is_printed) = *self.under_replicated.get_or_insert((now, false));
+        if !is_printed && now.duration_since(since) >= UNDER_REPLICATED_AFTER {
+            self.print_line(&format!("{}: {}", degraded.reason, degraded.message));
+            self.under_replicated = Some((since, true));
+        }
     }
 
     /// Prints the plan when its step changes, and shows progress bars for the first few moves.
@@ -242,12 +265,6 @@ impl Terminal {
         if let Some(spinner) = &self.spinner {
             spinner.finish_and_clear();
         }
-    }
-}
-
-impl Default for Terminal {
-    fn default() -> Self {
-        Self::new()
     }
 }
 
@@ -322,6 +339,46 @@ Ctrl-C stops all nodes; their data remains in {dir}
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::crd::condition::{ConditionUpdate, Reason};
+
+    fn status_with(type_: ConditionType, reason: Reason) -> KvClusterStatus {
+        let update = ConditionUpdate::yes(type_, reason, "message");
+        KvClusterStatus {
+            conditions: vec![update.into_condition(&[], 1, jiff::Timestamp::UNIX_EPOCH)],
+            ..KvClusterStatus::default()
+        }
+    }
+
+    /// Counts the occurrences of `text` in the saved output.
+    fn printed(terminal: &Terminal, text: &str) -> usize {
+        let saved = std::fs::read_to_string(terminal.dir.log()).unwrap_or_default();
+        saved.matches(text).count()
+    }
+
+    #[test]
+    fn reports_only_the_first_time_that_the_cluster_is_ready() {
+        let root = tempfile::tempdir().expect("directory");
+        let mut terminal = Terminal::new(Dir::open(root.path()).expect("opened"));
+        let ready = status_with(ConditionType::Ready, Reason::Serving);
+        let unready = KvClusterStatus::default();
+        for _ in 0..2 {
+            terminal.status(&unready, &ready, root.path());
+            terminal.status(&ready, &unready, root.path());
+        }
+        assert_eq!(printed(&terminal, "ready in"), 1);
+    }
+
+    #[test]
+    fn reports_only_lasting_under_replication() {
+        let root = tempfile::tempdir().expect("directory");
+        let mut terminal = Terminal::new(Dir::open(root.path()).expect("opened"));
+        let status = status_with(ConditionType::Degraded, Reason::UnderReplicated);
+        let start = Instant::now();
+        for (seconds, expected) in [(0, 0), (9, 0), (10, 1), (30, 1)] {
+            terminal.report_under_replication(&status, start + Duration::from_secs(seconds));
+            assert_eq!(printed(&terminal, "UnderReplicated"), expected);
+        }
+    }
 
     #[test]
     fn hints_use_this_program_and_create_the_table_first() {

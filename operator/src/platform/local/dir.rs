@@ -5,6 +5,7 @@
 //! DIR/cluster.json     the cluster's identity, written before any node learns it
 //! DIR/status.json      the KvCluster with its applied spec and its status
 //! DIR/operations.json  the operation requests
+//! DIR/operator.log     the operator's output; its older part is in operator.log.1
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
 //! DIR/tls/             the CA and the operator's certificate
 //! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
@@ -87,6 +88,18 @@ impl Dir {
     #[must_use]
     pub fn operations_lock(&self) -> PathBuf {
         self.root.join("operations.json.lock")
+    }
+
+    /// The file with a copy of the operator's output.
+    #[must_use]
+    pub fn log(&self) -> PathBuf {
+        self.root.join("operator.log")
+    }
+
+    /// The operator's previous, rotated log.
+    #[must_use]
+    pub fn old_log(&self) -> PathBuf {
+        self.root.join("operator.log.1")
     }
 
     /// The directory for the files of a cluster's removed nodes, or of a reinitialized cluster.
@@ -206,6 +219,8 @@ impl Dir {
         }
         let mut files = tls::files(self).to_vec();
         files.extend([
+            self.old_log(),
+            self.log(),
             self.operations_lock(),
             self.operations(),
             self.identity(),

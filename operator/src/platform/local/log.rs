@@ -1,17 +1,21 @@
-//! Rotates a node's log and reads its last line.
+//! Rotates a node's log and reads its last line, and writes the operator's log.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use jiff::Timestamp;
 use serde_json::Value;
 
-use super::dir::NodeDir;
+use super::dir::{Dir, NodeDir};
 
 /// A log longer than this becomes `log.1` when its node starts.
 const ROTATE_AT_START_BYTES: u64 = 1 << 20;
 /// A log longer than this is copied to `log.1` and truncated while its node is running.
 const ROTATE_WHILE_RUNNING_BYTES: u64 = 64 << 20;
+/// An operator's log longer than this becomes `operator.log.1`.
+const ROTATE_OPERATOR_BYTES: u64 = 1 << 20;
 /// The number of bytes at the end of the log in which to search for the last line.
 const TAIL_BYTES: u64 = 16 << 10;
 /// The last line is truncated to this many characters.
@@ -40,6 +44,22 @@ pub fn trim(node: &NodeDir) -> io::Result<()> {
     }
     fs::copy(node.log(), node.old_log())?;
     File::options().write(true).open(node.log())?.set_len(0)
+}
+
+/// Appends a line to the operator's log, with the current time. Rotates a long log first.
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn append(dir: &Dir, line: &str) -> io::Result<()> {
+    if length(&dir.log()) > ROTATE_OPERATOR_BYTES {
+        fs::rename(dir.log(), dir.old_log())?;
+    }
+    let mut file = File::options()
+        .append(true)
+        .create(true)
+        .mode(0o600)
+        .open(dir.log())?;
+    file.write_all(format!("{:.3} {line}\n", Timestamp::now()).as_bytes())
 }
 
 fn length(path: &Path) -> u64 {
@@ -120,5 +140,19 @@ mod tests {
             .expect("grown");
         rotate(&node).expect("rotated");
         assert!(node.old_log().exists() && !node.log().exists());
+    }
+
+    #[test]
+    fn operator_log_is_bounded_and_deleted_with_the_cluster() {
+        let root = tempfile::tempdir().expect("directory");
+        let dir = Dir::create(&root.path().join("rides")).expect("created");
+        for line in ["x".repeat(1 << 20).as_str(), "first", "second"] {
+            append(&dir, line).expect("written");
+        }
+        let text = fs::read_to_string(dir.log()).expect("read");
+        assert!(text.lines().count() == 2 && text.ends_with("Z second\n"));
+        assert!(dir.old_log().exists());
+        dir.delete("rides").expect("deleted");
+        assert!(!dir.root().exists());
     }
 }

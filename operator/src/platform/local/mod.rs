@@ -6,7 +6,7 @@
 //!
 //! - `platform`: [`LocalPlatform`]. `supervisor` supervises one node, with a restart [`backoff`].
 //! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
-//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`] and `log`
+//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`] and [`log`]
 //!   each manage one kind of file in it.
 
 pub mod backoff;
@@ -14,7 +14,7 @@ pub mod dir;
 mod error;
 pub mod identity;
 pub mod launch;
-mod log;
+pub mod log;
 pub mod node_config;
 mod node_meta;
 mod platform;

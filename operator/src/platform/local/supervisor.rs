@@ -330,6 +330,10 @@ fn poll_exit(running: &mut Running, dir: &NodeDir) -> Option<Option<ExitStatus>>
 }
 
 fn describe(status: Option<ExitStatus>, last_line: Option<String>) -> String {
+    if status.is_some_and(|status| status.success()) {
+        return "clean shutdown that this operator did not request, usually after a SIGTERM"
+            .to_owned();
+    }
     // A killed process cannot log the cause, so its last log line is unrelated.
     let is_killed = status.is_some_and(|status| status.signal() == Some(Signal::KILL.as_raw()));
     let cause = status.map_or_else(
@@ -337,7 +341,23 @@ fn describe(status: Option<ExitStatus>, last_line: Option<String>) -> String {
         |status| status.to_string(),
     );
     match last_line.filter(|_| !is_killed) {
-        Some(line) => format!("{cause}, last log line: {line}"),
+        // Callers continue the sentence after a semicolon.
+        Some(line) => format!("{cause}, last log line: {}", line.trim_end_matches('.')),
         None => cause,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_the_log_only_after_a_failure() {
+        let cause = |code: i32| {
+            let status = ExitStatus::from_raw(code << 8);
+            describe(Some(status), Some("Fix it.".to_owned()))
+        };
+        assert_eq!(cause(76), "exit status: 76, last log line: Fix it");
+        assert!(cause(0).starts_with("clean shutdown") && !cause(0).contains("Fix it"));
     }
 }

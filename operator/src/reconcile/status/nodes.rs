@@ -24,6 +24,10 @@ pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterSta
         id: node.id.0,
         zone: node.zone.clone(),
         state: in_the_cluster(state(node, response, before), member),
+        version: response
+            .map(|response| response.identity.version.clone())
+            .filter(|version| !version.is_empty())
+            .or_else(|| before.and_then(|before| before.version.clone())),
         endpoint: (!node.addresses.dynamo.is_empty())
             .then(|| format!("http://{}", node.addresses.dynamo)),
         share: share.or(before.map(|before| before.share)).unwrap_or(0.0),

@@ -8,6 +8,7 @@ use crate::crd::condition::{ConditionType, ConditionUpdate, MESSAGE_CHARS_MAX, R
 use crate::crd::{IndexBuildStatus, PlanStatus, UpgradeStatus};
 use crate::model::ClusterView;
 use crate::plan::{Activity, Plan, Step};
+use crate::plural::plural;
 use crate::reconcile::apply::Applied;
 
 /// The maximum number of joining or leaving nodes that `status.plan` lists.
@@ -71,18 +72,27 @@ pub fn step(plan: &Plan, view: &ClusterView) -> String {
         parts.push(format!("{} leaving", named(&plan.leaving)));
     }
     if moves > 0 {
-        let partitions = if moves == 1 {
-            "partition"
-        } else {
-            "partitions"
-        };
-        parts.push(format!("{moves} {partitions} to move"));
+        parts.push(plural(moves, "partition to move", "partitions to move"));
     }
     parts.extend(plan.certificates.map(str::to_owned));
     if parts.is_empty() {
-        return describe_activity(plan).to_owned();
+        let activity = describe_activity(plan);
+        return match soak_end(plan) {
+            Some(end) => format!(
+                "{activity}, not before {end} (spec.upgrade.soak); once it is enabled, you cannot \
+                 roll back"
+            ),
+            None => activity.to_owned(),
+        };
     }
     parts.join(", ")
+}
+
+/// Returns the end of the soak period, in whole seconds, if the plan is waiting for it.
+fn soak_end(plan: &Plan) -> Option<Timestamp> {
+    let is_soaking = plan.activity == Some(Activity::Upgrading);
+    let ms = plan.soak_ends_ms.filter(|_| is_soaking)?;
+    Timestamp::from_second(i64::try_from(ms / 1_000).ok()?).ok()
 }
 
 /// Describes a change that involves no joining or leaving nodes and no replica moves.
@@ -154,9 +164,12 @@ pub fn replica_problem(
     }
     if known.has_all_reports && known.without_quorum > 0 {
         let message = format!(
-            "{} Raft groups (partitions or the cluster metadata) have no quorum; start the nodes \
-             that hold them",
-            known.without_quorum
+            "{} no quorum; start the nodes that hold the replicas",
+            plural(
+                known.without_quorum,
+                "Raft group (a partition or the cluster metadata) has",
+                "Raft groups (partitions or the cluster metadata) have"
+            )
         );
         return degraded(Reason::QuorumLost, message);
     }
@@ -180,9 +193,12 @@ pub fn replica_problem(
     }
     if known.has_all_reports && known.under_replicated > 0 {
         let message = format!(
-            "{} Raft groups (partitions or the cluster metadata) are under-replicated; start any \
-             nodes that are down, or wait for the repair",
-            known.under_replicated
+            "{} under-replicated; start any nodes that are down, or wait for the repair",
+            plural(
+                known.under_replicated,
+                "Raft group (a partition or the cluster metadata) is",
+                "Raft groups (partitions or the cluster metadata) are"
+            )
         );
         return degraded(Reason::UnderReplicated, message);
     }
@@ -302,6 +318,17 @@ mod tests {
         let ConditionUpdate { holds, message, .. } = splits_blocked(&view);
         assert!(holds && message.contains("Raise spec.nodes"), "{message}");
         assert!(message.ends_with("limit: b (1024 replicas)."), "{message}");
+    }
+
+    #[test]
+    fn upgrade_step_names_the_end_of_the_soak() {
+        let soaking = Plan {
+            activity: Some(Activity::Upgrading),
+            soak_ends_ms: Some(600_500),
+            ..Plan::default()
+        };
+        let text = step(&soaking, &ClusterView::default());
+        assert!(text.contains("not before 1970-01-01T00:10:00Z"), "{text}");
     }
 
     #[test]

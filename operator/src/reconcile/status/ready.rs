@@ -7,6 +7,7 @@ use kv_ring::NodeId;
 use super::inputs::{Facts, Inputs, names_of};
 use crate::crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use crate::crd::{NodeState, NodeStatus};
+use crate::plural::plural;
 use crate::reconcile::apply::DryRun;
 
 pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
@@ -57,7 +58,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         return ConditionUpdate::no(
             Ready,
             Reason::NodesNotUp,
-            format!("{} of {of} nodes are up", facts.up),
+            format!("{} of {} up", facts.up, plural(of, "node is", "nodes are")),
         );
     }
     let missed = &inputs.plan.get().missed;
@@ -76,7 +77,7 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
             .is_none_or(|cluster| cluster.meta_leader == 0)
     {
         let message = if leaderless > 0 {
-            format!("{leaderless} partitions have no leader")
+            plural(leaderless, "partition has", "partitions have") + " no leader"
         } else {
             "the cluster metadata has no leader".to_owned()
         };
@@ -86,8 +87,8 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         Ready,
         Reason::Serving,
         format!(
-            "{} nodes are up and every partition has a leader",
-            facts.serving
+            "{} up and every partition has a leader",
+            plural(facts.serving, "node is", "nodes are")
         ),
     )
 }
@@ -115,6 +116,7 @@ pub fn with_pod_readiness(
     if ready_pods == pods {
         return ready;
     }
-    let message = format!("{ready_pods} of {pods} pods are ready");
+    let pods = plural(pods, "pod is", "pods are");
+    let message = format!("{ready_pods} of {pods} ready");
     ConditionUpdate::no(ConditionType::Ready, Reason::NodesNotUp, message)
 }

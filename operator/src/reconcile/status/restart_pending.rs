@@ -6,6 +6,7 @@
 
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::model::{Cluster, Inventory, NodeObject, Resources, Stale};
+use crate::plural::plural;
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
@@ -33,12 +34,14 @@ pub fn restart_pending(
 }
 
 fn describe(images: &[String], templates: &[String], all: usize, image: &str) -> ConditionUpdate {
-    let part = |names: &[String], what: &str| {
-        format!("{} of {all} nodes {what}: {}", names.len(), named(names))
-    };
-    let other_image = format!("do not run the current default image {image}");
-    let other_template = "use an older pod template (the operator, spec.drainSeconds or \
-        imagePullSecrets changed)";
+    let part =
+        |names: &[String], what: &str| format!("{} of {what}: {}", names.len(), named(names));
+    let do_not = plural(all, "node does not", "nodes do not");
+    let other_image = format!("{do_not} run the current default image {image}");
+    let other_template = &format!(
+        "{} an older pod template (the operator, spec.drainSeconds or imagePullSecrets changed)",
+        plural(all, "node uses", "nodes use")
+    );
     let (reason, parts) = match (images.is_empty(), templates.is_empty()) {
         (true, true) => {
             return ConditionUpdate::no(ConditionType::RestartPending, Reason::AllCurrent, "");
