@@ -53,25 +53,16 @@ spec:
             description: Desired state of the cluster. Only `nodes` is required.
             properties:
               auth:
-                description: |-
-                  Authentication for the DynamoDB API. Default: on Kubernetes, the access keys that the
-                  operator generates in the Secret `<cluster>-credentials`; on the local platform, no
-                  authentication.
+                description: 'Authentication for the DynamoDB API. Default: on Kubernetes, the access keys that the operator generates in the Secret `<cluster>-credentials`; on the local platform, no authentication.'
                 properties:
                   mode:
-                    description: |-
-                      `None` accepts any signature. `Secret` requires requests to be signed with the access keys
-                      in the Secret `secretName`, and is not available on the local platform. Required.
+                    description: '`None` accepts any signature. `Secret` requires requests to be signed with the access keys in the Secret `secretName`, and is not available on the local platform. Required.'
                     enum:
                     - None
                     - Secret
                     type: string
                   secretName:
-                    description: |-
-                      Name of the Secret with the access keys, in the cluster's namespace. At most 253 characters.
-                      Required with mode `Secret`, and not allowed with mode `None`. Changing the keys in the
-                      Secret restarts all nodes, one at a time. They also accept the previous keys until you
-                      restart them again by changing `restartedAt`.
+                    description: Name of the Secret with the access keys, in the cluster's namespace. At most 253 characters. Required with mode `Secret`, and not allowed with mode `None`. Changing the keys in the Secret restarts all nodes, one at a time. They also accept the previous keys until you restart them again by changing `restartedAt`.
                     maxLength: 253
                     type: string
                 required:
@@ -81,10 +72,7 @@ spec:
                 description: How background work shares the nodes with client requests.
                 properties:
                   guaranteedSharePercent:
-                    description: |-
-                      Percentage of time that each kind of background work may run while client requests are
-                      delayed, from 1 to 100. Without contention, the work runs at full speed. A higher value
-                      finishes the work sooner and raises the latency of a busy cluster. Default: 25.
+                    description: 'Percentage of time that each kind of background work may run while client requests are delayed, from 1 to 100. Without contention, the work runs at full speed. A higher value finishes the work sooner and raises the latency of a busy cluster. Default: 25.'
                     format: int32
                     type: integer
                 type: object
@@ -92,31 +80,19 @@ spec:
                 description: Disruption allowed during planned restarts and evictions.
                 properties:
                   allowUnavailable:
-                    description: |-
-                      Whether partitions may lose their quorum, and become unavailable, while a node is restarted
-                      or evicted. With fewer than three replicas, this is required to restart nodes or to drain
-                      the Kubernetes nodes that they run on. Default: false.
+                    description: 'Whether partitions may lose their quorum, and become unavailable, while a node is restarted or evicted. With fewer than three replicas, this is required to restart nodes or to drain the Kubernetes nodes that they run on. Default: false.'
                     type: boolean
                 type: object
               drainSeconds:
-                description: |-
-                  Number of seconds that a node keeps serving after it is told to stop, so that clients can
-                  switch to other nodes. From 0 to 3600. A change takes effect at each node's next start.
-                  Default: 10.
+                description: 'Number of seconds that a node keeps serving after it is told to stop, so that clients can switch to other nodes. From 0 to 3600. A change takes effect at each node''s next start. Default: 10.'
                 format: int32
                 type: integer
               image:
-                description: |-
-                  Container image of the nodes, at most 512 characters. An image without a tag or with the tag
-                  `latest` is pulled at every start, so nodes may run different builds. Kubernetes only.
-                  Default: the operator's node image (`nodeImage` in the Helm chart).
+                description: 'Container image of the nodes, at most 512 characters. An image without a tag or with the tag `latest` is pulled at every start, so nodes may run different builds. Kubernetes only. Default: the operator''s node image (`nodeImage` in the Helm chart).'
                 maxLength: 512
                 type: string
               leaderZones:
-                description: |-
-                  Preferred zones for partition leaders. A partition's leader is in one of these zones as long
-                  as it has a healthy replica there. At most 20 entries, each listed in `zones`. Default: all
-                  zones.
+                description: 'Preferred zones for partition leaders. A partition''s leader is in one of these zones as long as it has a healthy replica there. At most 20 entries, each listed in `zones`. Default: all zones.'
                 items:
                   maxLength: 63
                   type: string
@@ -131,9 +107,7 @@ spec:
                       description: A weekly recurring period.
                       properties:
                         days:
-                          description: |-
-                            Days on which the window opens, in UTC: 1 to 7 of Mon, Tue, Wed, Thu, Fri, Sat and Sun.
-                            Default: every day.
+                          description: 'Days on which the window opens, in UTC: 1 to 7 of Mon, Tue, Wed, Thu, Fri, Sat and Sun. Default: every day.'
                           items:
                             description: A day of the week.
                             enum:
@@ -148,9 +122,7 @@ spec:
                           maxItems: 7
                           type: array
                         duration:
-                          description: |-
-                            Length of the window, from 1m to 24h, such as `90m` or `2h`. It may extend past midnight.
-                            Required.
+                          description: Length of the window, from 1m to 24h, such as `90m` or `2h`. It may extend past midnight. Required.
                           maxLength: 16
                           type: string
                         start:
@@ -170,23 +142,16 @@ spec:
                 description: Discovery of the nodes by monitoring systems. Kubernetes only.
                 properties:
                   annotations:
-                    description: |-
-                      Whether to add the annotations `prometheus.io/scrape`, `prometheus.io/port` and
-                      `prometheus.io/path` to the Service `<cluster>-nodes`, so that Prometheus can discover and
-                      scrape each node. A change restarts no nodes. Default: false.
+                    description: 'Whether to add the annotations `prometheus.io/scrape`, `prometheus.io/port` and `prometheus.io/path` to the Service `<cluster>-nodes`, so that Prometheus can discover and scrape each node. A change restarts no nodes. Default: false.'
                     type: boolean
                 type: object
               nodeGroups:
-                description: |-
-                  Groups of nodes with their own weight, zone or resources. Maximum: 20 groups. Default: one
-                  group named `default` that contains all nodes.
+                description: 'Groups of nodes with their own weight, zone or resources. Maximum: 20 groups. Default: one group named `default` that contains all nodes.'
                 items:
                   description: A set of nodes with the same configuration.
                   properties:
                     count:
-                      description: |-
-                        Number of nodes in the group, from 0 to 1000. The counts of all groups must add up to
-                        `nodes`. Only one group may omit this field. Default: the remaining nodes.
+                      description: 'Number of nodes in the group, from 0 to 1000. The counts of all groups must add up to `nodes`. Only one group may omit this field. Default: the remaining nodes.'
                       format: int32
                       type: integer
                     name:
@@ -194,9 +159,7 @@ spec:
                       maxLength: 40
                       type: string
                     resources:
-                      description: |-
-                        CPU and memory of each node in the group. A change restarts these nodes. The local platform
-                        does not enforce these values. Default: `spec.resources`.
+                      description: 'CPU and memory of each node in the group. A change restarts these nodes. The local platform does not enforce these values. Default: `spec.resources`.'
                       properties:
                         claims:
                           description: |-
@@ -232,15 +195,11 @@ spec:
                           type: object
                       type: object
                     weight:
-                      description: |-
-                        Amount of data that each node of the group holds, relative to other nodes. From 1 to 1000.
-                        Default: 1.
+                      description: 'Amount of data that each node of the group holds, relative to other nodes. From 1 to 1000. Default: 1.'
                       format: int32
                       type: integer
                     zone:
-                      description: |-
-                        Zone of all nodes in the group. It must be listed in `zones`. Default: the nodes are spread
-                        across all zones.
+                      description: 'Zone of all nodes in the group. It must be listed in `zones`. Default: the nodes are spread across all zones.'
                       maxLength: 63
                       type: string
                   required:
@@ -249,29 +208,21 @@ spec:
                 maxItems: 20
                 type: array
               nodes:
-                description: |-
-                  Number of nodes, from 1 to 1000. A cluster of three nodes tolerates the loss of one.
-                  Changing this value scales the cluster without downtime. It cannot be less than the
-                  replication factor; scaling down never lowers the replication factor implicitly. Required.
+                description: Number of nodes, from 1 to 1000. A cluster of three nodes tolerates the loss of one. Changing this value scales the cluster without downtime. It cannot be less than the replication factor; scaling down never lowers the replication factor implicitly. Required.
                 format: int32
                 type: integer
               partitions:
                 description: Partition size limit.
                 properties:
                   maxBytes:
-                    description: |-
-                      Maximum size of a partition, in bytes or as a quantity such as `10Gi`. A table or global
-                      index splits earlier while it has few partitions: at 128Mi with fewer than 2 per node, and
-                      at 1Gi with fewer than 8 per node. Minimum: 100k. Default: 10Gi.
+                    description: 'Maximum size of a partition, in bytes or as a quantity such as `10Gi`. A table or global index splits earlier while it has few partitions: at 128Mi with fewer than 2 per node, and at 1Gi with fewer than 8 per node. Minimum: 100k. Default: 10Gi.'
                     x-kubernetes-int-or-string: true
                 type: object
               pod:
                 description: Additions to the pod template of the nodes. Kubernetes only.
                 properties:
                   affinity:
-                    description: |-
-                      Affinity rules for each pod. They apply in addition to the operator's rules, which require
-                      the node's zone and prefer different Kubernetes nodes. Default: none.
+                    description: 'Affinity rules for each pod. They apply in addition to the operator''s rules, which require the node''s zone and prefer different Kubernetes nodes. Default: none.'
                     properties:
                       nodeAffinity:
                         description: Describes node affinity scheduling rules for the pod.
@@ -777,10 +728,7 @@ spec:
                     description: 'Additional annotations for each pod. Default: none.'
                     type: object
                   imagePullSecrets:
-                    description: |-
-                      Secrets in the cluster's namespace for pulling the image, at most 20. A change restarts no
-                      nodes and takes effect at each node's next start. Default: `nodeImage.pullSecrets` from the
-                      Helm chart, or else the pull Secrets of the ServiceAccount.
+                    description: 'Secrets in the cluster''s namespace for pulling the image, at most 20. A change restarts no nodes and takes effect at each node''s next start. Default: `nodeImage.pullSecrets` from the Helm chart, or else the pull Secrets of the ServiceAccount.'
                     items:
                       description: Reference to a Secret with registry credentials.
                       properties:
@@ -855,23 +803,16 @@ spec:
                 description: Automatic replacement of failed nodes.
                 properties:
                   after:
-                    description: |-
-                      How long a node may be down before it is replaced, such as `30s`, `10m` or `2h`. Default:
-                      10m.
+                    description: 'How long a node may be down before it is replaced, such as `30s`, `10m` or `2h`. Default: 10m.'
                     maxLength: 16
                     type: string
                 type: object
               replicationFactor:
-                description: |-
-                  Number of replicas of each item, from 1 to 7 and at most `nodes`. Replicas are placed on
-                  different nodes, and in different zones if there are enough. A write is acknowledged once a
-                  majority of replicas has it on disk. Default: 3, or `nodes` if that is less.
+                description: 'Number of replicas of each item, from 1 to 7 and at most `nodes`. Replicas are placed on different nodes, and in different zones if there are enough. A write is acknowledged once a majority of replicas has it on disk. Default: 3, or `nodes` if that is less.'
                 format: int32
                 type: integer
               resources:
-                description: |-
-                  CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes.
-                  The local platform does not enforce these values. Default: no requests and no limits.
+                description: 'CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes. The local platform does not enforce these values. Default: no requests and no limits.'
                 properties:
                   claims:
                     description: |-
@@ -907,9 +848,7 @@ spec:
                     type: object
                 type: object
               restartedAt:
-                description: |-
-                  Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all
-                  nodes, one at a time. Default: unset.
+                description: 'Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all nodes, one at a time. Default: unset.'
                 maxLength: 64
                 type: string
               service:
@@ -932,37 +871,25 @@ spec:
                 description: Size, class and retention of the nodes' volumes.
                 properties:
                   adopt:
-                    description: |-
-                      ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts
-                      those volumes with all their data. At most 64 characters. Kubernetes only. Default: unset.
+                    description: 'ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts those volumes with all their data. At most 64 characters. Kubernetes only. Default: unset.'
                     maxLength: 64
                     type: string
                   className:
-                    description: |-
-                      Name of the StorageClass for new volumes, at most 253 characters. Immutable. Kubernetes
-                      only. Default: the default StorageClass.
+                    description: 'Name of the StorageClass for new volumes, at most 253 characters. Immutable. Kubernetes only. Default: the default StorageClass.'
                     maxLength: 253
                     type: string
                   growth:
-                    description: |-
-                      Automatic volume growth. The StorageClass must allow volume expansion. Kubernetes only.
-                      Default: disabled.
+                    description: 'Automatic volume growth. The StorageClass must allow volume expansion. Kubernetes only. Default: disabled.'
                     properties:
                       at:
-                        description: |-
-                          Disk usage at which a volume grows, in percent, from 50 to 95. A volume also grows when its
-                          node rejects writes for lack of space. Default: 80.
+                        description: 'Disk usage at which a volume grows, in percent, from 50 to 95. A volume also grows when its node rejects writes for lack of space. Default: 80.'
                         format: int32
                         type: integer
                       limit:
-                        description: |-
-                          Maximum size to which a volume grows automatically, as a quantity such as `100Gi`. It must
-                          not be less than `size`. Required.
+                        description: Maximum size to which a volume grows automatically, as a quantity such as `100Gi`. It must not be less than `size`. Required.
                         x-kubernetes-int-or-string: true
                       step:
-                        description: |-
-                          Amount by which a volume grows each time: a percentage of its size from `1%` to `100%`, or a
-                          quantity such as `10Gi`. Default: 25%.
+                        description: 'Amount by which a volume grows each time: a percentage of its size from `1%` to `100%`, or a quantity such as `10Gi`. Default: 25%.'
                         maxLength: 16
                         type: string
                     required:
@@ -975,11 +902,7 @@ spec:
                     - Delete
                     type: string
                   size:
-                    description: |-
-                      Size of each node's volume, as a quantity such as `10Gi`. It can be increased but not
-                      decreased. A node rejects writes while less than 256Mi or 2% is free, and reserves the same
-                      amount for its log, so a volume below 1Gi has almost no space for data. Kubernetes only.
-                      Default: 10Gi.
+                    description: 'Size of each node''s volume, as a quantity such as `10Gi`. It can be increased but not decreased. A node rejects writes while less than 256Mi or 2% is free, and reserves the same amount for its log, so a volume below 1Gi has almost no space for data. Kubernetes only. Default: 10Gi.'
                     x-kubernetes-int-or-string: true
                 type: object
               tls:
@@ -990,24 +913,15 @@ spec:
                     maxLength: 16
                     type: string
                   certificateDuration:
-                    description: |-
-                      Validity of node and operator certificates, such as `90m` or `2160h`. Minimum: 1m. Below one
-                      hour, Kubernetes may deliver a renewed certificate to a pod too late. Default: 8760h (one
-                      year).
+                    description: 'Validity of node and operator certificates, such as `90m` or `2160h`. Minimum: 1m. Below one hour, Kubernetes may deliver a renewed certificate to a pod too late. Default: 8760h (one year).'
                     maxLength: 16
                     type: string
                   rotatedAt:
-                    description: |-
-                      Arbitrary text of at most 64 characters, such as a timestamp. Changing it rotates the CA and
-                      all certificates without downtime. Default: unset.
+                    description: 'Arbitrary text of at most 64 characters, such as a timestamp. Changing it rotates the CA and all certificates without downtime. Default: unset.'
                     maxLength: 64
                     type: string
                   secretName:
-                    description: |-
-                      Name of a Secret in the cluster's namespace that supplies the CA in `ca.crt` and `ca.key`.
-                      At most 253 characters. Updating the Secret rotates the CA without downtime. An unusable CA
-                      is rejected, and the previous one stays in use. If this field is set, `rotatedAt` and
-                      `caDuration` are ignored. Kubernetes only. Default: the operator generates a CA.
+                    description: 'Name of a Secret in the cluster''s namespace that supplies the CA in `ca.crt` and `ca.key`. At most 253 characters. Updating the Secret rotates the CA without downtime. An unusable CA is rejected, and the previous one stays in use. If this field is set, `rotatedAt` and `caDuration` are ignored. Kubernetes only. Default: the operator generates a CA.'
                     maxLength: 253
                     type: string
                 type: object
@@ -1015,18 +929,12 @@ spec:
                 description: Activation of a new version after an upgrade.
                 properties:
                   soak:
-                    description: |-
-                      How long all nodes must run a new version before its data formats are enabled, such as
-                      `30s`, `10m` or `2h`. After that, the cluster cannot be downgraded. Default: 10m.
+                    description: 'How long all nodes must run a new version before its data formats are enabled, such as `30s`, `10m` or `2h`. After that, the cluster cannot be downgraded. Default: 10m.'
                     maxLength: 16
                     type: string
                 type: object
               zones:
-                description: |-
-                  Zones across which nodes are spread evenly: 1 to 20 unique DNS labels. Removing a zone
-                  replaces its nodes with nodes in the remaining zones. Removing the whole field leaves
-                  existing nodes where they are. Default: none on Kubernetes, so all replicas may be in one
-                  zone; a, b and c on the local platform.
+                description: 'Zones across which nodes are spread evenly: 1 to 20 unique DNS labels. Removing a zone replaces its nodes with nodes in the remaining zones. Removing the whole field leaves existing nodes where they are. Default: none on Kubernetes, so all replicas may be in one zone; a, b and c on the local platform.'
                 items:
                   maxLength: 63
                   type: string
@@ -1054,7 +962,7 @@ spec:
               rule: '!has(self.replicationFactor) || self.replicationFactor <= 7'
             - fieldPath: .replicationFactor
               message: must be at most spec.nodes, because each replica needs its own node
-              messageExpression: '''must be at most spec.nodes, because each replica needs its own node, got %d replicas for %d nodes''.format([self.replicationFactor, self.nodes])'
+              messageExpression: '''must be at most spec.nodes, because each replica needs its own node, got %d while spec.nodes is %d''.format([self.replicationFactor, self.nodes])'
               rule: '!has(self.replicationFactor) || self.nodes < 1 || self.replicationFactor <= self.nodes'
             - fieldPath: .zones
               message: must list at least one zone; omit the field to use the default
@@ -1099,7 +1007,7 @@ spec:
               rule: '!has(self.nodeGroups) || size(self.nodeGroups.filter(group, !has(group.count))) <= 1'
             - fieldPath: .nodeGroups
               message: counts must add up to spec.nodes, or at most to spec.nodes if one group omits count; change a count or spec.nodes
-              messageExpression: '''counts must add up to spec.nodes, or at most to spec.nodes if one group omits count; change a count or spec.nodes, got %d for %d nodes''.format([self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum(), self.nodes])'
+              messageExpression: '''counts must add up to spec.nodes, or at most to spec.nodes if one group omits count; change a count or spec.nodes, got %d while spec.nodes is %d''.format([self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum(), self.nodes])'
               rule: '!has(self.nodeGroups) || size(self.nodeGroups) == 0 || (self.nodeGroups.exists(group, !has(group.count)) ? self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum() <= self.nodes : self.nodeGroups.map(group, has(group.count) ? group.count : 0).sum() == self.nodes)'
             - fieldPath: .nodeGroups
               message: zone must be listed in spec.zones; add the zone there or correct its name
@@ -1192,9 +1100,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: |-
-                  Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-                  and, on Kubernetes, RestartPending.
+                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked and, on Kubernetes, RestartPending.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1288,9 +1194,7 @@ spec:
                   description: Status of one node.
                   properties:
                     diskUsedPercent:
-                      description: |-
-                        Usage of the node's data file system, in percent, rounded to a multiple of 5. Omitted until
-                        the node reports it.
+                      description: Usage of the node's data file system, in percent, rounded to a multiple of 5. Omitted until the node reports it.
                       format: uint32
                       minimum: 0.0
                       nullable: true
@@ -1324,25 +1228,17 @@ spec:
                       nullable: true
                       type: integer
                     replicaLimit:
-                      description: |-
-                        Maximum number of partition replicas on the node. At this limit, its partitions cannot
-                        split. Omitted until the node has started.
+                      description: Maximum number of partition replicas on the node. At this limit, its partitions cannot split. Omitted until the node has started.
                       format: uint32
                       minimum: 0.0
                       nullable: true
                       type: integer
                     share:
-                      description: |-
-                        Fraction of the token ring for which this node is the first replica, from 0 to 1. The shares
-                        of all nodes add up to 1.
+                      description: Fraction of the token ring for which this node is the first replica, from 0 to 1. The shares of all nodes add up to 1.
                       format: double
                       type: number
                     state:
-                      description: |-
-                        State of the node. `Up`: serving. `Starting`: running but not yet joined. `Unresponsive`:
-                        running but not responding. `Joining`: serving but holding no data yet. `Draining`: serving
-                        while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting
-                        down. `Down`: not running. `Unknown`: the state cannot be determined.
+                      description: 'State of the node. `Up`: serving. `Starting`: running but not yet joined. `Unresponsive`: running but not responding. `Joining`: serving but holding no data yet. `Draining`: serving while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting down. `Down`: not running. `Unknown`: the state cannot be determined.'
                       enum:
                       - Up
                       - Starting
@@ -1353,6 +1249,10 @@ spec:
                       - Stopping
                       - Down
                       - Unknown
+                      type: string
+                    version:
+                      description: Release of ringkv that the node last reported, such as `0.1.0`. Omitted until it responds.
+                      nullable: true
                       type: string
                     zone:
                       description: Zone of the node.

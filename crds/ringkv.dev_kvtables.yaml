@@ -52,42 +52,30 @@ spec:
         description: A DynamoDB-compatible table in a KvCluster of the same namespace. The operator creates a missing table, adopts an existing table with the same keys, and leaves a table with different keys unchanged.
         properties:
           spec:
-            description: |-
-              Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes,
-              streams and tags.
+            description: Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes, streams and tags.
             properties:
               billing:
-                description: |-
-                  Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an
-                  adopted table keeps its setting.
+                description: 'Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an adopted table keeps its setting.'
                 properties:
                   mode:
-                    description: |-
-                      `PayPerRequest` for on-demand capacity, or `Provisioned` with `readUnits` and `writeUnits`.
-                      Required.
+                    description: '`PayPerRequest` for on-demand capacity, or `Provisioned` with `readUnits` and `writeUnits`. Required.'
                     enum:
                     - PayPerRequest
                     - Provisioned
                     type: string
                   readUnits:
-                    description: |-
-                      Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`,
-                      and not allowed otherwise.
+                    description: Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`, and not allowed otherwise.
                     format: int64
                     type: integer
                   writeUnits:
-                    description: |-
-                      Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`,
-                      and not allowed otherwise.
+                    description: Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`, and not allowed otherwise.
                     format: int64
                     type: integer
                 required:
                 - mode
                 type: object
               clusterName:
-                description: |-
-                  Name of the `KvCluster` that holds the table, in the same namespace. 1 to 40 characters.
-                  Required and immutable.
+                description: Name of the `KvCluster` that holds the table, in the same namespace. 1 to 40 characters. Required and immutable.
                 maxLength: 40
                 type: string
               deletionPolicy:
@@ -97,9 +85,7 @@ spec:
                 - Delete
                 type: string
               deletionProtection:
-                description: |-
-                  Whether requests to delete the table are rejected. Default: false for a new table; an
-                  adopted table keeps its setting.
+                description: 'Whether requests to delete the table are rejected. Default: false for a new table; an adopted table keeps its setting.'
                 type: boolean
               keys:
                 description: Primary key of the table. Required and immutable.
@@ -112,9 +98,7 @@ spec:
                         maxLength: 255
                         type: string
                       type:
-                        description: |-
-                          Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API).
-                          Required.
+                        description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
                         enum:
                         - String
                         - Number
@@ -132,9 +116,7 @@ spec:
                         maxLength: 255
                         type: string
                       type:
-                        description: |-
-                          Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API).
-                          Required.
+                        description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
                         enum:
                         - String
                         - Number
@@ -148,15 +130,11 @@ spec:
                 - partition
                 type: object
               tableName:
-                description: |-
-                  Name of the table in the DynamoDB API: 3 to 255 letters, digits, '_', '.' or '-'. Immutable.
-                  Default: the name of the `KvTable`.
+                description: 'Name of the table in the DynamoDB API: 3 to 255 letters, digits, ''_'', ''.'' or ''-''. Immutable. Default: the name of the `KvTable`.'
                 maxLength: 255
                 type: string
               timeToLive:
-                description: |-
-                  Name of the attribute that holds an item's expiry time, in Unix seconds. 1 to 255
-                  characters. Default: unset, which leaves the table's TTL setting unchanged.
+                description: 'Name of the attribute that holds an item''s expiry time, in Unix seconds. 1 to 255 characters. Default: unset, which leaves the table''s TTL setting unchanged.'
                 maxLength: 255
                 type: string
             required:
@@ -294,9 +272,7 @@ spec:
                 nullable: true
                 type: string
               tableStatus:
-                description: |-
-                  Status of the table in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`.
-                  Omitted if the table does not exist.
+                description: 'Status of the table in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`. Omitted if the table does not exist.'
                 nullable: true
                 type: string
             type: object
