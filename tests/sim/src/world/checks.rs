@@ -100,10 +100,11 @@ impl World {
         logs.check(acknowledged.map(|(version, row)| (*version, row)))
     }
 
-    /// Returns whether every group has a leader. Leader transfers for balance can occur at any
-    /// time, even just before the end of a run.
+    /// Returns whether every group has a leader, including the child of a split that the metadata
+    /// does not list yet. Leader transfers for balance and splits for size can occur at any time,
+    /// even just before the end of a run.
     pub(super) fn all_groups_have_leaders(&self) -> bool {
-        self.check_quorums().is_ok()
+        self.check_quorums().is_ok() && self.check_ranges().is_ok()
     }
 
     fn check_quorums(&self) -> Result<(), String> {
