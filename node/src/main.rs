@@ -184,7 +184,10 @@ fn main() -> ExitCode {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         match format {
-            telemetry::Format::Human => report(info),
+            telemetry::Format::Human => {
+                telemetry::flush_log();
+                report(info);
+            }
             telemetry::Format::Json => telemetry::log_panic(info),
         }
         std::process::abort();
@@ -207,7 +210,10 @@ fn main() -> ExitCode {
         }
     };
     match runtime.block_on(run(cli.command, cli.otlp_endpoint)) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => {
+            telemetry::flush_log();
+            ExitCode::SUCCESS
+        }
         Err(failure) => {
             telemetry::log_exit(format_args!("{failure}. {}", failure.status.advice()));
             // A start that failed half way has left its threads running.
@@ -277,6 +283,7 @@ async fn start(command: Command, otlp: Option<String>) -> Result<Node, Failure> 
 /// any point.
 fn exit_during_startup() -> ! {
     tracing::info!("stopped during startup");
+    telemetry::flush_log();
     ExitStatus::Ok.end_process()
 }
 

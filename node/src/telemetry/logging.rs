@@ -15,6 +15,7 @@ use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use super::json::{JsonFormat, Line};
+use super::stderr::{self, QueuedStderr, flush_log};
 
 const DEFAULT: &str = "info";
 
@@ -53,9 +54,10 @@ pub fn init(format: Format) -> Result<(), LoggingError> {
         }
         _ => EnvFilter::new(DEFAULT),
     };
+    stderr::start();
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(io::stderr)
+        .with_writer(|| QueuedStderr)
         // Internal errors also go to standard error, and printing them panics if it is not
         // writable. A full disk would then abort the node.
         .log_internal_errors(false);
@@ -107,7 +109,8 @@ fn write_error(format: Format, message: &str, backtrace: Option<String>) {
         }
     };
     // Write errors are ignored, because the exit status also reports the cause.
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = QueuedStderr.write_all(text.as_bytes());
+    flush_log();
 }
 
 /// Shortens the absolute path of a source file, so that it starts with its crate's directory.

@@ -2,6 +2,7 @@
 //!
 //! - `logging`: initializes log output.
 //! - `json`: the format of log lines.
+//! - `stderr`: writes log lines without blocking.
 //! - `events`: logs and counts what the cluster did.
 //! - `drops`: rate-limited logging of dropped frames.
 //! - `metrics`: the metric registry.
@@ -18,6 +19,7 @@ mod json;
 mod logging;
 mod metrics;
 mod node;
+mod stderr;
 
 pub use drops::DropLog;
 pub use events::EventLog;
@@ -26,3 +28,4 @@ pub use kv_frontend::trace::{TraceError, export_traces, flush_traces};
 pub use logging::{Format, LoggingError, init, log_exit, log_panic};
 pub use metrics::{Metrics, latency_seconds};
 pub use node::{NodeMetrics, Report};
+pub use stderr::flush_log;

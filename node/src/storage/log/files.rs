@@ -104,6 +104,7 @@ impl FileSystem for LogFiles {
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
         if let Err(error) = self.spares.recycle(path.as_ref()) {
             tracing::error!(%error, "cannot remove a purged log file; aborting, because further purges would leave a gap");
+            crate::telemetry::flush_log();
             std::process::abort();
         }
         Ok(())
@@ -149,6 +150,7 @@ impl Handle for LogFd {
         let end = self.end.load(Ordering::Acquire);
         if let Err(error) = self.file.sync_data() {
             tracing::error!(%error, "log sync failed; aborting, because unsynced data may be lost");
+            crate::telemetry::flush_log();
             std::process::abort();
         }
         // The watermark is a lower bound, so it may lag if it cannot be written. It must not refer
