@@ -18,6 +18,9 @@ use super::json::{JsonFormat, Line};
 use super::stderr::{self, QueuedStderr, flush_log};
 
 const DEFAULT: &str = "info";
+/// These libraries warn about each malformed connection, and quote its data. Any client could fill
+/// the log that way, without credentials. `RUST_LOG` overrides this by naming the library.
+const QUIET_LIBRARIES: &str = "rustls=error,h2=error";
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,12 +51,7 @@ impl Format {
 
 /// Initializes logging for the process. Fails if `RUST_LOG` is invalid or if called twice.
 pub fn init(format: Format) -> Result<(), LoggingError> {
-    let filter = match std::env::var(EnvFilter::DEFAULT_ENV) {
-        Ok(directives) if !directives.trim().is_empty() => {
-            EnvFilter::builder().parse(directives)?
-        }
-        _ => EnvFilter::new(DEFAULT),
-    };
+    let filter = parse_filter(&std::env::var(EnvFilter::DEFAULT_ENV).unwrap_or_default())?;
     stderr::start();
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -66,6 +64,14 @@ pub fn init(format: Format) -> Result<(), LoggingError> {
         Format::Json => lines.event_format(JsonFormat).finish().try_init()?,
     }
     Ok(())
+}
+
+fn parse_filter(directives: &str) -> Result<EnvFilter, ParseError> {
+    let directives = match directives.trim() {
+        "" => DEFAULT,
+        directives => directives,
+    };
+    EnvFilter::builder().parse(format!("{QUIET_LIBRARIES},{directives}"))
 }
 
 /// Writes why the process exits. This works before [`init`], and `RUST_LOG` cannot suppress it.
@@ -126,6 +132,17 @@ fn without_build_directory(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hides_warnings_about_malformed_connections_unless_asked() {
+        let has = |directives: &str, expected: &str| {
+            let filter = parse_filter(directives).expect("is valid").to_string();
+            filter.split(',').any(|directive| directive == expected)
+        };
+        assert!(has("", "info") && has("", "rustls=error") && has("", "h2=error"));
+        assert!(has("info,kv_node=debug", "rustls=error"));
+        assert!(has("rustls=debug", "rustls=debug") && !has("rustls=debug", "rustls=error"));
+    }
 
     #[test]
     fn removes_the_build_directory_from_paths() {
