@@ -77,8 +77,10 @@ impl EventLog {
         summaries.iter().for_each(log_summary);
     }
 
-    /// Logs the remaining summaries. Call it before the process exits.
+    /// Logs the end of throttling, and the remaining summaries. Call it before the process exits.
     pub fn flush(&self) {
+        let events = self.throttling.lock().end_all();
+        events.iter().for_each(|event| self.record(event));
         let summaries = self.summarizer.lock().take_all();
         summaries.iter().for_each(log_summary);
     }

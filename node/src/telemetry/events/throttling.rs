@@ -18,6 +18,18 @@ struct Episode {
     requests: u64,
 }
 
+impl Episode {
+    fn end(self, throttle: Throttle) -> Event {
+        // The first poll covers the second before it.
+        let seconds = (self.last_throttled_at - self.started_at).as_secs() + 1;
+        let detail = format!("{} requests were throttled in {seconds} s", self.requests);
+        Event {
+            detail: Some(detail),
+            ..Event::new(Kind::ThrottlingEnded, Reason::Throttled(throttle))
+        }
+    }
+}
+
 /// For each reason: the last value of its counter, and the episode in progress.
 #[derive(Debug, Default)]
 pub struct ThrottlingWatch([(u64, Option<Episode>); Throttle::ALL.len()]);
@@ -27,18 +39,14 @@ impl ThrottlingWatch {
     pub fn update(&mut self, throttled: impl Fn(Throttle) -> u64, now: Instant) -> Vec<Event> {
         let mut events = Vec::new();
         for (throttle, (seen, episode)) in Throttle::ALL.into_iter().zip(&mut self.0) {
-            let event = |kind, detail| Event {
-                detail: Some(detail),
-                ..Event::new(kind, Reason::Throttled(throttle))
-            };
             let total = throttled(throttle);
             let requests = total - std::mem::replace(seen, total);
             if requests > 0 {
                 let episode = episode.get_or_insert_with(|| {
-                    events.push(event(
-                        Kind::ThrottlingStarted,
-                        throttle.message().to_owned(),
-                    ));
+                    events.push(Event {
+                        detail: Some(throttle.message().to_owned()),
+                        ..Event::new(Kind::ThrottlingStarted, Reason::Throttled(throttle))
+                    });
                     Episode {
                         started_at: now,
                         last_throttled_at: now,
@@ -48,19 +56,37 @@ impl ThrottlingWatch {
                 episode.last_throttled_at = now;
                 episode.requests += requests;
             } else if let Some(ended) = episode.take_if(|e| now >= e.last_throttled_at + QUIET) {
-                // The first poll covers the second before it.
-                let seconds = (ended.last_throttled_at - ended.started_at).as_secs() + 1;
-                let detail = format!("{} requests were throttled in {seconds} s", ended.requests);
-                events.push(event(Kind::ThrottlingEnded, detail));
+                events.push(ended.end(throttle));
             }
         }
         events
+    }
+
+    /// Ends the episodes in progress, and returns their events.
+    pub fn end_all(&mut self) -> Vec<Event> {
+        let episodes = Throttle::ALL.into_iter().zip(&mut self.0);
+        episodes
+            .filter_map(|(throttle, (_, episode))| Some(episode.take()?.end(throttle)))
+            .collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shutdown_ends_an_episode_once() {
+        let mut watch = ThrottlingWatch::default();
+        watch.update(
+            |reason| u64::from(reason == Throttle::HotItem),
+            Instant::now(),
+        );
+        let ended = watch.end_all();
+        assert_eq!((ended.len(), ended[0].kind), (1, Kind::ThrottlingEnded));
+        assert_eq!(ended[0].reason.name(), "hot_item");
+        assert!(watch.end_all().is_empty());
+    }
 
     #[test]
     fn reports_one_episode_despite_short_gaps() {
