@@ -70,8 +70,21 @@ pub struct Seed {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Auth {
     /// If empty, any signature is accepted.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "without_quoting_secrets")]
     pub access_keys: Vec<AccessKey>,
+}
+
+/// Parses the access keys. Serde's own errors quote the malformed value, which may be a secret.
+fn without_quoting_secrets<'de, D>(input: D) -> Result<Vec<AccessKey>, D::Error>
+where
+    D: serde::Deserializer<'de>,
+{
+    Vec::deserialize(input).map_err(|_| {
+        serde::de::Error::custom(
+            "auth.accessKeys: must be a list of objects with the strings id, secret and, \
+             optionally, account",
+        )
+    })
 }
 
 /// An access key and the account that it belongs to.
@@ -166,6 +179,20 @@ impl NodeConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_do_not_quote_secrets() {
+        for keys in [
+            r#"["id:hunter2"]"#,
+            r#""hunter2""#,
+            r#"[{"hunter2": "id"}]"#,
+        ] {
+            let text = format!(r#"{{"accessKeys": {keys}}}"#);
+            let error = serde_json::from_str::<Auth>(&text).unwrap_err().to_string();
+            assert!(error.starts_with("auth.accessKeys: "), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+    }
 
     #[test]
     fn recognizes_aws_style_accounts() {
