@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
+.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -19,6 +19,9 @@ build: setup ## Build kv-node and kv-operator
 
 run: build ## Run the three nodes of examples/cluster.yaml on this machine until Ctrl-C
 	$(BIN)/kv-operator local -f examples/cluster.yaml
+
+run-regions: build ## Run the two regions of examples/regions.yaml on this machine until Ctrl-C
+	$(BIN)/kv-operator local -f examples/regions.yaml
 
 check: ## Run format, Clippy, unit and API tests, and a few simulator seeds (P=crate for one crate)
 	@$(TIERS) check $(P)

@@ -851,6 +851,91 @@ spec:
                     description: 'Whether to pause moves that only improve the balance. Drains continue. Default: false.'
                     type: boolean
                 type: object
+              regions:
+                description: |-
+                  Region of this cluster, and the regions with which it shares global tables. Adding this
+                  field restarts the nodes, one at a time, and it cannot be removed again. Default: unset, so
+                  all tables are regional.
+                properties:
+                  name:
+                    description: |-
+                      Name of this cluster's region, such as `us-east-1`: a DNS label of at most 32 characters
+                      that starts with a letter. Required and immutable.
+                    maxLength: 32
+                    type: string
+                  peers:
+                    description: |-
+                      Other regions, at most 8. Each must also list this region. A change restarts no nodes.
+                      Default: none.
+                    items:
+                      description: Another region. Set either `clusterRef`, or both `endpoint` and `secretName`.
+                      properties:
+                        clusterRef:
+                          description: |-
+                            `KvCluster` of the region, if the same operator manages it. The operator finds its address
+                            and its CA, provided that its spec has a `clusterRef` to this cluster. Default: unset.
+                          properties:
+                            name:
+                              description: Name of the `KvCluster`. Required.
+                              maxLength: 40
+                              type: string
+                            namespace:
+                              description: 'Namespace of the `KvCluster`. Kubernetes only. Default: the namespace of this cluster.'
+                              maxLength: 63
+                              type: string
+                          required:
+                          - name
+                          type: object
+                        endpoint:
+                          description: |-
+                            Address of the region's Service `<cluster>-regions` as `host:port`, such as
+                            `eu.example.com:7002`. Required with `secretName`.
+                          maxLength: 259
+                          type: string
+                        name:
+                          description: Name of the region, as set in `spec.regions.name` of its cluster. Required.
+                          maxLength: 32
+                          type: string
+                        secretName:
+                          description: |-
+                            Name of a Secret in this cluster's namespace that holds the region's cluster ID and CA, as
+                            printed by `kubectl ringkv regions export`. The local platform reads the file
+                            `secrets/<name>.yaml` in the cluster's directory. Required with `endpoint`.
+                          maxLength: 253
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
+                  removePeerAfter:
+                    description: |-
+                      How long a peer may be unreachable before it is removed from all global tables, such as
+                      `72h`. The removal cannot be undone. The peer keeps its data, but the writes that it has not
+                      sent reach no other region. Minimum: 1m. Default: 168h (one week).
+                    maxLength: 16
+                    type: string
+                  service:
+                    description: |-
+                      Service `<cluster>-regions`, through which the peers reach this cluster on port 7002.
+                      Kubernetes only.
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: 'Annotations for the Service, for example to configure a load balancer. Default: none.'
+                        type: object
+                      type:
+                        description: Type of a Service.
+                        enum:
+                        - ClusterIP
+                        - NodePort
+                        - LoadBalancer
+                        type: string
+                    type: object
+                required:
+                - name
+                type: object
               repair:
                 description: Automatic replacement of failed nodes.
                 properties:
@@ -1140,6 +1225,30 @@ spec:
             - fieldPath: .tls
               message: caDuration must be a duration of at least 1m, such as 2160h
               rule: '!has(self.tls) || !has(self.tls.caDuration) || self.tls.caDuration.matches(''^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$'')'
+            - fieldPath: .regions
+              message: the names of regions must be at most 32 lowercase letters, digits or '-', starting with a letter and not ending with '-'
+              rule: '!has(self.regions) || (self.regions.name.matches(''^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$'') && (!has(self.regions.peers) || self.regions.peers.all(peer, peer.name.matches(''^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$''))))'
+            - fieldPath: .regions
+              message: peers must list at most 8 regions
+              rule: '!has(self.regions) || !has(self.regions.peers) || size(self.regions.peers) <= 8'
+            - fieldPath: .regions
+              message: peers must have unique names that differ from the name of this region
+              rule: '!has(self.regions) || !has(self.regions.peers) || self.regions.peers.all(peer, peer.name != self.regions.name && self.regions.peers.exists_one(other, other.name == peer.name))'
+            - fieldPath: .regions
+              message: each peer needs either clusterRef, or both endpoint and secretName
+              rule: '!has(self.regions) || !has(self.regions.peers) || self.regions.peers.all(peer, has(peer.clusterRef) ? (!has(peer.endpoint) && !has(peer.secretName)) : (has(peer.endpoint) && has(peer.secretName)))'
+            - fieldPath: .regions
+              message: endpoint must be a host and a port, such as eu.example.com:7002
+              rule: '!has(self.regions) || !has(self.regions.peers) || self.regions.peers.all(peer, !has(peer.endpoint) || peer.endpoint.matches(''^([-a-zA-Z0-9.]+|\\[[0-9a-fA-F:]+\\]):([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$''))'
+            - fieldPath: .regions
+              message: secretName and clusterRef must hold valid names of Kubernetes objects
+              rule: '!has(self.regions) || !has(self.regions.peers) || self.regions.peers.all(peer, (!has(peer.secretName) || (size(peer.secretName) <= 253 && peer.secretName.matches(''^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$''))) && (!has(peer.clusterRef) || (peer.clusterRef.name.matches(''^[a-z]([-a-z0-9]{0,38}[a-z0-9])?$'') && (!has(peer.clusterRef.__namespace__) || peer.clusterRef.__namespace__.matches(''^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$'')))))'
+            - fieldPath: .regions
+              message: removePeerAfter must be a duration of at least 1m, such as 72h
+              rule: '!has(self.regions) || !has(self.regions.removePeerAfter) || self.regions.removePeerAfter.matches(''^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$'')'
+            - fieldPath: .regions
+              message: name cannot be changed or removed; to stop replicating, remove the peers
+              rule: '!has(oldSelf.regions) || (has(self.regions) && self.regions.name == oldSelf.regions.name)'
             - fieldPath: .rebalance
               message: 'bytesPerSecond must be at least 1; to pause rebalancing, set paused: true'
               rule: '!has(self.rebalance) || !has(self.rebalance.bytesPerSecond) || self.rebalance.bytesPerSecond >= 1'
@@ -1194,7 +1303,7 @@ spec:
                 default: []
                 description: |-
                   Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-                  and, on Kubernetes, RestartPending.
+                  and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1434,6 +1543,46 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              regions:
+                description: Peer regions, ordered by name. Omitted if there are none.
+                items:
+                  description: Status of one peer region.
+                  properties:
+                    lagSeconds:
+                      default: 0
+                      description: Age of the oldest write that the region has not acknowledged, in seconds, rounded down.
+                      format: uint64
+                      minimum: 0.0
+                      type: integer
+                    message:
+                      description: Description of the region's problem. Omitted if there is none.
+                      nullable: true
+                      type: string
+                    name:
+                      default: ''
+                      description: Name of the region.
+                      type: string
+                    silentSeconds:
+                      description: How long the region has been unreachable, in seconds, rounded down. Omitted while it is up.
+                      format: uint64
+                      minimum: 0.0
+                      nullable: true
+                      type: integer
+                    state:
+                      default: ''
+                      description: |-
+                        State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable.
+                        `Suspended`: no changes are retained for it, and it catches up by a scan. `Unconfigured`:
+                        its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.
+                      type: string
+                    tables:
+                      default: 0
+                      description: Number of tables that have a replica in the region.
+                      format: uint64
+                      minimum: 0.0
+                      type: integer
+                  type: object
+                type: array
               replicas:
                 default: 0
                 description: Number of existing nodes, in any state.

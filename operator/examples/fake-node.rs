@@ -179,6 +179,28 @@ impl Admin for Fake {
         self.call(Call::Configure(request.into_inner()))
     }
 
+    async fn configure_regions(
+        &self,
+        request: Request<ConfigureRegionsRequest>,
+    ) -> Result<Response<ConfigureRegionsResponse>, Status> {
+        self.call(Call::ConfigureRegions(request.into_inner()))
+    }
+
+    async fn get_regions(
+        &self,
+        _: Request<GetRegionsRequest>,
+    ) -> Result<Response<GetRegionsResponse>, Status> {
+        Ok(Response::new(self.model(|model| model.regions.reply())?))
+    }
+
+    async fn remove_region(
+        &self,
+        request: Request<RemoveRegionRequest>,
+    ) -> Result<Response<RemoveRegionResponse>, Status> {
+        self.model(|model| model.regions.remove(request.get_ref()))??;
+        Ok(Response::new(RemoveRegionResponse {}))
+    }
+
     async fn acquire_restart_lock(
         &self,
         request: Request<AcquireRestartLockRequest>,

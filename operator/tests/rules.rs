@@ -249,6 +249,14 @@ fn zones(zones: &[&str]) -> Option<Vec<String>> {
     Some(zones.iter().map(|&zone| zone.to_owned()).collect())
 }
 
+fn in_region(regions: &str) -> KvClusterSpec {
+    serde_yaml::from_str(&format!("{{nodes: 3, regions: {regions}}}")).expect("a spec")
+}
+
+fn with_peers(peers: &str) -> KvClusterSpec {
+    in_region(&format!("{{name: east, peers: [{peers}]}}"))
+}
+
 /// Returns one case per rule, in rule order, that violates only that rule.
 fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
     let auth = |mode, name: Option<&str>| {
@@ -397,6 +405,19 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
             }),
             ..base()
         }),
+        alone(in_region("{name: East}")),
+        alone(with_peers(
+            &(0..9)
+                .map(|index| format!("{{name: r{index}, clusterRef: {{name: c}}}}"))
+                .collect::<Vec<_>>()
+                .join(", "),
+        )),
+        alone(with_peers("{name: east, clusterRef: {name: c}}")),
+        alone(with_peers("{name: west, endpoint: 'a:1'}")),
+        alone(with_peers("{name: west, endpoint: a, secretName: s}")),
+        alone(with_peers("{name: west, clusterRef: {name: ../c}}")),
+        alone(in_region("{name: east, removePeerAfter: 59s}")),
+        (base(), Some(in_region("{name: east}"))),
         alone(KvClusterSpec {
             rebalance: Some(Rebalance {
                 bytes_per_second: Some(0),
@@ -465,6 +486,44 @@ fn default_volume_size_counts_for_the_shrink_check() {
             "from {old:?} to {new:?}: {violations:?}"
         );
         assert_eq!(RIDES.by_cel(&after, Some(&before)), violations);
+    }
+}
+
+#[test]
+fn rules_for_regions_agree_in_cel_and_rust() {
+    let at = |endpoint: &str| format!("{{name: west, endpoint: '{endpoint}', secretName: s.1}}");
+    let within = |namespace: &str| {
+        format!("{{name: west, clusterRef: {{name: c, namespace: '{namespace}'}}}}")
+    };
+    let named = |name: &str| format!("{{name: {name}, clusterRef: {{name: c}}}}");
+    for (peers, is_valid) in [
+        (at("eu.example.com:7002"), true),
+        (at("[fd00::1]:65535"), true),
+        (at("a:65536"), false),
+        (at("a:07002"), false),
+        (at("a:+1"), false),
+        (at(":1"), false),
+        (at("https://a:1"), false),
+        (at("a:1").replace("s.1", "../s"), false),
+        (at("a:1").replace("}", ", clusterRef: {name: c}}"), false),
+        (within("2-far"), true),
+        (within(""), false),
+        (within("a/b"), false),
+        (named(&"a".repeat(32)), true),
+        (named(&"a".repeat(33)), false),
+        (named("1a"), false),
+        (format!("{}, {}", named("a"), named("b")), true),
+        (format!("{}, {}", named("a"), named("a")), false),
+    ] {
+        let (new, old) = (with_peers(&peers), in_region("{name: east}"));
+        let errors = RIDES.by_rust(&new, Some(&old));
+        assert_eq!(errors.is_empty(), is_valid, "{peers}: {errors:?}");
+        assert_eq!(RIDES.by_cel(&new, Some(&old)), errors, "{peers}");
+    }
+    let (east, west) = (in_region("{name: east}"), in_region("{name: west}"));
+    for (old, count) in [(spec(3), 0), (west, 1)] {
+        assert_eq!(RIDES.by_rust(&east, Some(&old)).len(), count);
+        assert_eq!(RIDES.by_cel(&east, Some(&old)).len(), count);
     }
 }
 

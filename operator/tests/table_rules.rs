@@ -74,6 +74,10 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
             time_to_live: Some(String::new()),
             ..spec()
         }),
+        alone(KvTableSpec {
+            replicas: Some(vec!["eu-west-1".into(); 2]),
+            ..spec()
+        }),
         (cluster("shops"), Some(spec())),
         (spec(), Some(named("orders"))),
         (keyed("pk", Some("sk")), Some(spec())),
@@ -131,6 +135,7 @@ fn specs() -> impl Strategy<Value = KvTableSpec> {
         1_000_000_000_000,
         1_000_000_000_001,
     ]));
+    let region = prop::sample::select(["a", "eu-1", "b", "A", ""].map(String::from).to_vec());
     let mode = prop::sample::select(vec![BillingMode::PayPerRequest, BillingMode::Provisioned]);
     let billing =
         (mode, units.clone(), units).prop_map(|(mode, read_units, write_units)| TableBilling {
@@ -144,15 +149,19 @@ fn specs() -> impl Strategy<Value = KvTableSpec> {
         (key.clone(), prop::option::of(key)),
         prop::option::of(billing),
         prop::option::of(attribute),
+        prop::option::of(prop::collection::vec(region, 0..3)),
     )
         .prop_map(
-            |(cluster, table_name, (partition, sort), billing, time_to_live)| KvTableSpec {
-                cluster_name: cluster.into(),
-                table_name,
-                keys: TableKeys { partition, sort },
-                billing,
-                time_to_live,
-                ..KvTableSpec::default()
+            |(cluster, table_name, (partition, sort), billing, time_to_live, replicas)| {
+                KvTableSpec {
+                    cluster_name: cluster.into(),
+                    table_name,
+                    keys: TableKeys { partition, sort },
+                    billing,
+                    time_to_live,
+                    replicas,
+                    ..KvTableSpec::default()
+                }
             },
         )
 }

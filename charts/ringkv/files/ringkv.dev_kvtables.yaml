@@ -147,6 +147,17 @@ spec:
                 required:
                 - partition
                 type: object
+              replicas:
+                description: |-
+                  Other regions that hold a replica of the table, at most 9. Each must be a peer in
+                  `spec.regions` of the cluster; the cluster's own region is ignored. A region that you remove
+                  from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete` and
+                  the operator created the table. Default: unset, which leaves the replicas unchanged.
+                items:
+                  maxLength: 32
+                  type: string
+                maxItems: 9
+                type: array
               tableName:
                 description: |-
                   Name of the table in the DynamoDB API: 3 to 255 letters, digits, '_', '.' or '-'. Immutable.
@@ -188,6 +199,9 @@ spec:
             - fieldPath: .timeToLive
               message: must be an attribute name of 1 to 255 characters
               rule: '!has(self.timeToLive) || (size(self.timeToLive) >= 1 && size(self.timeToLive) <= 255)'
+            - fieldPath: .replicas
+              message: must list at most 9 different names of regions, such as eu-west-1
+              rule: '!has(self.replicas) || (size(self.replicas) <= 9 && self.replicas.all(region, region.matches(''^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$'') && self.replicas.exists_one(other, other == region)))'
             - fieldPath: .clusterName
               message: 'is immutable: a table cannot move to another cluster; create a new KvTable'
               rule: self.clusterName == oldSelf.clusterName
@@ -281,6 +295,21 @@ spec:
                 - Adopted
                 nullable: true
                 type: string
+              replicas:
+                description: Replicas of the table in other regions. Omitted if there are none.
+                items:
+                  description: Status of a table's replica in another region.
+                  properties:
+                    region:
+                      default: ''
+                      description: Name of the region.
+                      type: string
+                    status:
+                      default: ''
+                      description: Status of the replica in the DynamoDB API, such as `CREATING`, `ACTIVE` or `DELETING`.
+                      type: string
+                  type: object
+                type: array
               tableArn:
                 description: ARN of the table. Omitted if the table does not exist.
                 nullable: true

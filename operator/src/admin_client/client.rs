@@ -8,8 +8,8 @@ use kv_proto::admin::admin_client::AdminClient;
 use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, ControlTableRequest,
     ControlTableResponse, GetClusterRequest, GetClusterResponse, GetIdentityRequest,
-    GetNodeStatusRequest, GetProgressRequest, GetProgressResponse, GetTopRequest, GetTopResponse,
-    SplitRequest, SplitResponse,
+    GetNodeStatusRequest, GetProgressRequest, GetProgressResponse, GetRegionsRequest,
+    GetRegionsResponse, GetTopRequest, GetTopResponse, SplitRequest, SplitResponse,
 };
 use kv_proto::client::{self, ClientTls};
 use kv_ring::NodeId;
@@ -226,7 +226,7 @@ impl AdminClients {
     }
 
     /// Tries the nodes in order until one responds. An unreachable node or a timeout is skipped.
-    async fn any<T, F>(
+    pub(super) async fn any<T, F>(
         &mut self,
         addresses: &[String],
         call: impl Fn(AdminClient<Channel>) -> F,
@@ -321,13 +321,30 @@ impl AdminClients {
         targets: &Targets,
         view: &ClusterView,
     ) -> Option<GetProgressResponse> {
+        let mut client = self.leader_or_any(targets, view)?;
+        let call = timeout(self.timeout, client.get_progress(GetProgressRequest {}));
+        Some(call.await.ok()?.ok()?.into_inner())
+    }
+
+    /// Fetches the state of the peer regions, if the cluster has any.
+    async fn peer_regions(
+        &self,
+        targets: &Targets,
+        view: &ClusterView,
+    ) -> Option<GetRegionsResponse> {
+        view.cluster.as_ref().filter(|_| targets.has_regions)?;
+        let mut client = self.leader_or_any(targets, view)?;
+        let call = timeout(self.timeout, client.get_regions(GetRegionsRequest {}));
+        Some(call.await.ok()?.ok()?.into_inner())
+    }
+
+    /// Returns the client of a node that responded in time, preferably the metadata leader.
+    fn leader_or_any(&self, targets: &Targets, view: &ClusterView) -> Option<AdminClient<Channel>> {
         let leader = view.cluster.as_ref().map(|known| NodeId(known.meta_leader));
         let mut on_time = view.nodes.iter().filter(|(_, node)| !node.is_late);
         let first = on_time.clone().next();
         let on_time = on_time.find(|(id, _)| Some(**id) == leader).or(first)?.0;
-        let mut client = self.clients.get(targets.addresses.get(on_time)?)?.clone();
-        let call = timeout(self.timeout, client.get_progress(GetProgressRequest {}));
-        Some(call.await.ok()?.ok()?.into_inner())
+        self.clients.get(targets.addresses.get(on_time)?).cloned()
     }
 
     /// Drops the state of nodes that are no longer targets. A node that returns is a new process.
@@ -416,6 +433,7 @@ impl ObserveNodes for AdminClients {
             view.cluster = newer(view.cluster.take(), response.cluster.clone());
         }
         view.progress = self.progress(targets, &view).await;
+        view.regions = self.peer_regions(targets, &view).await;
         view
     }
 }
@@ -485,6 +503,10 @@ async fn dispatch(
             .map(|reply| reply.map(|_| ())),
         Call::Configure(request) => client
             .configure(request)
+            .await
+            .map(|reply| reply.map(|_| ())),
+        Call::ConfigureRegions(request) => client
+            .configure_regions(request)
             .await
             .map(|reply| reply.map(|_| ())),
         Call::ReleaseRestartLock(request) => client

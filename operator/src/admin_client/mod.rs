@@ -3,10 +3,12 @@
 //! - `traits`: [`ObserveNodes`] and [`DataPlane`], which the simulator also implements.
 //! - `client`: [`AdminClients`], the implementation over gRPC with mutual TLS.
 //! - [`dial`]: direct and port-forwarded connections.
+//! - `regions`: the calls of the commands for regions and conflicts.
 //! - [`tables`]: DynamoDB table operations through the admin service.
 
 mod client;
 pub mod dial;
+mod regions;
 pub mod tables;
 mod traits;
 

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{AdminClients, client};
-use crate::crd::{BillingMode, KeyType, TableBilling, TableKey, TableKeys};
+use crate::crd::{BillingMode, KeyType, ReplicaStatus, TableBilling, TableKey, TableKeys};
 use crate::plan::table::{Change, Declared, ObservedTable, State};
 
 /// The tag that marks a table as created for a `KvTable`. Its value is the `KvTable`'s UID.
@@ -15,6 +15,8 @@ const NOT_FOUND: &str = "ResourceNotFoundException";
 const IN_USE: &str = "ResourceInUseException";
 /// The JSON member that holds the capacity units of a table or an index.
 const UNITS: &str = "ProvisionedThroughput";
+/// The JSON member that holds the changes of replicas.
+const REPLICAS: &str = "ReplicaUpdates";
 
 /// The reason why a table operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +107,16 @@ struct Table {
     global_secondary_indexes: Vec<Index>,
     #[serde(default)]
     deletion_protection_enabled: bool,
+    #[serde(default)]
+    replicas: Vec<Replica>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Replica {
+    region_name: String,
+    #[serde(default)]
+    replica_status: String,
 }
 
 /// A global secondary index. Only clients create these.
@@ -246,6 +258,12 @@ impl Table {
             deletion_protection: self.deletion_protection_enabled,
             owner: None,
             time_to_live: None,
+            replicas: { self.replicas.into_iter() }
+                .map(|replica| ReplicaStatus {
+                    region: replica.region_name,
+                    status: replica.replica_status,
+                })
+                .collect(),
             id: self.table_id,
             arn: self.table_arn,
         }
@@ -289,6 +307,8 @@ impl Tables<'_> {
             described => described?,
         };
         let mut found = described.table.found();
+        let own = declared.region.as_ref();
+        found.replicas.retain(|it| Some(&it.region) != own);
         if !matches!(found.state, State::Active | State::Updating) {
             return Ok(Some(found));
         }
@@ -333,6 +353,10 @@ impl Tables<'_> {
             let result = self.call("DescribeTable", json!({"TableName": name}));
             let described: Described = result.await.map_err(Error::not_found_as_transient)?;
             add_index_units(&mut body, &described.table.global_secondary_indexes);
+        }
+        // For a replica, this exception may mean that the other region has a table of that name.
+        if body.get(REPLICAS).is_some() {
+            return self.call::<Value>(operation, body).await.map(|_| ());
         }
         ignore_exception(self.call(operation, body).await, IN_USE)
     }
@@ -409,6 +433,12 @@ fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
             "TimeToLiveSpecification": {"AttributeName": attribute, "Enabled": is_on},
         })
     };
+    let replica = |update: Value| {
+        (
+            "UpdateTable",
+            json!({"TableName": name, REPLICAS: [update]}),
+        )
+    };
     match change {
         Change::Billing(billing) => {
             let mut body = json!({"TableName": name});
@@ -421,6 +451,12 @@ fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
         ),
         Change::StopExpiry(attribute) => ("UpdateTimeToLive", expiry(attribute, false)),
         Change::StartExpiry(attribute) => ("UpdateTimeToLive", expiry(attribute, true)),
+        Change::AddReplica(region) => replica(json!({"Create": {"RegionName": region}})),
+        Change::DetachReplica(region) => replica(json!({"Disassociate": {
+            "RegionName": region,
+            "DisassociationMode": "WAIT_FOR_REPLICATION",
+        }})),
+        Change::DeleteReplica(region) => replica(json!({"Delete": {"RegionName": region}})),
     }
 }
 
@@ -538,6 +574,9 @@ mod tests {
             billing: None,
             time_to_live: None,
             deletion_protection: None,
+            replicas: None,
+            region: None,
+            deletes_data: false,
             owner: "uid-1".into(),
         };
         let body = create_request(&declared);

@@ -5,8 +5,8 @@ use std::future::Future;
 
 use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, ChangeRingRequest,
-    ConfigureRequest, DescribeNodeRequest, DrainNodeRequest, RaiseVersionRequest,
-    ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
+    ConfigureRegionsRequest, ConfigureRequest, DescribeNodeRequest, DrainNodeRequest,
+    RaiseVersionRequest, ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
 };
 use kv_proto::client::ClientTls;
 use kv_ring::NodeId;
@@ -29,6 +29,8 @@ pub enum Call {
     Remove(RemoveNodeRequest),
     /// Updates the cluster-wide settings.
     Configure(ConfigureRequest),
+    /// Replaces the list of peer regions.
+    ConfigureRegions(ConfigureRegionsRequest),
     /// Releases the restart lock.
     ReleaseRestartLock(ReleaseRestartLockRequest),
     /// Raises the cluster's version.
@@ -42,6 +44,8 @@ pub struct Targets {
     pub cluster_id: String,
     /// The `host:port` of each node's admin service.
     pub addresses: BTreeMap<NodeId, String>,
+    /// Whether to ask for the state of the peer regions too.
+    pub has_regions: bool,
 }
 
 /// Read-only calls to nodes. The observe stage and dry runs get nothing more.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use kv_proto::admin::ListConflictsRequest;
 
 use crate::cli::commands::operation::Operation;
 use crate::cli::commands::show::Format;
@@ -127,6 +128,59 @@ impl<P: Args> AdminCommand<P> {
                 (AdminRequest::Split(target), cluster)
             }
         }
+    }
+}
+
+// The subcommands of `regions`. `P` holds the arguments that select the cluster.
+#[derive(Debug, Subcommand)]
+pub enum RegionsCommand<P: Args> {
+    /// Print the Secret that other regions need to trust this one. It holds no private key.
+    Export {
+        /// Name of the Secret [default: the name of the region, followed by -trust].
+        #[arg(long)]
+        name: Option<String>,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Remove a region from all global tables. It keeps its copies as regional tables, and can
+    /// rejoin only with empty ones. This cannot be undone.
+    Remove {
+        /// Name of the region.
+        region: String,
+        /// Do not wait for the region, because it is lost. The writes that it has not sent yet
+        /// reach no other region.
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        cluster: P,
+    },
+}
+
+// The arguments of `conflicts`. The subcommand already defines an argument group with this name.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct Conflicts {
+    /// Name of the table.
+    table: String,
+    /// ID of the account that owns the table.
+    #[arg(long, default_value = "000000000000")]
+    account: String,
+    /// Maximum number of conflicts, up to 1000.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    limit: u32,
+    #[command(flatten)]
+    format: Output,
+}
+
+impl Conflicts {
+    // Returns the request and the output format.
+    pub fn into_request(self) -> (ListConflictsRequest, Format) {
+        let request = ListConflictsRequest {
+            account: self.account,
+            table: self.table,
+            limit: self.limit,
+        };
+        (request, self.format.output)
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::args::{AdminCommand, AdminRequest, Dir, Output, Top};
+use super::args::{AdminCommand, AdminRequest, Conflicts, Dir, Output, RegionsCommand, Top};
 use super::local::{self, run};
 use super::{crds, kubectl};
 use crate::controller;
@@ -99,10 +99,11 @@ struct Run {
 struct Local {
     #[command(subcommand)]
     command: Option<LocalCommand>,
-    /// KvCluster manifest. Changes to the file are applied while the cluster runs.
+    /// Manifest with one or more KvClusters. Changes to the file are applied while they run.
     #[arg(short, long, value_name = "YAML", required = true)]
     file: Option<PathBuf>,
-    /// Directory of the cluster [default: `.ringkv/<name>` next to the manifest].
+    /// Directory of the cluster. With several clusters, each uses `DIR/<name>` [default:
+    /// `.ringkv/<name>` next to the manifest].
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Path of the kv-node binary [default: next to kv-operator, or in PATH].
@@ -139,9 +140,27 @@ enum LocalCommand {
         #[command(flatten)]
         top: Top,
     },
+    /// Show the state and the replication lag of the peer regions.
+    #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+    Regions {
+        #[command(subcommand)]
+        command: Option<RegionsCommand<Dir>>,
+        /// Directory of the cluster.
+        #[arg(long, required = true)]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        format: Output,
+    },
+    /// List the versions of items that lost to a concurrent write in another region.
+    Conflicts {
+        #[command(flatten)]
+        cluster: Dir,
+        #[command(flatten)]
+        conflicts: Conflicts,
+    },
     #[command(flatten)]
     Admin(AdminCommand<Dir>),
-    /// Stop the cluster and keep its data.
+    /// Stop the cluster, and all others of the same manifest, and keep the data.
     Stop {
         #[command(flatten)]
         cluster: Dir,
@@ -323,6 +342,25 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
                 format,
             } = top;
             return local::admin::top(&dir, kind, limit, format.output).await;
+        }
+        LocalCommand::Regions {
+            command,
+            dir,
+            format,
+        } => match command {
+            None => local::admin::regions(&dir.unwrap_or_default(), format.output).await?,
+            Some(RegionsCommand::Export { name, cluster }) => {
+                local::admin::export(&cluster.dir, name)?
+            }
+            Some(RegionsCommand::Remove {
+                region,
+                force,
+                cluster,
+            }) => local::admin::remove_region(&cluster.dir, region, force).await?,
+        },
+        LocalCommand::Conflicts { cluster, conflicts } => {
+            let (request, format) = conflicts.into_request();
+            local::admin::conflicts(&cluster.dir, request, format).await?
         }
         LocalCommand::Admin(admin) => {
             let (request, Dir { dir }) = admin.into_request();

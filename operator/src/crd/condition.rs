@@ -23,6 +23,8 @@ pub enum ConditionType {
     HotKey,
     /// Partitions need to split, but their nodes cannot hold more replicas.
     SplitsBlocked,
+    /// All peer regions are connected. Only a cluster with `spec.regions` has this condition.
+    RegionsReady,
     /// Pods were created from an older template, and their next restart updates them. Kubernetes
     /// only.
     RestartPending,
@@ -32,13 +34,14 @@ pub enum ConditionType {
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 7] = [
+    pub const OF_CLUSTERS: [Self; 8] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
         Self::DataLost,
         Self::HotKey,
         Self::SplitsBlocked,
+        Self::RegionsReady,
         Self::RestartPending,
     ];
 }
@@ -138,6 +141,16 @@ reasons! {
     ReplicaLimitReached,
     /// SplitsBlocked: no split is blocked by the replica limit.
     NoBlockedSplits,
+    /// RegionsReady: every peer region is connected.
+    AllRegionsUp,
+    /// RegionsReady: a peer region has not responded yet.
+    RegionConnecting,
+    /// RegionsReady and Degraded: a peer region is unreachable, or replication to it is suspended.
+    RegionUnreachable,
+    /// RegionsReady and Degraded: the Secret or the `KvCluster` of a peer region is unusable.
+    RegionMisconfigured,
+    /// RegionsReady and Degraded: the spec drops or replaces a peer region that has replicas.
+    RegionInUse,
     /// RestartPending: nodes run an image other than the current default.
     OlderImage,
     /// RestartPending: pods were created from an older template.

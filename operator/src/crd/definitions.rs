@@ -237,7 +237,7 @@ mod tests {
             );
         }
         unbounded.retain(|path| {
-            path != "spec.service.annotations"
+            !path.ends_with(".service.annotations")
                 && !BUILT_IN.iter().any(|built_in| path.starts_with(built_in))
         });
         assert_eq!(unbounded, Vec::<String>::new());

@@ -1,6 +1,7 @@
 //! The custom resources `KvCluster` and `KvTable`.
 //!
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
+//! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
 //! - `definitions`: generates the CRDs.
@@ -9,6 +10,7 @@
 pub mod condition;
 mod definitions;
 pub mod manifest;
+pub mod regions;
 pub mod rules;
 mod spec;
 mod status;
@@ -16,6 +18,7 @@ pub mod table;
 pub mod table_rules;
 
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
+pub use regions::{ClusterRef, Peer, PeerStatus, Regions};
 pub use spec::{
     Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, KvCluster, KvClusterSpec,
     Maintenance, MaintenanceWindow, Monitoring, NodeGroup, Partitions, Pod, PullSecret,
@@ -27,6 +30,6 @@ pub use status::{
     STATUS_NODES_MAX, UpgradeStatus,
 };
 pub use table::{
-    BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, TableBilling,
-    TableKey, TableKeys, TableOrigin,
+    BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, ReplicaStatus,
+    TableBilling, TableKey, TableKeys, TableOrigin,
 };

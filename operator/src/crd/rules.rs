@@ -6,6 +6,7 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 
 use super::condition::Reason;
+use super::regions;
 use super::spec::{
     AuthMode, Bytes, Growth, KvClusterSpec, MaintenanceWindow, NodeGroup, duration, time_of_day,
 };
@@ -467,6 +468,14 @@ pub const RULES: &[Rule] = &[
                 .is_none_or(is_certificate_duration)
         }),
     },
+    regions::NAMES,
+    regions::PEER_COUNT,
+    regions::UNIQUE_PEERS,
+    regions::PEER_SOURCE,
+    regions::ENDPOINT,
+    regions::REFERENCES,
+    regions::REMOVE_PEER_AFTER,
+    regions::IMMUTABLE_NAME,
     Rule {
         field: "rebalance",
         cel: "!has(self.rebalance) || !has(self.rebalance.bytesPerSecond) || self.rebalance.bytesPerSecond >= 1",
@@ -689,7 +698,7 @@ pub fn broken<S>(rules: &[Rule<S>], new: &S, old: Option<&S>) -> Vec<Violation> 
 
 /// Requires at least one minute, because a certificate must not expire before every node has
 /// received its successor.
-fn is_certificate_duration(text: &str) -> bool {
+pub(super) fn is_certificate_duration(text: &str) -> bool {
     const MINIMUM: std::time::Duration = std::time::Duration::from_secs(60);
     !text.starts_with('0') && duration(text).is_some_and(|validity| validity >= MINIMUM)
 }
@@ -838,7 +847,7 @@ fn is_size(bytes: &Bytes) -> bool {
     fits && !number.starts_with('0')
 }
 
-fn is_label(text: &str) -> bool {
+pub(super) fn is_label(text: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=LABEL_CHARS_MAX).contains(&text.len())
         && text.bytes().all(inner)

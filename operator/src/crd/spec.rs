@@ -8,6 +8,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::regions::Regions;
 use super::status::KvClusterStatus;
 
 /// The default of `spec.replicationFactor`, if the cluster has enough nodes.
@@ -127,6 +128,12 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<Tls>,
 
+    /// Region of this cluster, and the regions with which it shares global tables. Adding this
+    /// field restarts the nodes, one at a time, and it cannot be removed again. Default: unset, so
+    /// all tables are regional.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<Regions>,
+
     /// CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes.
     /// The local platform does not enforce these values. Default: no requests and no limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,7 +170,7 @@ pub struct Monitoring {
     pub annotations: Option<bool>,
 }
 
-/// Settings of the client Service.
+/// Settings of a Service.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Service {

@@ -7,6 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::regions::PeerStatus;
+
 /// The maximum number of nodes that a status lists. Further nodes are only counted.
 pub const STATUS_NODES_MAX: usize = 100;
 
@@ -47,8 +49,11 @@ pub struct KvClusterStatus {
     pub endpoints: Vec<Endpoint>,
     /// The first 100 nodes, ordered by ID.
     pub nodes: Vec<NodeStatus>,
+    /// Peer regions, ordered by name. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<PeerStatus>,
     /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-    /// and, on Kubernetes, RestartPending.
+    /// and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

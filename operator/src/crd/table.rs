@@ -63,9 +63,17 @@ pub struct KvTableSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_protection: Option<bool>,
 
+    /// Other regions that hold a replica of the table, at most 9. Each must be a peer in
+    /// `spec.regions` of the cluster; the cluster's own region is ignored. A region that you remove
+    /// from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete` and
+    /// the operator created the table. Default: unset, which leaves the replicas unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 9), inner(length(max = 32)))]
+    pub replicas: Option<Vec<String>>,
+
     /// Effect of deleting the `KvTable`. `Retain` keeps the table. `Delete` deletes the table and
     /// all its data if the operator created it for this `KvTable`. An adopted table is always kept.
-    /// Default: Retain.
+    /// Replicas in other regions are not deleted with it. Default: Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
 }
@@ -182,9 +190,22 @@ pub struct KvTableStatus {
     /// Global indexes that are being built on the table. Omitted while there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub index_builds: Vec<IndexBuildStatus>,
+    /// Replicas of the table in other regions. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaStatus>,
     /// Conditions of the table: Ready and Drifted.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+/// Status of a table's replica in another region.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ReplicaStatus {
+    /// Name of the region.
+    pub region: String,
+    /// Status of the replica in the DynamoDB API, such as `CREATING`, `ACTIVE` or `DELETING`.
+    pub status: String,
 }
 
 /// Origin of a table.

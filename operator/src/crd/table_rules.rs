@@ -4,6 +4,7 @@
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 
 use super::condition::Reason;
+use super::regions::{PEERS_MAX, is_region_name};
 use super::rules::{self, Check, NAME_CHARS_MAX, Rule, Violation};
 use super::table::{BillingMode, KvTableSpec, TableBilling, TableKey};
 
@@ -89,6 +90,22 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         message: "must be an attribute name of 1 to 255 characters",
         got: None,
         check: Check::Spec(|spec| spec.time_to_live.as_deref().is_none_or(is_attribute)),
+    },
+    Rule {
+        field: "replicas",
+        cel: "!has(self.replicas) || (size(self.replicas) <= 9 && self.replicas.all(region, \
+              region.matches('^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$') && \
+              self.replicas.exists_one(other, other == region)))",
+        message: "must list at most 9 different names of regions, such as eu-west-1",
+        got: None,
+        check: Check::Spec(|spec| {
+            let all = spec.replicas.as_deref().unwrap_or_default();
+            let is_valid = |(index, name): (usize, &String)| {
+                is_region_name(name) && !all[..index].contains(name)
+            };
+            // The list may include the cluster's own region.
+            all.len() <= PEERS_MAX + 1 && all.iter().enumerate().all(is_valid)
+        }),
     },
     Rule {
         field: "clusterName",

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_proto::admin::{Node, Settings};
 use kv_ring::NodeId;
 
+use super::regions::Regions;
 use super::tls::Policy;
 use super::windows::Window;
 use crate::model::{RestartSettings, Workload};
@@ -45,6 +46,8 @@ pub struct Cluster {
     pub soak: Duration,
     /// The durations and the rotation of certificates.
     pub tls: Policy,
+    /// The region and its peers, if the cluster can have global tables.
+    pub regions: Option<Regions>,
     /// The maintenance windows. Without any, disruptive work may start at any time.
     pub windows: Vec<Window>,
     /// The settings for pods, volumes and Services.

@@ -52,6 +52,8 @@ kinds! {
     ClusterReinitialized = "cluster_reinitialized",
     /// Cluster-wide settings were changed.
     SettingsChanged = "settings_changed",
+    /// The list of peer regions, or a peer's address or CA, was changed.
+    RegionsChanged = "regions_changed",
     /// Placement tokens were changed.
     RingChanged = "ring_changed",
     /// A newer cluster version was enabled.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kv_ring::NodeId;
 
+use super::regions::ResolvedPeers;
 use super::tls::Trust;
 use crate::crd::condition::Reason;
 use crate::model::{Resources, RestartSettings};
@@ -113,6 +114,8 @@ pub struct Inventory {
     pub orphaned: Option<String>,
     /// The public state of the CAs, once there are any.
     pub trust: Option<Trust>,
+    /// The peer regions, if the spec has `regions`.
+    pub peers: Option<ResolvedPeers>,
     /// Nodes that cannot run until an administrator intervenes: their last creation or start was
     /// rejected, or they were never scheduled.
     pub unstartable: BTreeSet<NodeId>,

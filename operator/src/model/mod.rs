@@ -2,7 +2,8 @@
 //! no I/O and depends only on [`crate::crd`].
 //!
 //! - Desired state: [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy,
-//!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests.
+//!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests,
+//!   and [`regions`] the peer regions.
 //! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
 //!   the nodes.
 //! - Writes: [`Action`] and [`ResourceStep`], which a platform applies. [`event`] records them
@@ -13,6 +14,7 @@ mod cluster;
 pub mod event;
 mod inventory;
 pub mod operations;
+pub mod regions;
 mod resources;
 mod restart_settings;
 pub mod tls;

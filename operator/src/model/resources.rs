@@ -51,7 +51,7 @@ pub enum ResourceStep {
     RepairIdentity,
     /// Recreates the generated credentials Secret, and sets its owner by the storage policy.
     RepairCredentials,
-    /// Applies the headless Service and the client Service.
+    /// Applies the headless Service, the client Service and the Service for other regions.
     ApplyServices,
     /// Scales a node's `StatefulSet` back to one pod.
     ScaleToOne(NodeId),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_proto::admin::Settings;
 use kv_ring::Token;
 
+use super::regions::Regions;
 use super::tls::Policy;
 use super::{
     Cluster, Defaults, GROUP_DEFAULT, GroupSettings, RestartSettings, WEIGHT_DEFAULT, Workload,
@@ -77,6 +78,7 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
             SOAK_DEFAULT,
         ),
         tls: Policy::of(spec),
+        regions: Regions::of(object),
         windows: windows::windows(spec),
         workload: Workload::of(object),
     })
@@ -164,6 +166,10 @@ fn revision_parts(
     if let Some(image) = &spec.image {
         parts["image"] = serde_json::json!(image);
     }
+    // A node listens for other regions only if it was started with one. Peers change at run time.
+    if let Some(regions) = &spec.regions {
+        parts["regions.name"] = serde_json::json!(regions.name);
+    }
     // A running node has already pulled its image.
     let pod = spec.pod.clone().map(|pod| Pod {
         image_pull_secrets: None,
@@ -208,6 +214,7 @@ mod tests {
                 disk_limit_bytes,
                 soak,
                 tls,
+                regions,
                 windows,
                 workload,
             } = valid("nodes: 5", defaults);
@@ -240,6 +247,7 @@ mod tests {
                 (days(365), days(3_650))
             );
             assert_eq!((tls.rotated_at, tls.secret_name), (None, None));
+            assert_eq!(regions, None);
             assert_eq!(windows, []);
             assert_eq!((workload.size.as_str(), workload.growth), ("10Gi", None));
         }
@@ -273,6 +281,7 @@ mod tests {
         for other in [
             "{nodes: 3, restartedAt: now}",
             "{nodes: 3, image: other}",
+            "{nodes: 3, regions: {name: east}}",
             "{nodes: 3, auth: {mode: None}}",
             "{nodes: 3, resources: {requests: {cpu: 500m}}}",
             "{nodes: 3, nodeGroups: [{name: default, resources: {requests: {cpu: 200m}}}]}",

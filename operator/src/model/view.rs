@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use kv_proto::admin::{
     GetClusterResponse, GetIdentityResponse, GetNodeStatusResponse, GetProgressResponse,
+    GetRegionsResponse,
 };
 use kv_ring::NodeId;
 
@@ -28,6 +29,8 @@ pub struct ClusterView {
     pub cluster: Option<GetClusterResponse>,
     /// The pending replica moves, if a node reported them.
     pub progress: Option<GetProgressResponse>,
+    /// The peer regions, if the spec has `regions` and a node reported them.
+    pub regions: Option<GetRegionsResponse>,
 }
 
 impl ClusterView {

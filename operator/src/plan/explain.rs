@@ -2,7 +2,7 @@
 //!
 //! The apply stage records a step's [`Event`] once the step has changed something or has failed.
 
-use kv_proto::admin::{Node, Settings};
+use kv_proto::admin::{Node, RegionSettings, Settings};
 use kv_ring::NodeId;
 
 use super::tokens::RingChange;
@@ -76,6 +76,7 @@ pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
                 format!("the spec differs ({})", changes.join(", ")),
             )
         }
+        Step::ConfigureRegions(wanted) => configure_regions(wanted),
         Step::ChangeRing(change) => change_ring(input, change),
         Step::Drain { id, undo: true, .. } => on(
             id,
@@ -332,6 +333,19 @@ fn why_drained(input: &PlanInput<'_>, id: NodeId) -> String {
             cluster.nodes
         )
     }
+}
+
+fn configure_regions(wanted: &RegionSettings) -> Event {
+    let peers: Vec<&str> = wanted.peers.iter().map(|peer| peer.name.as_str()).collect();
+    Event::new(
+        Kind::RegionsChanged,
+        format!(
+            "setting the peers of region {} to [{}]",
+            wanted.name,
+            peers.join(", ")
+        ),
+        "spec.regions, or the address or the CA of a peer, is new or has changed",
+    )
 }
 
 fn change_ring(input: &PlanInput<'_>, change: &RingChange) -> Event {

@@ -15,7 +15,7 @@
 //! - [`bootstrap`], [`members`]: a new cluster, and a cluster whose metadata is unavailable.
 //! - `lifecycle`: joining, decommissioning and replacing nodes, and upgrades. It uses
 //!   [`membership`] (which nodes), [`tokens`] (the ring) and [`space`] (disk capacity).
-//! - `restart`: rolling restarts. `rotation`: certificates.
+//! - `restart`: rolling restarts. `rotation`: certificates. [`regions`]: peer regions.
 //! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
 //! - [`explain`]: the action and the reason of each step, for logs and Kubernetes Events.
 //! - [`preview`]: the output of the `plan` command.
@@ -36,6 +36,7 @@ pub mod members;
 pub mod membership;
 mod planner;
 pub mod preview;
+pub mod regions;
 pub mod resources;
 mod restart;
 mod rotation;

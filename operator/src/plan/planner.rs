@@ -1,6 +1,6 @@
 //! The entry point of the planner, which selects the phase that a cluster is in.
 
-use super::{Blocked, Plan, Step, bootstrap, lifecycle, rotation};
+use super::{Blocked, Plan, Step, bootstrap, lifecycle, regions, rotation};
 use crate::model::operations::OperationRequests;
 use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, windows};
 
@@ -111,5 +111,6 @@ pub fn plan(input: &PlanInput<'_>) -> Plan {
         None => bootstrap::new_cluster(input, &cluster_id, identity.is_formed, &mut plan),
     }
     rotation::rotate(input, &mut plan);
+    regions::configure(input, &mut plan);
     plan
 }

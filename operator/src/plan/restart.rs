@@ -342,6 +342,7 @@ mod tests {
                 ..GetClusterResponse::default()
             }),
             progress: None,
+            regions: None,
         };
         let plan = plan(&PlanInput {
             cluster: &cluster,

@@ -9,13 +9,14 @@
 //!
 //! Invariant: a CA issues certificates only once every node trusts it, and is dropped only once no
 //! node presents a certificate from it. Both checks use what the nodes report to have loaded, so a
-//! node that does not report blocks the rotation until it returns or is replaced.
+//! node that does not report blocks the rotation until it returns or is replaced. The new CA also
+//! issues only once the peer regions trust it, unless they have been silent for long.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv_ring::NodeId;
 
-use super::{Activity, Plan, PlanInput, Step};
+use super::{Activity, Plan, PlanInput, Step, regions};
 use crate::model::tls::{Policy, Trust, UserProvidedCa, is_due};
 use crate::model::{Phase, RotationStep};
 
@@ -76,10 +77,18 @@ pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
     }
     let now = i64::try_from(input.now_ms / 1_000).unwrap_or(i64::MAX);
     let Decision {
-        steps,
+        mut steps,
         stage,
-        waiting,
+        mut waiting,
     } = decide(trust, &input.cluster.tls, &holders(input), now);
+    if let Some(next) = &trust.next
+        && input.cluster.regions.is_some()
+        && steps.contains(&RotationStep::IssueByNext)
+        && let Some(why) = regions::delays_rotation(input.view.regions.as_ref(), &next.fingerprint)
+    {
+        steps.retain(|step| *step != RotationStep::IssueByNext);
+        waiting = Some(why);
+    }
     plan.steps.extend(steps.into_iter().map(Step::RotationStep));
     plan.certificates = stage;
     if stage.is_some() {

@@ -1,10 +1,11 @@
 //! The result of the planner: the steps to take, and the reasons why others must wait.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use kv_proto::admin::Settings;
+use kv_proto::admin::{RegionSettings, Settings};
 use kv_ring::NodeId;
 
+use super::regions::PeerProblem;
 use super::tokens::RingChange;
 use crate::model::{DesiredMember, RotationStep};
 
@@ -49,6 +50,8 @@ pub enum Step {
     },
     /// Updates the cluster-wide settings.
     Configure(Settings),
+    /// Replaces the list of peer regions.
+    ConfigureRegions(RegionSettings),
     /// Reserves a node ID.
     Reserve {
         /// The name of the future node. A repeated call with the same name reserves the same ID.
@@ -177,6 +180,8 @@ pub struct Plan {
     pub certificates: Option<&'static str>,
     /// The reason why the supplied CA is unusable.
     pub ca_rejected: Option<String>,
+    /// The peers whose configuration differs from the spec, by region name.
+    pub peer_problems: BTreeMap<String, PeerProblem>,
 }
 
 impl Plan {

@@ -10,9 +10,12 @@
 //! A table is *owned* if its tag holds the UID of the `KvTable`. The DynamoDB API creates a table
 //! and its tags atomically, so ownership is clear even if the response is lost. Any other table
 //! with the same keys is *adopted*: its declared settings are applied, but it is never deleted.
-//! Undeclared settings are ignored.
+//! Undeclared settings are ignored. Replicas in other regions are changed last, and a region that
+//! is no longer declared loses its data only if the `KvTable` may delete the table itself.
 
-use crate::crd::{BillingMode, KvTable, TableBilling, TableKey, TableKeys, TableOrigin};
+use crate::crd::{
+    BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
+};
 use kube::ResourceExt;
 
 /// The table that a `KvTable` declares.
@@ -28,6 +31,12 @@ pub struct Declared {
     pub time_to_live: Option<String>,
     /// Deletion protection, if declared.
     pub deletion_protection: Option<bool>,
+    /// The regions that hold a replica, if declared.
+    pub replicas: Option<Vec<String>>,
+    /// The cluster's own region, which is ignored among the replicas.
+    pub region: Option<String>,
+    /// Whether the deletion policy is `Delete`.
+    pub deletes_data: bool,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
 }
@@ -65,6 +74,8 @@ pub struct ObservedTable {
     pub owner: Option<String>,
     /// The TTL attribute. It is observed only if one is declared.
     pub time_to_live: Option<String>,
+    /// The replicas in other regions.
+    pub replicas: Vec<ReplicaStatus>,
 }
 
 /// A change of one setting.
@@ -78,6 +89,12 @@ pub enum Change {
     StopExpiry(String),
     /// Enables TTL on this attribute.
     StartExpiry(String),
+    /// Creates a replica in this region.
+    AddReplica(String),
+    /// Stops replicating with this region, which keeps its copy as a regional table.
+    DetachReplica(String),
+    /// Stops replicating with this region, and deletes its copy.
+    DeleteReplica(String),
 }
 
 /// The next step for a table.
@@ -119,6 +136,9 @@ impl Declared {
             billing: spec.billing,
             time_to_live: spec.time_to_live.clone(),
             deletion_protection: spec.deletion_protection,
+            replicas: spec.replicas.clone(),
+            region: None,
+            deletes_data: object.is_deleting_table(),
             owner: object.uid().unwrap_or_default(),
         }
     }
@@ -159,8 +179,39 @@ impl Declared {
         }
         match (found.state, self.difference(found)) {
             (State::Active, Some(change)) => Step::Change(change),
-            (State::Active | State::Updating, None) => Step::Done,
+            (State::Active | State::Updating, None) => self.replica_step(found),
             _ => Step::Wait,
+        }
+    }
+
+    /// Returns the next step for the replicas. A removal does not wait for other replicas, because
+    /// the removed region may be the one that keeps them from becoming active.
+    fn replica_step(&self, found: &ObservedTable) -> Step {
+        let Some(wanted) = &self.replicas else {
+            return Step::Done;
+        };
+        let is_surplus = |replica: &&ReplicaStatus| {
+            !wanted.contains(&replica.region) && replica.status != "DELETING"
+        };
+        if let Some(surplus) = found.replicas.iter().find(is_surplus) {
+            let region = surplus.region.clone();
+            return Step::Change(if self.deletes_data && self.is_owned(found) {
+                Change::DeleteReplica(region)
+            } else {
+                Change::DetachReplica(region)
+            });
+        }
+        let is_changing =
+            |replica: &ReplicaStatus| matches!(&*replica.status, "CREATING" | "DELETING");
+        let is_missing = |region: &&String| {
+            Some(*region) != self.region.as_ref()
+                && found.replicas.iter().all(|it| it.region != **region)
+        };
+        match wanted.iter().find(is_missing) {
+            _ if found.replicas.iter().any(is_changing) => Step::Wait,
+            Some(_) if found.state != State::Active => Step::Wait,
+            Some(region) => Step::Change(Change::AddReplica(region.clone())),
+            None => Step::Done,
         }
     }
 
@@ -227,6 +278,13 @@ impl std::fmt::Display for Change {
                 write!(f, "the TTL on attribute {attribute} to off")
             }
             Self::StartExpiry(attribute) => write!(f, "the TTL attribute to {attribute}"),
+            Self::AddReplica(region) => write!(f, "replication with {region} to on"),
+            Self::DetachReplica(region) => {
+                write!(f, "replication with {region} to off (keeping its copy)")
+            }
+            Self::DeleteReplica(region) => {
+                write!(f, "replication with {region} to off (deleting its copy)")
+            }
         }
     }
 }
@@ -283,6 +341,9 @@ mod tests {
             billing: None,
             time_to_live: None,
             deletion_protection: None,
+            replicas: None,
+            region: Some("east".into()),
+            deletes_data: false,
             owner: "uid-1".into(),
         }
     }
@@ -296,6 +357,7 @@ mod tests {
             billing: TableBilling::default(),
             deletion_protection: false,
             owner: owner.map(String::from),
+            replicas: Vec::new(),
             time_to_live: None,
         }
     }
@@ -367,6 +429,7 @@ mod tests {
                 Change::Protection(on) => existing.deletion_protection = *on,
                 Change::StopExpiry(_) => existing.time_to_live = None,
                 Change::StartExpiry(name) => existing.time_to_live = Some(name.clone()),
+                other => panic!("no replicas are declared: {other}"),
             }
             done.push(change.to_string());
             assert!(done.len() <= 4, "the changes do not converge: {done:?}");
@@ -383,6 +446,46 @@ mod tests {
         assert_eq!(wanted.step(Some(&existing)), Step::Done);
         // Undeclared settings are ignored.
         assert_eq!(declared().step(Some(&existing)), Step::Done);
+    }
+
+    #[test]
+    fn changes_one_replica_at_a_time_and_deletes_only_with_the_policy() {
+        let step = |wanted: &[&str], existing: &[(&str, &str)], deletes_data, owner| {
+            let wanted = Declared {
+                replicas: Some(wanted.iter().map(|&region| region.to_owned()).collect()),
+                deletes_data,
+                ..declared()
+            };
+            let replica = |&(region, status): &(&str, &str)| ReplicaStatus {
+                region: region.into(),
+                status: status.into(),
+            };
+            let existing = ObservedTable {
+                replicas: existing.iter().map(replica).collect(),
+                ..found(State::Active, Some(owner))
+            };
+            assert_eq!(declared().step(Some(&existing)), Step::Done, "undeclared");
+            wanted.step(Some(&existing))
+        };
+        let west = |change: fn(String) -> Change| Step::Change(change("west".into()));
+        let (active, creating) = ([("west", "ACTIVE")], [("west", "CREATING")]);
+        for (wanted, existing, expected) in [
+            (&["east", "west"][..], &[][..], west(Change::AddReplica)),
+            (&["west", "north"], &creating, Step::Wait),
+            (&["east", "west"], &active, Step::Done),
+            (&["north"], &creating, west(Change::DetachReplica)),
+            (&[], &[("west", "DELETING")], Step::Wait),
+        ] {
+            assert_eq!(step(wanted, existing, false, "uid-1"), expected);
+        }
+        assert_eq!(
+            step(&[], &active, true, "uid-1"),
+            west(Change::DeleteReplica)
+        );
+        assert_eq!(
+            step(&[], &active, true, "uid-0"),
+            west(Change::DetachReplica)
+        );
     }
 
     #[test]

@@ -55,6 +55,7 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
         orphaned: None,
         trust: None,
+        peers: None,
         unstartable: BTreeSet::new(),
         volume_deleted: BTreeSet::new(),
         other_image: BTreeSet::new(),
@@ -324,6 +325,50 @@ fn sends_certificates_to_a_failed_node_only_if_a_quorum_needs_it() {
         planned(&inventory, &view).steps.contains(&give)
     };
     assert_eq!([true, false].map(is_given), [true, false]);
+}
+
+#[test]
+fn a_new_ca_issues_only_once_the_peer_regions_trust_it() {
+    let ca = |fingerprint: &str| crate::model::tls::Ca {
+        fingerprint: fingerprint.into(),
+        expires: i64::MAX,
+    };
+    let inventory = Inventory {
+        trust: Some(Trust {
+            current: ca("old"),
+            next: Some(ca("new")),
+            ..Trust::default()
+        }),
+        ..inventory(Some(true), [object(1, Phase::Running, Disk::Used)])
+    };
+    let spec = serde_yaml::from_str("{nodes: 1, regions: {name: east}}").expect("a spec");
+    let cluster = of_spec(spec);
+    let issues = |trusted: &str| {
+        let mut view = view(&[true]);
+        for node in view.nodes.values_mut() {
+            let status = node.status.get_or_insert_default();
+            status.ca_fingerprints = vec!["old".into(), "new".into()];
+        }
+        let peer = kv_proto::admin::RegionStatus {
+            name: "west".into(),
+            trusted_ca_fingerprints: vec![trusted.into()],
+            ..Default::default()
+        };
+        view.regions.get_or_insert_default().peers.push(peer);
+        let plan = plan(&PlanInput {
+            cluster: &cluster,
+            inventory: &inventory,
+            view: &view,
+            operations: &OperationRequests::default(),
+            now_ms: 0,
+            fresh_id: "new",
+            soaking: None,
+        });
+        let step = Step::RotationStep(RotationStep::IssueByNext);
+        let waits = plan.waiting.iter().any(|why| why.contains("region west"));
+        (plan.steps.contains(&step), waits)
+    };
+    assert_eq!(["old", "new"].map(issues), [(false, true), (true, false)]);
 }
 
 /// The pod may be waiting for a Secret that was deleted.

@@ -4,6 +4,7 @@
 //! - [`local`]: each node is a child process.
 //! - [`pki`], [`authorities`]: certificates and the CAs of a cluster, for both platforms.
 //! - [`node_config`]: the configuration file of a node.
+//! - [`trust_secret`]: the Secret by which a region trusts a peer.
 //!
 //! A platform never reports a process as absent when it merely cannot tell; it reports
 //! [`Phase::Unknown`](crate::model::Phase::Unknown).
@@ -14,5 +15,6 @@ pub mod local;
 pub mod node_config;
 pub mod pki;
 mod traits;
+pub mod trust_secret;
 
 pub use traits::{Observe, Platform};

@@ -48,6 +48,9 @@ pub struct Listen {
     pub peer: String,
     /// The metrics and health endpoints.
     pub metrics: String,
+    /// The API for other regions. Without it, the node does not listen for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub regions: Option<String>,
 }
 
 /// The advertised address (`host:port`) of each service.

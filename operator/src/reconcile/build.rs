@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kv_proto::admin::{
-    AcquireRestartLockRequest, BootstrapRequest, ChangeRingRequest, ConfigureRequest,
-    DescribeNodeRequest, DrainNodeRequest, Node, NodeTokens, RaiseVersionRequest,
+    AcquireRestartLockRequest, BootstrapRequest, ChangeRingRequest, ConfigureRegionsRequest,
+    ConfigureRequest, DescribeNodeRequest, DrainNodeRequest, Node, NodeTokens, RaiseVersionRequest,
     ReleaseRestartLockRequest, RemoveNodeRequest, ReserveNodeRequest,
 };
 use kv_ring::{NodeId, Token};
@@ -138,6 +138,10 @@ fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Erro
         Step::Configure(settings) => Task::Call(Call::Configure(ConfigureRequest {
             settings: Some(settings),
         })),
+        Step::ConfigureRegions(settings) => {
+            let settings = Some(settings);
+            Task::Call(Call::ConfigureRegions(ConfigureRegionsRequest { settings }))
+        }
         Step::Describe { id, weight } => {
             let node = describe(observed, id, weight);
             Task::Call(Call::Describe(DescribeNodeRequest { node }))

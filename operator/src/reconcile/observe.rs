@@ -40,6 +40,7 @@ pub async fn observe<P: Observe, D: ObserveNodes>(
     let mut targets = Targets::default();
     if let Some(identity) = &inventory.identity {
         targets.cluster_id.clone_from(&identity.cluster_id);
+        targets.has_regions = inventory.peers.is_some();
         let may_respond =
             |node: &&NodeObject| !matches!(node.phase, Phase::Absent | Phase::Starting);
         let alive = inventory.nodes.values().filter(may_respond);

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use kv_operator::crd::condition::{self, ConditionType};
 use kv_operator::crd::{KvCluster, KvClusterStatus};
-use kv_operator::platform::local::dir::Dir;
+use kv_operator::platform::local::dir::{Dir, entries};
 use kv_operator::platform::local::process::Process;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-const OPERATOR: &str = env!("CARGO_BIN_EXE_kv-operator");
+pub const OPERATOR: &str = env!("CARGO_BIN_EXE_kv-operator");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
@@ -220,8 +220,11 @@ impl Drop for Cluster {
             let _ = operator.kill();
             let _ = operator.wait();
         }
-        let nodes = Dir::open(&self.dir()).and_then(|dir| dir.node_dirs());
-        for node in nodes.unwrap_or_default() {
+        // With several clusters, each has a subdirectory.
+        let dirs = entries(&self.dir()).unwrap_or_default().into_iter();
+        let dirs = dirs.chain([self.dir()]);
+        let nodes = dirs.filter_map(|dir| Dir::open(&dir).ok()?.node_dirs().ok());
+        for node in nodes.flatten() {
             if let Some(process) = Process::of_node(&node) {
                 let _ = process.signal(Signal::KILL);
             }

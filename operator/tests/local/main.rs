@@ -7,4 +7,5 @@ mod commands;
 mod elasticity;
 mod failures;
 mod lifecycle;
+mod regions;
 mod specs;

@@ -7,6 +7,7 @@
 mod events;
 mod losses;
 mod manual_changes;
+mod regions;
 mod restarts;
 mod scale;
 mod status;
@@ -342,7 +343,9 @@ impl ObserveNodes for Shared {
             let at = world.lag.min(world.past.len() - 1);
             world.past[at].clone()
         });
+        let has_regions = targets.has_regions && cluster.is_some();
         ClusterView {
+            regions: has_regions.then(|| world.model.regions.reply()),
             nodes,
             cluster,
             progress: None,

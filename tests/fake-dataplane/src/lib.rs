@@ -1,6 +1,10 @@
 //! An in-memory model of the data plane: nodes, a ring, partitions that move one replica at a time,
 //! and the restart lock. It rejects the calls that real nodes reject, and panics on calls that the
 //! operator must never make.
+//!
+//! - [`regions`]: the peer regions.
+
+pub mod regions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +58,7 @@ pub struct Model {
     pub balancing: u64,
     pub bootstraps: usize,
     pub version: u32,
+    pub regions: regions::Regions,
 }
 
 fn rejected(why: impl Into<String>) -> tonic::Status {
@@ -289,6 +294,9 @@ impl Model {
                     settings.split_paused,
                     settings.background_share_percent,
                 );
+            }
+            Call::ConfigureRegions(request) => {
+                return self.regions.configure(request.settings.expect("settings"));
             }
             Call::ReleaseRestartLock(request) => {
                 if self.restart_lock.is_some_and(|(node, incarnation, _)| {

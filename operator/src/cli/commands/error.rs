@@ -62,6 +62,20 @@ pub enum Error {
         /// The names of the cluster's nodes.
         nodes: Vec<String>,
     },
+    /// The command needs a region, but the spec has none.
+    #[error("cluster {cluster} has no region; set spec.regions.name first")]
+    NoRegions {
+        /// The name of the cluster.
+        cluster: String,
+    },
+    /// The cluster has no such peer.
+    #[error("region {name} is not a peer of this cluster, whose peers are [{}]", peers.join(", "))]
+    NoRegion {
+        /// The name that the user gave.
+        name: String,
+        /// The names of the cluster's peers.
+        peers: Vec<String>,
+    },
     /// The node cannot be drained, because the other nodes cannot take its replicas.
     #[error("cannot drain {name}: {reason}; increase spec.nodes first, or use `replace`")]
     CannotDrain {
@@ -123,6 +137,8 @@ impl Error {
                 is_invalid: true, ..
             }
             | Self::NoNode { .. }
+            | Self::NoRegions { .. }
+            | Self::NoRegion { .. }
             | Self::CannotDrain { .. }
             | Self::NotRequested { .. }
             | Self::WrongClusterId { .. }

@@ -3,13 +3,16 @@
 //! - [`show`]: the `status` command.
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`plan`], [`split`], [`top`]: the commands of the same names.
+//! - [`regions`], [`conflicts`]: the commands for global tables.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
+pub mod conflicts;
 mod error;
 pub mod manifest_file;
 mod observed;
 pub mod operation;
 pub mod plan;
+pub mod regions;
 pub mod show;
 pub mod split;
 pub mod top;

@@ -199,6 +199,7 @@ pub mod example {
                 nodes: (1..=4).map(|id| (NodeId(id), node_view.clone())).collect(),
                 cluster: Some(known),
                 progress: None,
+                regions: None,
             },
             ..unreachable_cluster(objects)
         }

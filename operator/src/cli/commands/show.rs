@@ -28,12 +28,21 @@ pub enum Format {
 /// # Errors
 /// Fails if the object cannot be serialized.
 pub fn status(object: &KvCluster, format: Format) -> Result<String, Error> {
+    serialize(object, format, table)
+}
+
+/// Formats a value as JSON or YAML, or as text with `table`.
+pub(super) fn serialize<T: serde::Serialize>(
+    value: &T,
+    format: Format,
+    table: impl FnOnce(&T) -> String,
+) -> Result<String, Error> {
     match format {
-        Format::Json => serde_json::to_string_pretty(object)
+        Format::Json => serde_json::to_string_pretty(value)
             .map(|text| text + "\n")
             .map_err(Error::Json),
-        Format::Yaml => serde_yaml::to_string(object).map_err(Error::Yaml),
-        Format::Table => Ok(table(object)),
+        Format::Yaml => serde_yaml::to_string(value).map_err(Error::Yaml),
+        Format::Table => Ok(table(value)),
     }
 }
 
@@ -88,6 +97,10 @@ fn table(object: &KvCluster) -> String {
     }
     for build in &status.index_builds {
         let _ = writeln!(text, "{}", index_build_line(build));
+    }
+    for peer in &status.regions {
+        let (name, state, lag) = (&peer.name, &peer.state, peer.lag_seconds);
+        let _ = writeln!(text, "region {name}: {state}, lag {lag} s");
     }
     for type_ in ConditionType::OF_CLUSTERS {
         if let Some(condition) = condition::find(&status.conditions, type_) {

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 
 use super::{Error, Options, handlers};
-use crate::cli::args::{AdminCommand, AdminRequest, NoArgs, Output, Top};
+use crate::cli::args::{
+    AdminCommand, AdminRequest, Conflicts, NoArgs, Output, RegionsCommand, Top,
+};
 use crate::error_chain::chain;
 use crate::exit::Exit;
 
@@ -70,6 +72,15 @@ enum KubectlCommand {
         /// Name of the KvCluster [default: the only one in the namespace].
         name: Option<String>,
     },
+    /// Show the state and the replication lag of the peer regions.
+    Regions {
+        #[command(subcommand)]
+        command: Option<RegionsCommand<NoArgs>>,
+        #[command(flatten)]
+        format: Output,
+    },
+    /// List the versions of items that lost to a concurrent write in another region.
+    Conflicts(Conflicts),
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
 }
@@ -116,6 +127,17 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
                 format,
             } = top;
             return handlers::top(&options, name.as_deref(), kind, limit, format.output).await;
+        }
+        KubectlCommand::Regions { command, format } => match command {
+            None => handlers::regions(&options, format.output).await?,
+            Some(RegionsCommand::Export { name, .. }) => handlers::export(&options, name).await?,
+            Some(RegionsCommand::Remove { region, force, .. }) => {
+                handlers::remove_region(&options, region, force).await?
+            }
+        },
+        KubectlCommand::Conflicts(conflicts) => {
+            let (request, format) = conflicts.into_request();
+            handlers::conflicts(&options, request, format).await?
         }
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,

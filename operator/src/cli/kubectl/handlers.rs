@@ -7,9 +7,10 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
+use kv_proto::admin::ListConflictsRequest;
 
 use super::error::format_names;
-use super::observe::{ALL, ANY, list_owned, observe};
+use super::observe::{ALL, ANY, identity, list_owned, observe};
 use super::select::{find, unique_name};
 use super::server::Server;
 use super::{Error, Options, operations};
@@ -17,7 +18,7 @@ use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
-use crate::cli::commands::{ObservedCluster, manifest_file, plan};
+use crate::cli::commands::{ObservedCluster, conflicts, manifest_file, plan, regions};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState};
 use crate::platform::kubernetes::{DEFAULTS, names};
 
@@ -177,6 +178,55 @@ pub async fn split(options: &Options, target: SplitTarget) -> Result<String, Err
     let (server, object) = cluster(options, None).await?;
     let mut observed = observe(&server, &object, ANY).await?;
     Ok(split::split(&mut observed, target).await?)
+}
+
+/// Formats the state of the peer regions.
+///
+/// # Errors
+/// Fails if the cluster has no region or no node responds.
+pub async fn regions(options: &Options, format: Format) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(regions::list(&mut observed, &object, format).await?)
+}
+
+/// Formats the Secret that other regions need. The nodes need not be running.
+///
+/// # Errors
+/// Fails if the cluster has no region or no identity.
+pub async fn export(options: &Options, name: Option<String>) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let region = regions::own_region(&object)?;
+    let export = identity(&server, &object).await?.export(region);
+    Ok(regions::export(&export, name)?)
+}
+
+/// Removes a region from all tables, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the cluster rejects the removal.
+pub async fn remove_region(
+    options: &Options,
+    region: String,
+    force: bool,
+) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(regions::remove(&mut observed, &object, region, force).await?)
+}
+
+/// Formats the recent conflicts of a table.
+///
+/// # Errors
+/// Fails if no node responds or the table does not exist.
+pub async fn conflicts(
+    options: &Options,
+    request: ListConflictsRequest,
+    format: Format,
+) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(conflicts::conflicts(&mut observed, request, format).await?)
 }
 
 /// Records an operation request, and returns the message to print.

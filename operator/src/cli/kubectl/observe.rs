@@ -94,7 +94,7 @@ pub async fn observe(
 }
 
 /// Reads the cluster's identity Secret, which contains the operator's certificate.
-async fn identity(server: &Server, object: &KvCluster) -> Result<IdentitySecret, Error> {
+pub async fn identity(server: &Server, object: &KvCluster) -> Result<IdentitySecret, Error> {
     let (name, secret) = (object.name_any(), names::identity(&object.name_any()));
     let api = server.api::<Secret>();
     let resource = format!("secrets/{secret}");
@@ -140,6 +140,7 @@ fn targets(inventory: &Inventory, ready: &BTreeSet<String>, nodes_max: usize) ->
             .take(nodes_max)
             .map(|node| (node.id, node.addresses.peer.clone()))
             .collect(),
+        has_regions: false,
     }
 }
 

@@ -2,18 +2,20 @@
 
 use std::path::Path;
 
+use kv_proto::admin::ListConflictsRequest;
+
 use super::{Error, operations, program, run, status};
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
 use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
-use crate::cli::commands::{ObservedCluster, manifest_file, plan};
+use crate::cli::commands::{ObservedCluster, conflicts, manifest_file, plan, regions};
 use crate::crd::KvCluster;
 use crate::model::Phase;
 use crate::platform::Observe;
 use crate::platform::local::dir::Dir;
-use crate::platform::local::{self, LocalPlatform, tls};
+use crate::platform::local::{self, LocalPlatform, peers, tls};
 
 /// Observes the cluster in the directory `root`.
 async fn observe(root: &Path) -> Result<(Dir, KvCluster, ObservedCluster), Error> {
@@ -77,6 +79,50 @@ pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<
 pub async fn split(root: &Path, target: SplitTarget) -> Result<String, Error> {
     let (_, _, mut observed) = observe(root).await?;
     Ok(split::split(&mut observed, target).await?)
+}
+
+/// Formats the state of the peer regions.
+///
+/// # Errors
+/// Fails if the cluster has no region or no node responds.
+pub async fn regions(root: &Path, format: Format) -> Result<String, Error> {
+    let (_, object, mut observed) = observe(root).await?;
+    Ok(regions::list(&mut observed, &object, format).await?)
+}
+
+/// Formats the Secret that other regions need. The nodes need not be running.
+///
+/// # Errors
+/// Fails if the cluster has no region or no identity.
+pub fn export(root: &Path, name: Option<String>) -> Result<String, Error> {
+    let (dir, object) = status::open(root)?;
+    let export = peers::export(&dir, regions::own_region(&object)?)?;
+    let export = export.ok_or_else(|| Error::NotCreated {
+        dir: root.to_owned(),
+    })?;
+    Ok(regions::export(&export, name)?)
+}
+
+/// Removes a region from all tables, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the cluster rejects the removal.
+pub async fn remove_region(root: &Path, region: String, force: bool) -> Result<String, Error> {
+    let (_, object, mut observed) = observe(root).await?;
+    Ok(regions::remove(&mut observed, &object, region, force).await?)
+}
+
+/// Formats the recent conflicts of a table.
+///
+/// # Errors
+/// Fails if no node responds or the table does not exist.
+pub async fn conflicts(
+    root: &Path,
+    request: ListConflictsRequest,
+    format: Format,
+) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(conflicts::conflicts(&mut observed, request, format).await?)
 }
 
 /// Records an operation request, and returns the message to print.

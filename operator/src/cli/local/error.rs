@@ -23,6 +23,42 @@ pub enum Error {
     /// The signal handlers cannot be installed.
     #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
+    /// The manifest describes a cluster more than once.
+    #[error("{} has several clusters named {cluster}; rename or remove one of them", file.display())]
+    DuplicateCluster {
+        /// The manifest.
+        file: PathBuf,
+        /// The name of the cluster.
+        cluster: String,
+    },
+    /// The manifest no longer describes a running cluster.
+    #[error("{} has no cluster named {cluster}; restore its document, or restart kv-operator to run without it", file.display())]
+    MissingCluster {
+        /// The manifest.
+        file: PathBuf,
+        /// The name of the cluster.
+        cluster: String,
+    },
+    /// The directory for several clusters is that of a single one.
+    #[error("{} holds one cluster, but the manifest has several, each of which needs DIR/<name>; move the directory there, or choose another --dir", dir.display())]
+    SharedDirectory {
+        /// The directory.
+        dir: PathBuf,
+    },
+    /// A command for one cluster was given the directory of several.
+    #[error("{} contains several clusters; set --dir to one of {}", dir.display(), nested.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
+    SeveralClusters {
+        /// The directory.
+        dir: PathBuf,
+        /// The directories of the clusters.
+        nested: Vec<PathBuf>,
+    },
+    /// The cluster has no identity or no CA yet.
+    #[error("the cluster in {} has no CA yet; wait until its nodes have started", dir.display())]
+    NotCreated {
+        /// The cluster's directory.
+        dir: PathBuf,
+    },
     /// The user did not confirm the deletion.
     #[error("nothing was deleted; pass --yes to delete the cluster in {} and all its data", dir.display())]
     NotConfirmed {
@@ -68,10 +104,13 @@ impl Error {
         match self {
             Self::Platform(error) => error.exit(),
             Self::Command(error) => error.exit(),
-            Self::Invalid(_) => Exit::DataError,
+            Self::Invalid(_) | Self::DuplicateCluster { .. } | Self::MissingCluster { .. } => {
+                Exit::DataError
+            }
+            Self::SharedDirectory { .. } => Exit::Configuration,
             Self::Signals(_) => Exit::System,
-            Self::NotConfirmed { .. } => Exit::Usage,
-            Self::LockTimeout { .. } => Exit::TemporaryFailure,
+            Self::NotConfirmed { .. } | Self::SeveralClusters { .. } => Exit::Usage,
+            Self::LockTimeout { .. } | Self::NotCreated { .. } => Exit::TemporaryFailure,
             Self::Interrupted { .. } => Exit::Interrupted,
         }
     }

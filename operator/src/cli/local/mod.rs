@@ -2,12 +2,15 @@
 //! processes in place of pods.
 //!
 //! - [`run`]: the main loop, with `watch` (the manifest), `signals` and `terminal`.
+//!   `documents` and `hints` serve a manifest with several clusters.
 //! - [`object`], [`operations`]: store the `KvCluster` and the operation requests.
 //! - [`status`], [`admin`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
 
 pub mod admin;
 pub mod delete;
+mod documents;
 pub mod error;
+mod hints;
 pub mod object;
 pub mod operations;
 pub mod run;

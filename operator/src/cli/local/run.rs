@@ -1,4 +1,5 @@
-//! `kv-operator local -f FILE`: the operator's main loop, which runs in the foreground.
+//! `kv-operator local -f FILE`: the operator's main loop, which runs in the foreground. It runs
+//! every cluster of the manifest, each with its own directory and state.
 //!
 //! ```text
 //! every 100 ms ──► manifest changed? ──► validate ──► applied spec (status.json)
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::future::{join_all, try_join_all};
 use jiff::Timestamp;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -19,9 +21,9 @@ use tracing::Instrument;
 use super::object::{Store, seconds};
 use super::shutdown::{self, GRACE};
 use super::signals::Signals;
-use super::terminal::Terminal;
+use super::terminal::{self, Terminal};
 use super::watch::{Change, Watch};
-use super::{Error, operations, status};
+use super::{Error, documents, hints, operations, program, status};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::{self, manifest_file};
 use crate::crd::condition::{self, ConditionType, Reason};
@@ -51,7 +53,8 @@ const SLOW_DOWN_AFTER: Duration = Duration::from_secs(10);
 pub struct Arguments {
     /// The `KvCluster` manifest.
     pub file: PathBuf,
-    /// The cluster's directory. Defaults to `.ringkv/<name>` next to the manifest.
+    /// The cluster's directory, or the parent of the directories of several clusters. By default,
+    /// each cluster uses `.ringkv/<name>` next to the manifest.
     pub dir: Option<PathBuf>,
     /// The `kv-node` binary. By default, it is searched for.
     pub node_binary: Option<PathBuf>,
@@ -59,13 +62,15 @@ pub struct Arguments {
     pub ports: Preference,
 }
 
-/// Runs the cluster until a signal stops it.
+/// Runs the clusters until a signal stops it.
 ///
 /// # Errors
 /// Fails if the initial manifest is invalid, the directory is unusable, or a second Ctrl-C
 /// interrupts the shutdown.
 pub async fn run(arguments: Arguments) -> Result<(), Error> {
-    let mut operator = Operator::open(arguments)?;
+    let mut operators = open_all(&arguments)?;
+    // The terminal of a single cluster prints its own hints.
+    let mut needs_hints = operators.len() > 1;
     let mut signals = Signals::new().map_err(Error::Signals)?;
     let mut children = signal(SignalKind::child()).map_err(Error::Signals)?;
     let mut ticks = interval(TICK);
@@ -77,7 +82,9 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
             biased;
             () = signals.stop() => true,
             _ = children.recv() => {
-                operator.last_reconcile = None;
+                for operator in &mut operators {
+                    operator.last_reconcile = None;
+                }
                 false
             }
             _ = ticks.tick() => false,
@@ -85,18 +92,92 @@ pub async fn run(arguments: Arguments) -> Result<(), Error> {
         if is_stop {
             break;
         }
-        let watched = operator.watch_file();
-        operator.handle_result(Task::File, watched)?;
-        if !operator.is_due() {
-            continue;
+        for operator in &mut operators {
+            let watched = operator.watch_file();
+            operator.handle_result(Task::File, watched)?;
         }
+        let due = operators.iter_mut().filter(|operator| operator.is_due());
+        let reconciles = due.map(async |operator| {
+            let result = operator.reconcile().await;
+            operator.handle_result(Task::Reconcile, result)
+        });
         tokio::select! {
             biased;
             () = signals.stop() => break,
-            result = operator.reconcile() => operator.handle_result(Task::Reconcile, result)?,
+            result = try_join_all(reconciles) => result?,
+        };
+        if needs_hints && let Some(text) = hints_of(&operators) {
+            terminal::print(&text);
+            needs_hints = false;
         }
     }
-    operator.stop(&mut signals).await
+    stop(&mut operators, &mut signals).await
+}
+
+/// Opens the directory of each cluster in the manifest. Nothing is created unless all are valid.
+fn open_all(arguments: &Arguments) -> Result<Vec<Operator>, Error> {
+    let file = &arguments.file;
+    let text = manifest_file::read(file)?;
+    let documents = documents::split(&text);
+    let mut paths = Vec::new();
+    for document in &documents {
+        let name = parse_document(file, document, None)?.metadata.name;
+        let name = name.unwrap_or_default();
+        documents::select(file, &text, &name)?;
+        let dir = arguments.dir.as_deref();
+        let path = documents::directory(file, dir, &name, documents.len() == 1)?;
+        paths.push((name, path));
+    }
+    let binaries = Binaries::find(arguments.node_binary.as_deref())?;
+    let dirs = paths.iter().map(|(_, path)| Dir::create(path));
+    let dirs = dirs.collect::<Result<Vec<Dir>, _>>()?;
+    let open = |(position, ((name, _), dir)): (u16, (&(String, PathBuf), &Dir))| {
+        let siblings = dirs.iter().filter(|other| other.root() != dir.root());
+        let options = Options {
+            cluster_name: name.clone(),
+            binaries: binaries.clone(),
+            ports: arguments.ports,
+            position,
+            siblings: siblings.cloned().collect(),
+        };
+        Operator::open(file, &text, dir.clone(), options)
+    };
+    (0..).zip(paths.iter().zip(&dirs)).map(open).collect()
+}
+
+/// Returns the example commands for several clusters, once this process has seen all of them ready.
+fn hints_of(operators: &[Operator]) -> Option<String> {
+    let mut clusters = Vec::new();
+    for operator in operators {
+        operator.last_status.observed_generation?;
+        clusters.push((operator.store.get()?, operator.dir.root()));
+    }
+    hints::of_clusters(&clusters, &program())
+}
+
+/// Stops the nodes of all clusters.
+async fn stop(operators: &mut [Operator], signals: &mut Signals) -> Result<(), Error> {
+    let is_interrupted = tokio::select! {
+        biased;
+        () = signals.second_interrupt() => true,
+        // A cluster that cannot be stopped must not keep the others running.
+        results = join_all(operators.iter_mut().map(Operator::stop)) => {
+            results.into_iter().collect::<Result<(), Error>>()?;
+            false
+        }
+    };
+    let (true, [first, others @ ..]) = (is_interrupted, &*operators) else {
+        return Ok(());
+    };
+    let mut nodes = Vec::new();
+    for operator in &*operators {
+        operator.terminal.close();
+        nodes.extend(shutdown::names(&shutdown::running(&operator.dir)?));
+    }
+    let root = first.dir.root();
+    let parent = root.parent().filter(|_| !others.is_empty());
+    let dir = parent.unwrap_or(root).to_owned();
+    Err(Error::Interrupted { nodes, dir })
 }
 
 /// A recurring task of the main loop.
@@ -106,9 +187,11 @@ enum Task {
     Reconcile,
 }
 
-/// The state of the main loop.
+/// The state of the main loop for one cluster.
 struct Operator {
     file: PathBuf,
+    /// The number of clusters that the manifest had at the start.
+    count: usize,
     dir: Dir,
     _lock: Lock,
     watch: Watch,
@@ -126,36 +209,27 @@ struct Operator {
 }
 
 impl Operator {
-    fn open(arguments: Arguments) -> Result<Self, Error> {
-        let Arguments {
-            file,
-            dir,
-            node_binary,
-            ports,
-        } = arguments;
-        let text = manifest_file::read(&file)?;
-        let object = parse(&file, &text, None)?;
-        let name = object.metadata.name.clone().unwrap_or_default();
-        let binaries = Binaries::find(node_binary.as_deref())?;
-        let dir = Dir::create(&dir.unwrap_or_else(|| default_dir(&file, &name)))?;
+    fn open(file: &Path, text: &str, dir: Dir, options: Options) -> Result<Self, Error> {
+        let name = &options.cluster_name;
         let lock = dir.lock_as_operator()?;
-        check_owner(&dir, &name)?;
+        check_owner(&dir, name)?;
         let mut store = Store::open(dir.clone())?;
         // Parse again to check immutable fields against the applied spec.
-        let object = parse(&file, &text, store.get())?;
+        let document = documents::select(file, text, name)?;
+        let object = parse_document(file, &document, store.get())?;
         store.apply(object, Timestamp::now())?;
-        let options = Options {
-            cluster_name: name.clone(),
-            binaries,
-            ports,
+        let terminal = if options.siblings.is_empty() {
+            Terminal::new()
+        } else {
+            Terminal::shared(name)
         };
-        let terminal = Terminal::new();
         terminal.print_line(&format!("cluster {name} in {}", dir.root().display()));
         Ok(Self {
-            watch: Watch::new(&file, text),
+            watch: Watch::new(file, text.to_owned()),
             platform: LocalPlatform::new(dir.clone(), options),
             dataplane: AdminClients::new(tls::operator_paths(&dir)),
-            file,
+            file: file.to_owned(),
+            count: documents::split(text).len(),
             dir,
             _lock: lock,
             store,
@@ -187,6 +261,10 @@ impl Operator {
                         self.terminal.print_line(&format!("{file} applied"));
                     } else if was_rejected {
                         self.terminal.print_line(&format!("{file} is valid again"));
+                    }
+                    if documents::split(&text).len() > self.count {
+                        let advice = "has a new cluster; restart kv-operator to run it";
+                        self.terminal.print_line(&format!("{file} {advice}"));
                     }
                     self.last_reconcile = None;
                     return Ok(());
@@ -284,25 +362,11 @@ impl Operator {
         Ok(())
     }
 
-    async fn stop(mut self, signals: &mut Signals) -> Result<(), Error> {
-        self.terminal
-            .print_line("stopping all nodes; press Ctrl-C again to exit without waiting");
+    async fn stop(&mut self) -> Result<(), Error> {
         let terminal = &self.terminal;
-        let is_interrupted = tokio::select! {
-            biased;
-            () = signals.second_interrupt() => true,
-            result = shutdown::stop_all(&self.dir, GRACE, |progress| terminal.shutdown(&progress)) => {
-                result?;
-                false
-            }
-        };
-        self.terminal.close();
-        if is_interrupted {
-            return Err(Error::Interrupted {
-                nodes: shutdown::names(&shutdown::running(&self.dir)?),
-                dir: self.dir.root().to_owned(),
-            });
-        }
+        terminal.print_line("stopping all nodes; press Ctrl-C again to exit without waiting");
+        shutdown::stop_all(&self.dir, GRACE, |progress| terminal.shutdown(&progress)).await?;
+        terminal.close();
         self.platform.stop_orphans()?;
         status::record_stopped(&self.dir).await;
         self.terminal.print_line(&format!(
@@ -313,9 +377,16 @@ impl Operator {
     }
 }
 
-/// Parses the manifest. In addition to the CRD's rules, it rejects features that the local platform
-/// does not support.
+/// Parses the new version of the cluster `old` from a manifest, which may also have others.
 pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Error> {
+    let name = old.and_then(|old| old.metadata.name.as_deref());
+    let document = documents::select(file, text, name.unwrap_or_default())?;
+    parse_document(file, &document, old)
+}
+
+/// Parses one document. In addition to the CRD's rules, it rejects features that the local platform
+/// does not support.
+fn parse_document(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Error> {
     let object = manifest_file::parse(file, text, old)?;
     let spec = &object.spec;
     let wants_keys = spec
@@ -355,13 +426,6 @@ fn reason_of(error: &Error) -> Reason {
     }
 }
 
-fn default_dir(file: &Path, name: &str) -> PathBuf {
-    file.parent()
-        .unwrap_or(Path::new(""))
-        .join(".ringkv")
-        .join(name)
-}
-
 fn check_owner(dir: &Dir, name: &str) -> Result<(), Error> {
     match identity::read(&dir.identity())? {
         Some(identity) if identity.name != name => {
@@ -374,19 +438,5 @@ fn check_owner(dir: &Dir, name: &str) -> Result<(), Error> {
             .into())
         }
         _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The directory contains the private key of the cluster's CA.
-    #[test]
-    fn default_directory_is_ignored_by_git() {
-        let ignored = include_str!("../../../../.gitignore");
-        let dir = default_dir(Path::new("examples/cluster.yaml"), "rides");
-        assert_eq!(dir, Path::new("examples/.ringkv/rides"));
-        assert!(ignored.lines().any(|line| line == ".ringkv/"), "{ignored}");
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use jiff::Timestamp;
 
 use super::object::{Store, seconds};
-use super::{Error, operations, program};
+use super::{Error, documents, operations, program};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::operation;
 use crate::cli::commands::show::{self, Format};
@@ -63,18 +63,20 @@ pub(super) fn find(root: &Path) -> Result<(Dir, String), Error> {
     Ok((dir, name))
 }
 
-fn no_cluster(root: &Path) -> local::Error {
-    local::Error::NoCluster {
-        dir: root.to_owned(),
+fn no_cluster(root: &Path) -> Error {
+    let dir = root.to_owned();
+    match documents::nested_clusters(root) {
+        Ok(nested) if nested.len() > 1 => Error::SeveralClusters { dir, nested },
+        _ => local::Error::NoCluster { dir }.into(),
     }
 }
 
-fn open_dir(root: &Path) -> Result<Dir, local::Error> {
+fn open_dir(root: &Path) -> Result<Dir, Error> {
     Dir::open(root).map_err(|error| match error {
         local::Error::Io { ref source, .. } if source.kind() == std::io::ErrorKind::NotFound => {
             no_cluster(root)
         }
-        error => error,
+        error => error.into(),
     })
 }
 
@@ -105,8 +107,10 @@ pub(super) async fn dry_run(
 ) -> Result<KvClusterStatus, Error> {
     let mut platform = LocalPlatform::reader(dir.clone());
     let mut dataplane = AdminClients::one_shot(tls::operator_paths(dir));
+    let cluster = validate(object, local::DEFAULTS)?;
+    platform.set_desired(&cluster);
     let request = reconcile::Request {
-        cluster: &validate(object, local::DEFAULTS)?,
+        cluster: &cluster,
         object,
         operations: &operations::read(dir)?,
         rejected_spec: None,

@@ -15,11 +15,24 @@ use crate::platform::local::dir::{Dir, Lock};
 const SLACK: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 
-/// Stops a cluster. `report` receives the progress of the nodes that this process stops itself.
+/// Stops a cluster, or all clusters in the subdirectories of `root`. `report` receives the progress
+/// of the nodes that this process stops itself.
 ///
 /// # Errors
 /// Fails if there is no cluster or it does not stop in time.
-pub async fn stop(root: &Path, report: impl FnMut(Progress)) -> Result<(), Error> {
+pub async fn stop(root: &Path, mut report: impl FnMut(Progress)) -> Result<(), Error> {
+    match status::find(root) {
+        Err(Error::SeveralClusters { nested, .. }) => {
+            for root in nested {
+                stop_one(&root, &mut report).await?;
+            }
+            Ok(())
+        }
+        _ => stop_one(root, report).await,
+    }
+}
+
+async fn stop_one(root: &Path, report: impl FnMut(Progress)) -> Result<(), Error> {
     let (dir, _) = status::find(root)?;
     let _lock = lock(&dir).await?;
     // Stop any nodes that an operator left running.

@@ -30,14 +30,30 @@ pub struct Terminal {
     since: Instant,
     is_ready: bool,
     has_printed_hints: bool,
+    /// The text before each line, which names the cluster if several share the terminal.
+    prefix: String,
 }
 
 impl Terminal {
     /// Creates the output, and starts measuring the time until the cluster is ready.
     #[must_use]
     pub fn new() -> Self {
+        Self::with_spinner(stderr().is_terminal())
+    }
+
+    /// Creates the output for one of several clusters. It has no spinner and prints no hints.
+    #[must_use]
+    pub fn shared(cluster: &str) -> Self {
+        Self {
+            has_printed_hints: true,
+            prefix: format!("[{cluster}] "),
+            ..Self::with_spinner(false)
+        }
+    }
+
+    fn with_spinner(has_spinner: bool) -> Self {
         let all = MultiProgress::new();
-        let spinner = stderr().is_terminal().then(|| {
+        let spinner = has_spinner.then(|| {
             let bar = all.add(ProgressBar::new_spinner());
             if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
                 bar.set_style(style);
@@ -53,6 +69,7 @@ impl Terminal {
             since: Instant::now(),
             is_ready: false,
             has_printed_hints: false,
+            prefix: String::new(),
         }
     }
 
@@ -60,7 +77,7 @@ impl Terminal {
     pub fn print_line(&self, line: &str) {
         match &self.spinner {
             Some(_) => self.all.suspend(|| print(line)),
-            None => print(line),
+            None => print(&format!("{}{line}", self.prefix)),
         }
     }
 
@@ -144,6 +161,12 @@ impl Terminal {
                 | NodeState::Stopping
                 | NodeState::Down
                 | NodeState::Unknown => {}
+            }
+        }
+        for peer in after.regions.iter().filter(|peer| peer.state == "Up") {
+            let mut before = before.regions.iter();
+            if !before.any(|was| was.name == peer.name && was.state == peer.state) {
+                self.print_line(&format!("connected to region {}", peer.name));
             }
         }
         for type_ in [ConditionType::DataLost, ConditionType::Degraded] {
@@ -269,7 +292,7 @@ fn new_bar() -> ProgressBar {
 }
 
 /// Ignores write errors, so that a closed terminal cannot abort the shutdown of the nodes.
-fn print(line: &str) {
+pub fn print(line: &str) {
     let _ = writeln!(stderr(), "{line}");
 }
 

@@ -40,7 +40,7 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
         return None;
     }
     let is_warning = (is_bad && condition.status == "True")
-        || (condition.type_ == "Ready"
+        || (["Ready", "RegionsReady"].contains(&condition.type_.as_str())
             && condition.status == "False"
             && was.is_some_and(|was| was.status == "True"));
     let note = if condition.message.is_empty() {

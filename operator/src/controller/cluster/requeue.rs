@@ -24,6 +24,8 @@ const SLOW_AFTER: Duration = Duration::from_secs(120);
 const UNCHANGED_DIVISOR: u32 = 8;
 /// The interval of a ready cluster with nothing to do.
 const STEADY: Duration = Duration::from_secs(10);
+/// The interval of a ready cluster while a peer region is not up.
+const CONNECTING: Duration = Duration::from_secs(3);
 /// The minimum interval while all objects exist and no node runs. A jitter of up to the same
 /// length keeps clusters that were created or first observed together from waking together.
 const DORMANT: Duration = Duration::from_mins(30);
@@ -81,6 +83,12 @@ impl Requeue {
         } else {
             dormant(object)
         };
+        // No watch reports that a peer has responded.
+        let interval = if is_ready && is_connecting(outcome) {
+            interval.min(CONNECTING)
+        } else {
+            interval
+        };
         let pod_retry = platform.observer().next_pod_retry_in();
         pod_retry.map_or(interval, |retry| interval.min(retry.max(BUSY)))
     }
@@ -99,6 +107,10 @@ impl Requeue {
         });
         Duration::ZERO
     }
+}
+
+fn is_connecting(outcome: &Outcome) -> bool {
+    outcome.status.regions.iter().any(|peer| peer.state != "Up")
 }
 
 /// Returns the interval after the given number of consecutive failures.

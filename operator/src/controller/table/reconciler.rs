@@ -63,6 +63,8 @@ pub struct TableReconciler {
 struct Target {
     connection: ClusterConnection,
     addresses: Vec<String>,
+    /// The region of the cluster, if it has one.
+    region: Option<String>,
 }
 
 /// The reason why no request can be sent to the nodes.
@@ -381,6 +383,7 @@ async fn target(
     Ok(Target {
         connection,
         addresses,
+        region: cluster.spec.regions.as_ref().map(|own| own.name.clone()),
     })
 }
 
@@ -401,7 +404,10 @@ async fn converge(
         addresses: &target.addresses,
         account: ACCOUNT,
     };
-    let declared = Declared::of(object);
+    let declared = Declared {
+        region: target.region.clone(),
+        ..Declared::of(object)
+    };
     loop {
         let found = tables.observe(&declared).await?;
         match (declared.step(found.as_ref()), found) {
@@ -430,6 +436,10 @@ fn settled(step: Step, found: ObservedTable) -> (Seen, Duration) {
     match step {
         Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
         Step::Done => (Seen::Table(found, None), STEADY),
+        // Filling a replica can take hours.
+        Step::Wait if !found.replicas.is_empty() => {
+            (Seen::Table(found, Some(Difference::Pending)), WAITING)
+        }
         Step::Create | Step::Change(_) | Step::Wait => {
             (Seen::Table(found, Some(Difference::Pending)), BUSY)
         }

@@ -54,6 +54,7 @@ pub fn status(
         Seen::Absent => {
             (status.table_status, status.table_id) = (None, None);
             (status.table_arn, status.origin) = (None, None);
+            status.replicas.clear();
             let why = format!("table {} is being created", declared.name);
             vec![ready(Reason::TableCreating, why)]
         }
@@ -65,6 +66,7 @@ pub fn status(
                 status.origin = is_known.then(|| declared.origin(&found));
             }
             status.table_status = Some(found.state.name().to_owned());
+            status.replicas.clone_from(&found.replicas);
             let updates = of_table(&declared, &found, difference);
             (status.table_id, status.table_arn) = (Some(found.id), Some(found.arn));
             updates
@@ -242,6 +244,7 @@ mod tests {
 
     fn found(state: State, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
+            replicas: Vec::new(),
             id: "id-1".into(),
             arn: "arn".into(),
             state,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::core::DeserializeGuard;
 use kube::{Api, Client, Config, Resource, ResourceExt};
 use kv_ring::Token;
 use serde::Serialize;
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 
 use super::error::{Class, Error, class};
 use super::names;
+use crate::crd::KvCluster;
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
 
@@ -42,7 +44,8 @@ pub async fn connect() -> Result<Client, kube::Error> {
 /// Read-only access to one namespace, for the objects that no watch covers.
 #[derive(Clone)]
 pub struct Reader {
-    secrets: Api<Secret>,
+    client: Client,
+    namespace: String,
     metrics: Metrics,
 }
 
@@ -57,18 +60,46 @@ impl Reader {
     #[must_use]
     pub fn new(client: Client, namespace: &str, metrics: Metrics) -> Self {
         Self {
-            secrets: Api::namespaced(client, namespace),
+            client,
+            namespace: namespace.to_owned(),
             metrics,
         }
     }
 
-    /// Gets a Secret by name. The operator never lists or watches Secrets.
+    /// Returns a reader for another namespace.
+    #[must_use]
+    pub fn in_namespace(&self, namespace: &str) -> Self {
+        Self::new(self.client.clone(), namespace, self.metrics.clone())
+    }
+
+    /// Gets a Secret whose name the operator chose. The operator never lists or watches Secrets.
     ///
     /// # Errors
     /// The request failed or timed out.
     pub async fn secret(&self, name: &str) -> Result<Option<Secret>, Error> {
-        let request = self.secrets.get_opt(name);
-        call(&self.metrics, "get", "Secret", name, request).await
+        let api = Api::<Secret>::namespaced(self.client.clone(), &self.namespace);
+        call(&self.metrics, "get", "Secret", name, api.get_opt(name)).await
+    }
+
+    /// Gets a Secret that a spec names. Every such read goes through this function, because the
+    /// author of a spec may have no access to the Secret.
+    ///
+    /// # Errors
+    /// The request failed or timed out.
+    pub async fn user_secret(&self, name: &str) -> Result<Option<Secret>, Error> {
+        self.secret(name).await
+    }
+
+    /// Gets a `KvCluster` that a spec names as a peer. It may be outside the watched namespace.
+    ///
+    /// # Errors
+    /// The request failed or timed out.
+    pub async fn cluster(&self, name: &str) -> Result<Option<KvCluster>, Error> {
+        let api =
+            Api::<DeserializeGuard<KvCluster>>::namespaced(self.client.clone(), &self.namespace);
+        let found = call(&self.metrics, "get", "KvCluster", name, api.get_opt(name)).await?;
+        // An object that this operator cannot parse counts as missing, as it does in the watches.
+        Ok(found.and_then(|guard| guard.0.ok()))
     }
 }
 

@@ -19,6 +19,7 @@ use crate::model::tls::{Ca, Policy, Trust};
 use crate::platform::authorities::Authorities;
 use crate::platform::local::identity::{FORMAT, IdentityFile};
 use crate::platform::pki::{Pair, Subject};
+use crate::platform::trust_secret::Export;
 
 const IDENTITY: &str = "cluster.json";
 const CA_CERT: &str = "ca.crt";
@@ -218,6 +219,16 @@ impl IdentitySecret {
             ca: self.authorities.bundle().into_bytes(),
             certificate: self.operator.cert.clone().into_bytes(),
             key: self.operator.key.clone().into_bytes(),
+        }
+    }
+
+    /// Returns the public parts that other regions need to trust this cluster as `region`.
+    #[must_use]
+    pub fn export(&self, region: &str) -> Export {
+        Export {
+            region: region.to_owned(),
+            cluster_id: self.file.cluster_id.clone(),
+            ca_bundle: self.authorities.bundle(),
         }
     }
 

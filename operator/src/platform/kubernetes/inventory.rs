@@ -39,6 +39,7 @@ impl Observer {
                 ..stored.trust.clone()
             });
         }
+        inventory.peers = self.resolved_peers();
         self.seen.clone_from(&inventory.identity);
         let members = self.members();
         self.track_failed_creates(&members);

@@ -87,7 +87,7 @@ impl Observer {
         let Some(name) = self.credentials_name() else {
             return self.cache_keys(&[], false);
         };
-        let secret = match self.reader.secret(&name).await {
+        let secret = match self.credentials(&name).await {
             Err(error) if error.class() == Class::Rejected => return self.cache_keys(&[], false),
             result => result?,
         };
@@ -97,6 +97,14 @@ impl Observer {
         // Running nodes keep their keys if the Secret is unusable. The next start reports it.
         let key = secret.and_then(|secret| access_key(&secret));
         self.cache_keys(key.as_slice(), needs_repair)
+    }
+
+    /// Gets the Secret that [`Self::credentials_name`] returned.
+    pub(super) async fn credentials(&self, name: &str) -> Result<Option<Secret>, Error> {
+        match self.desired.auth {
+            Auth::Named(_) => self.reader.user_secret(name).await,
+            Auth::Open | Auth::Generated => self.reader.secret(name).await,
+        }
     }
 
     /// Caches the digest of the current keys.

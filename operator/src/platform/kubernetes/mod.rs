@@ -15,7 +15,7 @@
 //!
 //! # Modules
 //! - Reading: `observer` and `inventory`, with [`pod_state`], `failed_create`, `pending`,
-//!   `volumes`, `keys` and `certificates`. [`caches`] and [`watches`] supply the objects.
+//!   `volumes`, `keys`, `certificates` and `peers`. [`caches`] and [`watches`] supply the objects.
 //! - Writing: `apply`.
 //! - Pure builders: [`desired`], [`objects`], `affinity`, [`identity`] and [`names`].
 //! - Requests to the API server: [`api`] and [`error`].
@@ -34,6 +34,7 @@ mod keys;
 pub mod names;
 pub mod objects;
 mod observer;
+mod peers;
 mod pending;
 pub mod pod_state;
 #[cfg(test)]

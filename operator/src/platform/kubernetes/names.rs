@@ -75,6 +75,8 @@ pub mod port {
     pub const KV: i32 = 7000;
     /// The peer and admin APIs.
     pub const PEER: i32 = 7001;
+    /// The API for other regions. Nodes listen on it only if the spec has `regions`.
+    pub const REGIONS: i32 = 7002;
     /// The metrics and health endpoints.
     pub const METRICS: i32 = 9090;
 }
@@ -95,6 +97,19 @@ pub fn credentials(cluster: &str) -> String {
 #[must_use]
 pub fn nodes_service(cluster: &str) -> String {
     format!("{cluster}-nodes")
+}
+
+/// Returns the name of the Service through which other regions reach the nodes.
+#[must_use]
+pub fn regions_service(cluster: &str) -> String {
+    format!("{cluster}-regions")
+}
+
+/// Returns the address of [`regions_service`] within the Kubernetes cluster.
+#[must_use]
+pub fn regions_address(namespace: &str, cluster: &str) -> String {
+    let service = regions_service(cluster);
+    format!("{service}.{namespace}.svc:{}", port::REGIONS)
 }
 
 /// Returns the name of a node's volume.

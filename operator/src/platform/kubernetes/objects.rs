@@ -20,7 +20,7 @@ use kv_ring::Token;
 use super::affinity::affinity;
 use super::desired::Desired;
 use super::names::{self, port};
-use crate::crd::ServiceType;
+use crate::crd::{self, ServiceType};
 use crate::model::Auth;
 
 /// The user and group ID of the nodes: the conventional non-root ID, which no system account uses.
@@ -122,11 +122,31 @@ fn scrape_annotations() -> BTreeMap<String, String> {
 
 /// Builds the Service through which clients reach any ready node.
 pub fn client_service(desired: &Desired) -> Service {
-    let mut metadata = meta(desired, desired.name.clone());
-    metadata
-        .annotations
-        .clone_from(&desired.service.annotations);
-    let type_ = match desired.service.type_.unwrap_or_default() {
+    let ports = vec![
+        service_port("dynamo", port::DYNAMO),
+        service_port("kv", port::KV),
+    ];
+    exposed_service(desired, desired.name.clone(), &desired.service, ports)
+}
+
+/// Builds the Service through which other regions reach any ready node, if the spec has regions.
+/// Its port is selected by name, so it omits pods that were started without a region.
+pub fn regions_service(desired: &Desired) -> Option<Service> {
+    let settings = &desired.regions.as_ref()?.service;
+    let name = names::regions_service(&desired.name);
+    let ports = vec![service_port("regions", port::REGIONS)];
+    Some(exposed_service(desired, name, settings, ports))
+}
+
+fn exposed_service(
+    desired: &Desired,
+    name: String,
+    settings: &crd::Service,
+    ports: Vec<ServicePort>,
+) -> Service {
+    let mut metadata = meta(desired, name);
+    metadata.annotations.clone_from(&settings.annotations);
+    let type_ = match settings.type_.unwrap_or_default() {
         ServiceType::ClusterIp => "ClusterIP",
         ServiceType::NodePort => "NodePort",
         ServiceType::LoadBalancer => "LoadBalancer",
@@ -136,10 +156,7 @@ pub fn client_service(desired: &Desired) -> Service {
         spec: Some(ServiceSpec {
             type_: Some(type_.to_owned()),
             selector: Some(names::pod_selector(&desired.name)),
-            ports: Some(vec![
-                service_port("dynamo", port::DYNAMO),
-                service_port("kv", port::KV),
-            ]),
+            ports: Some(ports),
             ..ServiceSpec::default()
         }),
         ..Service::default()
@@ -366,12 +383,16 @@ fn container(desired: &Desired, member: &NodeRef) -> Container {
         ("peer", port::PEER),
         ("metrics", port::METRICS),
     ];
-    let ports = ports.map(|(name, number)| ContainerPort {
-        name: Some(name.to_owned()),
-        container_port: number,
-        protocol: Some("TCP".to_owned()),
-        ..ContainerPort::default()
-    });
+    let regions = desired.regions.as_ref().map(|_| ("regions", port::REGIONS));
+    let ports = ports
+        .into_iter()
+        .chain(regions)
+        .map(|(name, number)| ContainerPort {
+            name: Some(name.to_owned()),
+            container_port: number,
+            protocol: Some("TCP".to_owned()),
+            ..ContainerPort::default()
+        });
     let mount = |name: &str, path: &str, read_only: bool| VolumeMount {
         name: name.to_owned(),
         mount_path: path.to_owned(),
@@ -382,7 +403,7 @@ fn container(desired: &Desired, member: &NodeRef) -> Container {
         name: names::CONTAINER.to_owned(),
         image: Some(desired.image.clone()),
         args: Some(args),
-        ports: Some(ports.into()),
+        ports: Some(ports.collect()),
         resources: desired.resources(&member.group).cloned(),
         // Liveness checks only the process, so that a failing dependency causes no restart.
         liveness_probe: Some(probe("/healthz", 10, 6)),
@@ -562,6 +583,25 @@ mod tests {
         assert_eq!(set.spec.service_name, Some(name));
         let peer = names::addresses("there", "rides", "rides-7").peer;
         assert_eq!(peer, "rides-7-0.rides-nodes.there.svc:7001");
+    }
+
+    #[test]
+    fn exposes_the_port_for_regions_only_with_regions() {
+        let ports = |desired: &Desired| {
+            let set = stateful_set(desired, &member(), "r1", 10, 1);
+            let ports = pod(&set).containers.remove(0).ports.into_iter().flatten();
+            ports.filter_map(|port| port.name).collect::<Vec<_>>()
+        };
+        let plain = desired("nodes: 3");
+        assert!(regions_service(&plain).is_none() && !ports(&plain).contains(&"regions".into()));
+        let east = desired("{nodes: 3, regions: {name: east, service: {type: LoadBalancer}}}");
+        assert!(ports(&east).contains(&"regions".into()));
+        let spec = regions_service(&east).and_then(|service| service.spec);
+        let spec = spec.expect("a Service");
+        assert_eq!(spec.type_.as_deref(), Some("LoadBalancer"));
+        assert_eq!(spec.ports, Some(vec![service_port("regions", 7002)]));
+        let clients = client_service(&east).spec.expect("a spec");
+        assert_eq!(clients.type_.as_deref(), Some("ClusterIP"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::failed_create::FailedCreate;
 use super::identity::IdentitySecret;
 use super::inventory::id_of;
 use super::objects::NodeRef;
-use super::{Cache, Caches, Error, certificates, keys, names};
+use super::{Cache, Caches, Error, certificates, keys, names, peers};
 use crate::model::{ClusterIdentity, Inventory};
 
 /// How long the content of a Secret is cached. Secrets are not watched.
@@ -54,6 +54,8 @@ pub struct Observer {
     pub(super) volumes: BTreeMap<NodeId, Arc<PersistentVolumeClaim>>,
     pub(super) keys: Option<keys::Seen>,
     pub(super) supplied_ca: Option<certificates::SuppliedCa>,
+    /// The peer regions, cached until they expire or the desired state changes.
+    pub(super) peers: peers::Lookups,
     /// The digests of the desired pod templates, cached until the desired state changes.
     pub(super) digests: BTreeMap<NodeId, String>,
 }
@@ -78,6 +80,7 @@ impl Observer {
             volumes: BTreeMap::new(),
             keys: None,
             supplied_ca: None,
+            peers: BTreeMap::new(),
             digests: BTreeMap::new(),
         }
     }
@@ -115,6 +118,7 @@ impl Observer {
         if self.stored_identity().is_none() || self.own().is_ok() {
             self.read_supplied_ca().await?;
             self.read_keys().await?;
+            self.read_peers().await?;
         }
         Ok(self.inventory())
     }

@@ -6,6 +6,7 @@
 //! DIR/status.json      the KvCluster with its applied spec and its status
 //! DIR/operations.json  the operation requests
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
+//! DIR/secrets/         the Secrets of peer regions, which the user provides
 //! DIR/tls/             the CA and the operator's certificate
 //! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
 //! ```
@@ -99,6 +100,18 @@ impl Dir {
     #[must_use]
     pub fn tls(&self) -> PathBuf {
         self.root.join("tls")
+    }
+
+    /// The file that stands in for a Secret.
+    #[must_use]
+    pub fn secret(&self, name: &str) -> PathBuf {
+        self.root.join("secrets").join(format!("{name}.yaml"))
+    }
+
+    /// The directory of another cluster next to this one, if it exists.
+    #[must_use]
+    pub fn sibling(&self, cluster: &str) -> Option<Self> {
+        Self::open(&self.root.parent()?.join(cluster)).ok()
     }
 
     /// The parent of the node directories.
@@ -300,7 +313,10 @@ impl NodeDir {
 }
 
 /// Lists a directory. Returns an empty list if it does not exist.
-fn entries(path: &Path) -> Result<Vec<PathBuf>, Error> {
+///
+/// # Errors
+/// Fails on an I/O error.
+pub fn entries(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let all = fs::read_dir(path).and_then(|all| all.map(|one| Ok(one?.path())).collect());
     match all {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

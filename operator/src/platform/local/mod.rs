@@ -7,7 +7,7 @@
 //! - `platform`: [`LocalPlatform`]. `supervisor` supervises one node, with a restart [`backoff`].
 //! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
 //! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`] and `log`
-//!   each manage one kind of file in it.
+//!   each manage one kind of file in it. [`peers`]: finds the peer regions.
 
 pub mod backoff;
 pub mod dir;
@@ -17,6 +17,7 @@ pub mod launch;
 mod log;
 pub mod node_config;
 mod node_meta;
+pub mod peers;
 mod platform;
 pub mod ports;
 pub mod process;

@@ -15,7 +15,8 @@ use super::launch::Binaries;
 use super::node_meta::NodeMeta;
 use super::ports::{Ports, Preference};
 use super::supervisor::Supervisor;
-use super::{Error, Event, dir, identity, launch, log, node_config, ports, tls};
+use super::{Error, Event, dir, identity, launch, log, node_config, peers, ports, tls};
+use crate::model::regions::{ClusterName, Regions};
 use crate::model::tls::Policy;
 use crate::model::{
     Action, Addresses, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, GroupSettings,
@@ -46,6 +47,19 @@ pub struct Options {
     pub binaries: Binaries,
     /// Which ports are tried first.
     pub ports: Preference,
+    /// The cluster's position in its manifest, from 0. Each position adds 100 to the well-known
+    /// ports.
+    pub position: u16,
+    /// The other clusters of the manifest, whose ports are avoided.
+    pub siblings: Vec<Dir>,
+}
+
+impl Options {
+    /// Returns the index from which the well-known ports of a node are computed.
+    fn port_index(&self, id: NodeId) -> u16 {
+        let index = u16::try_from(id.0.saturating_sub(1)).unwrap_or(u16::MAX);
+        index.saturating_add(self.position.saturating_mul(10))
+    }
 }
 
 /// The platform of a local cluster. It is read-only unless it has [`Options`].
@@ -55,6 +69,8 @@ pub struct LocalPlatform {
     options: Option<Options>,
     policy: Option<Policy>,
     groups: Vec<GroupSettings>,
+    /// The cluster's name and its regions, if the spec has any.
+    regions: Option<(ClusterName, Regions)>,
     supervisors: BTreeMap<NodeId, Supervisor>,
     events: Vec<Event>,
 }
@@ -68,6 +84,7 @@ impl LocalPlatform {
             options: Some(options),
             policy: None,
             groups: Vec::new(),
+            regions: None,
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
@@ -81,15 +98,21 @@ impl LocalPlatform {
             options: None,
             policy: None,
             groups: Vec::new(),
+            regions: None,
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
     }
 
-    /// Sets the certificate policy and the node groups for the next reconcile.
+    /// Sets the certificate policy, the node groups and the regions for the next reconcile.
     pub fn set_desired(&mut self, cluster: &Cluster) {
         self.policy = Some(cluster.tls.clone());
         self.groups.clone_from(&cluster.groups);
+        let own = ClusterName {
+            namespace: cluster.workload.namespace.clone(),
+            name: cluster.name.clone(),
+        };
+        self.regions = cluster.regions.clone().map(|regions| (own, regions));
     }
 
     fn policy(&self) -> Policy {
@@ -135,6 +158,17 @@ impl LocalPlatform {
             }
         }
         Ok(configs)
+    }
+
+    /// Returns the ports of all nodes of this cluster and of its siblings, running or not.
+    fn taken_ports(&self, options: &Options) -> Result<BTreeSet<u16>, Error> {
+        let mut taken: BTreeSet<u16> = self.configs()?.values().flat_map(used_ports).collect();
+        for sibling in &options.siblings {
+            // A sibling reports its own damaged files.
+            let configs = Self::reader(sibling.clone()).configs().unwrap_or_default();
+            taken.extend(configs.values().flat_map(used_ports));
+        }
+        Ok(taken)
     }
 
     fn store_identity(&self, cluster_id: &str, name: &str) -> Result<(), Error> {
@@ -265,7 +299,7 @@ impl LocalPlatform {
         &mut self,
         cluster_id: &str,
         members: &[DesiredMember],
-        preference: Preference,
+        options: &Options,
     ) -> Result<(), Error> {
         let nodes = members.iter().map(|member| {
             (
@@ -278,14 +312,14 @@ impl LocalPlatform {
             self.events.push(Event::CertificatesCreated);
         }
         let existing = self.configs()?;
-        let mut taken: BTreeSet<u16> = existing.values().flat_map(used_ports).collect();
+        let mut taken = self.taken_ports(options)?;
         let mut ports = BTreeMap::new();
         for member in members {
-            let index = u16::try_from(member.id.0.saturating_sub(1)).unwrap_or(u16::MAX);
+            let index = options.port_index(member.id);
             let kept = existing.get(&member.id).and_then(ports_of);
             let chosen = match kept {
                 Some(kept) => kept,
-                None => ports::choose(index, preference, &mut taken)?,
+                None => ports::choose(index, options.ports, &mut taken)?,
             };
             ports.insert(member.id, chosen);
         }
@@ -322,6 +356,9 @@ impl LocalPlatform {
                     kv: address(kv),
                     peer: address(peer),
                     metrics: address(metrics),
+                    regions: existing
+                        .get(&member.id)
+                        .and_then(|config| config.listen.regions.clone()),
                 },
                 advertise: Advertise {
                     dynamo: address(dynamo),
@@ -385,6 +422,11 @@ impl LocalPlatform {
         let Some(mut config) = configs.remove(&id) else {
             return Ok(());
         };
+        if self.regions.is_some() && config.listen.regions.is_none() {
+            let (index, mut taken) = (options.port_index(id), self.taken_ports(options)?);
+            let port = ports::choose_for_regions(index, options.ports, &mut taken)?;
+            config.listen.regions = Some(format!("127.0.0.1:{port}"));
+        }
         let node = self.dir.node(&config.name);
         let supervisor = self
             .supervisors
@@ -506,6 +548,8 @@ impl Observe for LocalPlatform {
             nodes: BTreeMap::new(),
             orphaned: None,
             trust: tls::trust(&self.dir)?,
+            peers: { self.regions.as_ref() }
+                .map(|(own, regions)| peers::resolve(&self.dir, own, regions)),
             unstartable: BTreeSet::new(),
             volume_deleted: BTreeSet::new(),
             other_image: BTreeSet::new(),
@@ -544,7 +588,7 @@ impl Platform for LocalPlatform {
             Action::Prepare {
                 cluster_id,
                 members,
-            } => self.prepare(cluster_id, members, options.ports),
+            } => self.prepare(cluster_id, members, &options),
             Action::Reinitialize { old_id, cluster_id } => self.reinitialize(old_id, cluster_id),
             Action::Start {
                 id,
@@ -584,6 +628,7 @@ fn ports_of(config: &NodeConfig) -> Option<Ports> {
         kv,
         peer,
         metrics,
+        regions: _,
     } = &config.listen;
     Some(Ports {
         dynamo: port_of(dynamo)?,
@@ -594,8 +639,8 @@ fn ports_of(config: &NodeConfig) -> Option<Ports> {
 }
 
 fn used_ports(config: &NodeConfig) -> Vec<u16> {
-    let ports = ports_of(config);
-    ports
+    let regions = config.listen.regions.as_deref().and_then(port_of);
+    let mut used = ports_of(config)
         .map(
             |Ports {
                  dynamo,
@@ -604,5 +649,7 @@ fn used_ports(config: &NodeConfig) -> Vec<u16> {
                  metrics,
              }| vec![dynamo, kv, peer, metrics],
         )
-        .unwrap_or_default()
+        .unwrap_or_default();
+    used.extend(regions);
+    used
 }

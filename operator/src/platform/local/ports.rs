@@ -40,26 +40,45 @@ pub fn choose(
     preference: Preference,
     taken: &mut BTreeSet<u16>,
 ) -> Result<Ports, Error> {
-    let mut pick = |base: u16| {
-        let preferred = index
-            .checked_mul(10)
-            .and_then(|offset| base.checked_add(offset));
-        let preferred =
-            preferred.filter(|port| preference == Preference::WellKnown && !taken.contains(port));
-        match preferred.filter(|&port| is_free(port)) {
-            Some(port) => {
-                taken.insert(port);
-                Ok(port)
-            }
-            None => any_free(taken),
-        }
-    };
+    let mut pick = |base: u16| choose_one(base, index, preference, taken);
     Ok(Ports {
         dynamo: pick(8000)?,
         kv: pick(7000)?,
         peer: pick(7001)?,
         metrics: pick(9090)?,
     })
+}
+
+/// Like [`choose`], for the port on which a node listens for other regions.
+///
+/// # Errors
+/// Fails if no port is free.
+pub fn choose_for_regions(
+    index: u16,
+    preference: Preference,
+    taken: &mut BTreeSet<u16>,
+) -> Result<u16, Error> {
+    choose_one(7002, index, preference, taken)
+}
+
+fn choose_one(
+    base: u16,
+    index: u16,
+    preference: Preference,
+    taken: &mut BTreeSet<u16>,
+) -> Result<u16, Error> {
+    let preferred = index
+        .checked_mul(10)
+        .and_then(|offset| base.checked_add(offset));
+    let preferred =
+        preferred.filter(|port| preference == Preference::WellKnown && !taken.contains(port));
+    match preferred.filter(|&port| is_free(port)) {
+        Some(port) => {
+            taken.insert(port);
+            Ok(port)
+        }
+        None => any_free(taken),
+    }
 }
 
 /// Returns whether a loopback port can be bound.

@@ -11,6 +11,7 @@ use super::nodes::{endpoints, node_status};
 use super::progress;
 use super::progressing::progressing;
 use super::ready::{ready, with_pod_readiness};
+use super::regions::Report;
 use super::restart_pending::restart_pending;
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
@@ -46,7 +47,8 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         serving: count(NodeState::Up) + count(NodeState::Joining) + count(NodeState::Draining),
         nodes: &all,
     };
-    let conditions = updates(inputs, &facts, &before.conditions)
+    let regions = Report::of(inputs, &before);
+    let conditions = updates(inputs, &facts, regions.as_ref(), &before.conditions)
         .into_iter()
         .map(|update| update.into_condition(&before.conditions, generation, *now))
         .collect();
@@ -83,6 +85,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         index_builds: progress::index_builds(view, &before.index_builds),
         upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
         endpoints,
+        regions: regions.map(|report| report.peers).unwrap_or_default(),
         conditions,
         nodes: { all }.into_iter().take(STATUS_NODES_MAX).collect(),
     }
@@ -128,11 +131,19 @@ fn with_condition(object: &KvCluster, update: ConditionUpdate, now: Timestamp) -
     status
 }
 
-fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<ConditionUpdate> {
+fn updates(
+    inputs: &Inputs<'_>,
+    facts: &Facts<'_>,
+    regions: Option<&Report>,
+    before: &[Condition],
+) -> Vec<ConditionUpdate> {
     let ready = ready(inputs, facts);
     let progressing = progressing(inputs, &ready, before);
     let ready = with_pod_readiness(inputs, ready, before);
     let degraded = degraded(inputs, facts, before);
+    // A problem of this cluster matters more than one of a peer.
+    let of_peers = regions.and_then(Report::degraded);
+    let degraded = of_peers.filter(|_| !degraded.holds).unwrap_or(degraded);
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
             ConditionType::DataLost,
@@ -149,6 +160,7 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
     let hot_key = progress::hot_key(inputs.observed.view());
     let splits_blocked = progress::splits_blocked(inputs.observed.view());
     let mut updates = vec![ready, progressing, degraded, lost, hot_key, splits_blocked];
+    updates.extend(regions.map(|report| report.ready.clone()));
     let inventory = inputs.observed.inventory();
     if let Some(resources) = &inventory.resources {
         updates.push(restart_pending(inputs.cluster, inventory, resources));

@@ -4,7 +4,7 @@
 //! - `assemble`: the entry points, and the `DataLost` condition.
 //! - `inputs`: the inputs and shared helpers.
 //! - `ready`, `progressing`, `degraded`, `restart_pending`: one condition each.
-//! - `nodes`: `status.nodes`.
+//! - `nodes`: `status.nodes`. `regions`: `status.regions` and the `RegionsReady` condition.
 //! - `progress`: `status.plan`, `status.upgrade`, index builds, replica health, hot keys and
 //!   blocked splits.
 
@@ -15,6 +15,7 @@ mod nodes;
 mod progress;
 mod progressing;
 mod ready;
+mod regions;
 mod restart_pending;
 
 pub use assemble::{failed, invalid_spec, status};

@@ -232,7 +232,7 @@ pub fn splits_blocked(view: &ClusterView) -> ConditionUpdate {
 }
 
 /// Rounds a number down to two significant digits.
-fn two_digits(number: u64) -> u64 {
+pub(super) fn two_digits(number: u64) -> u64 {
     let mut unit = 1_u64;
     while number / unit >= 100 {
         unit *= 10;

@@ -2,6 +2,7 @@
 //!
 //! - `run`: the phases of a run, the operator processes and the final check.
 //! - `scenario`: spec changes and failures that happen during a run.
+//! - `regions`: the peer regions, in the runs that have them.
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.
 //! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
@@ -12,6 +13,7 @@ mod counts;
 mod interceptor;
 mod nodes;
 mod panics;
+mod regions;
 mod run;
 mod scenario;
 mod state;
@@ -58,7 +60,8 @@ pub fn run(options: Options) -> Outcome {
     runtime.block_on(async {
         crate::clock::start();
         let shared = state::Shared::new(options.seed, options.with_text);
-        run::Run::execute(shared.clone()).await;
+        // A quarter of the seeds have peer regions.
+        run::Run::execute(shared.clone(), options.seed % 4 == 3).await;
         let mut state = shared.get();
         Outcome {
             counts: state.counts,

@@ -154,6 +154,7 @@ impl ObserveNodes for Nodes {
         }
         if view.nodes.values().any(|node| node.identity.joined) {
             view.cluster = Some(state.model.reply());
+            view.regions = targets.has_regions.then(|| state.model.regions.reply());
         }
         view
     }
@@ -228,6 +229,7 @@ fn describe(call: &Call) -> (String, &'static str) {
         ),
         Call::Remove(request) => (format!("remove {}", request.node_id), "remove"),
         Call::Configure(_) => ("configure".to_owned(), ""),
+        Call::ConfigureRegions(_) => ("configure regions".to_owned(), ""),
         Call::ReleaseRestartLock(request) => (
             format!(
                 "release restart lock {}/{}",

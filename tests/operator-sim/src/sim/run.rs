@@ -15,7 +15,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::{panics, world};
+use super::{panics, regions, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -246,12 +246,16 @@ impl Run {
     }
 
     /// Executes a run until an invariant is violated or the cluster is idle.
-    pub async fn execute(shared: Shared) {
+    pub async fn execute(shared: Shared, has_regions: bool) {
         let mut run = Self::new(shared);
         let faults = run.faults();
         scenario::create_foreign_objects(&run.shared);
         run.shared.get().faults = faults;
-        let spec = run.spec();
+        let mut spec = run.spec();
+        if has_regions {
+            regions::create_secrets(&run.shared);
+            spec["regions"] = regions::draw(&run.shared);
+        }
         scenario::create_cluster(&run.shared, &spec);
         let first = run.shared.get().between(5_000, 60_000);
         run.advance(first).await;
@@ -259,6 +263,9 @@ impl Run {
         for _ in 0..events {
             let event: Event = scenario::draw(&run);
             scenario::execute(&mut run, event).await;
+            if has_regions {
+                regions::change_peers(&run.shared);
+            }
             let is_soon = run.shared.get().chance(0.4);
             let pause = run
                 .shared
@@ -321,6 +328,9 @@ impl Run {
             .is_none_or(|progressing| progressing.status == "True")
         {
             return Some(format!("progressing: {conditions:?}"));
+        }
+        if let Some(why) = regions::divergence(&self.shared, &cluster) {
+            return Some(why);
         }
         let wanted = usize::try_from(cluster.spec.nodes).unwrap_or(0);
         let replicas = usize::try_from(cluster.spec.replication_factor()).unwrap_or(0);

@@ -127,6 +127,7 @@ impl KubernetesPlatform {
         let own = names::addresses(namespace, name, &member.name);
         let mut seeds = self.observer.seeds.clone();
         seeds.insert(member.id, own.peer.clone());
+        let regions = self.observer.desired.regions.as_ref();
         let listen = |port: i32| format!("0.0.0.0:{port}");
         let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
         NodeConfig {
@@ -141,6 +142,7 @@ impl KubernetesPlatform {
                 kv: listen(port::KV),
                 peer: listen(port::PEER),
                 metrics: listen(port::METRICS),
+                regions: regions.map(|_| listen(port::REGIONS)),
             },
             advertise: Advertise {
                 dynamo: own.dynamo,

@@ -58,6 +58,7 @@ impl KubernetesPlatform {
             observer.desired = desired;
             observer.identity = None;
             observer.keys = None;
+            observer.peers.clear();
             observer.digests.clear();
             self.set_up.clear();
         }
@@ -88,10 +89,14 @@ impl KubernetesPlatform {
 
     async fn apply_services(&mut self) -> Result<(), Error> {
         let desired = &self.observer.desired;
-        for service in [
+        let services = [
             objects::nodes_service(desired),
             objects::client_service(desired),
-        ] {
+        ];
+        for service in services
+            .into_iter()
+            .chain(objects::regions_service(desired))
+        {
             let observer = &self.observer;
             let existing = observer.cached(&observer.caches.services, &service.name_any());
             let applied = self.writer.apply(&service, existing.as_deref()).await;
