@@ -38,6 +38,9 @@ pub struct ChangeRecord {
     /// The number of bytes that the partition has logged, up to and including this change.
     #[prost(uint64, tag = "9")]
     pub logged_bytes: u64,
+    /// The record that a delete has left in a global table. `new` and `old` never hold a tombstone.
+    #[prost(bytes = "bytes", optional, tag = "141")]
+    pub tombstone: Option<Bytes>,
 }
 
 /// The kind of a consumer.
@@ -50,6 +53,8 @@ pub enum ConsumerKind {
     Stream = 1,
     /// Tombstone GC for the global indexes.
     TombstoneGc = 2,
+    /// Another region of a global table.
+    Region = 41,
 }
 
 /// A consumer of the change log.

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 
+use crate::global_tables::GlobalTables;
 use crate::tables::{NewTable, Table, TableChange};
 use crate::{
     Caller, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse, TransactError,
@@ -68,6 +69,9 @@ pub trait Database: Send + Sync + 'static {
         name: &str,
         deadline: Instant,
     ) -> Result<Arc<Table>, Error>;
+
+    /// Returns the operations that involve other regions.
+    fn global_tables(&self) -> &dyn GlobalTables;
 
     /// Puts, updates or deletes one item.
     async fn write(

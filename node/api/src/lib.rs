@@ -6,6 +6,8 @@
 //!   here.
 //! - [`tables`], [`table_settings`]: table descriptions and table changes.
 //! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
+//! - [`regions`]: the replicas and conflicts of global tables.
+//! - [`global_tables`]: the part of the database that involves other regions.
 //! - [`counts`]: the item counts of a partition.
 //! - [`ids`], [`time`]: identifiers and timestamps.
 //!
@@ -18,7 +20,9 @@ pub mod change_log;
 pub mod counts;
 mod database;
 mod error;
+pub mod global_tables;
 pub mod ids;
+pub mod regions;
 mod requests;
 pub mod table_settings;
 pub mod tables;

@@ -133,6 +133,9 @@ pub enum Action {
     /// Checks the condition and leaves the item unchanged. Used in transactions.
     #[prost(bool, tag = "13")]
     Check(bool),
+    /// Applies a version from another region, or purges a tombstone.
+    #[prost(message, tag = "141")]
+    Replicate(crate::regions::Replicate),
 }
 
 /// A write of one item.
@@ -153,7 +156,7 @@ pub struct Write {
     /// If the condition fails, returns the current item with the error.
     #[prost(bool, tag = "6")]
     pub return_on_failure: bool,
-    #[prost(oneof = "Action", tags = "10, 11, 12, 13")]
+    #[prost(oneof = "Action", tags = "10, 11, 12, 13, 141")]
     pub action: Option<Action>,
     /// Returns the capacity that the write consumes in each index.
     #[prost(bool, tag = "20")]

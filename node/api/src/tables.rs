@@ -5,6 +5,7 @@ use kv_model::schema::{KeyAttribute, TableSchema};
 use kv_model::vector::VectorSchema;
 
 use crate::ids::TableId;
+use crate::regions::{Replica, ReplicaStatus};
 pub use crate::table_settings::{
     ClassChange, Encryption, EncryptionChange, IndexSettings, Insights, OnDemandThroughput,
     POLICY_BYTES_MAX, Policy, PolicyChange, PolicyMismatch, TableSettings, TableSettingsChange,
@@ -153,6 +154,10 @@ pub struct Table {
     pub streams: Vec<Stream>,
     pub ttl: Option<TtlSettings>,
     pub settings: TableSettings,
+    /// The replicas in other regions. Empty unless the table is global.
+    pub replicas: Vec<Replica>,
+    /// The state of this region's replica, if the table is global.
+    pub replica_status: Option<ReplicaStatus>,
 }
 
 impl Index {

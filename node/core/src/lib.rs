@@ -11,6 +11,7 @@
 //! | `reporting` | Reports of load, size and health to the metadata leader. |
 //! | `replica` | The lifecycle of replicas: splits, snapshots, membership and log truncation. |
 //! | `changefeed` | The consumers of the change log (indexes and streams), and TTL. |
+//! | [`regions`] | Replication between regions, for global tables. |
 //! | [`transactions`] | Two-phase commit across partitions. |
 //! | `meta_client` | Requests metadata changes and watches the metadata. |
 //! | `context` | The state that the components above share, with the inputs and outputs. |
@@ -49,6 +50,7 @@ pub mod mutants;
 pub mod partition;
 pub mod reactor;
 pub mod read;
+pub mod regions;
 mod replica;
 mod reporting;
 pub mod scheduler;

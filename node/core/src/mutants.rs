@@ -104,6 +104,30 @@ mutants! {
     BackgroundStarves,
     /// Runs background work at full speed while it delays clients.
     BackgroundIgnoresContention,
+    /// Keeps the stored version if another region's version has the same clock.
+    TieKeepsLocal,
+    /// Sends replicated changes on to the other regions.
+    EchoesReplicated,
+    /// Gives a local write its own timestamp, even if the version that it replaces is greater.
+    StampsBelowRemote,
+    /// Stores no tombstone if a replicated delete finds no item.
+    SkipsDeleteOfAbsent,
+    /// Purges the tombstones of a global table after a fixed time instead of at the horizon.
+    PurgesByAge,
+    /// Accepts a late version below the horizon for a row that is absent.
+    AcceptsBelowHorizon,
+    /// Leaves the child of a split out of a table's resolved timestamp.
+    HorizonWithoutChild,
+    /// Does not exchange the last writes of a removed region between the others.
+    NoScanAfterRemoval,
+    /// Sends a table to a new replica before all other regions know that replica.
+    BackfillsBeforeAllFeeds,
+    /// Lets a new replica accept writes while its clock is below another region's horizon.
+    ServesBelowHorizon,
+    /// Applies a replicated write to a row that a transaction has prepared.
+    ReplicatesPastIntent,
+    /// Throttles writes for the backlog of another region, as for that of an index.
+    RegionFeedThrottles,
 }
 
 /// Whether this build includes the mutants.

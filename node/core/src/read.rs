@@ -21,6 +21,8 @@ use crate::store::{self, ColumnFamily, KeyRange, Reader};
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
 const WORK_UNITS_MAX: usize = 8 << 20;
+/// The work of skipping a tombstone.
+const TOMBSTONE_UNITS: usize = 128;
 /// For each item, this many bytes of the page's expressions count as one unit of work.
 const EXPRESSION_BYTES_PER_UNIT: usize = 4;
 
@@ -146,7 +148,12 @@ impl<'p> Pager<'p> {
         }
         let record = Record::parse(value).map_err(|error| corrupt(key, &error))?;
         let Some(encoded) = payload(&record, key)? else {
-            return Ok(true);
+            // An outage of another region can leave any number of tombstones in a row.
+            self.units += TOMBSTONE_UNITS;
+            if self.units >= WORK_UNITS_MAX {
+                self.paged.last = Some(Bytes::copy_from_slice(key));
+            }
+            return Ok(self.paged.last.is_none());
         };
         self.paged.scanned += 1;
         self.paged.bytes += item::size(encoded).map_err(|error| corrupt(key, &error))? as u64;
@@ -332,6 +339,7 @@ mod tests {
             intent: false,
             siblings: false,
             expiry_s: None,
+            vector: &[],
             payload: &if tombstone {
                 Bytes::new()
             } else {

@@ -292,6 +292,8 @@ pub enum PeerMessage {
     FollowerLeaseGrant(FollowerLeaseGrant),
     #[prost(message, tag = "13")]
     Backpressure(Backpressure),
+    #[prost(message, tag = "15")]
+    RegionReport(crate::meta::regions::RegionReport),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -301,7 +303,7 @@ struct Body {
     wall_ms: u64,
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15"
     )]
     kind: Option<PeerMessage>,
 }
@@ -462,6 +464,7 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(11)) => "read-lease-request",
         (_, Some(12)) => "read-lease",
         (_, Some(13)) => "backpressure",
+        (_, Some(15)) => "region-report",
         _ => "unknown",
     }
 }

@@ -3,6 +3,7 @@
 //! - [`item`]: the attributes of an item.
 //! - [`key`]: order-preserving keys and key ranges.
 //! - [`record`]: the header of a stored row version.
+//! - [`version`]: the version vectors of items in global tables.
 //! - `reader`: the bounds-checked cursor that the decoders share.
 //!
 //! Items and records start with a format version byte. The format of a key is determined by its
@@ -14,6 +15,7 @@ pub mod item;
 pub mod key;
 mod reader;
 pub mod record;
+pub mod version;
 
 use crate::number;
 

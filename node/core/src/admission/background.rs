@@ -47,10 +47,17 @@ pub enum Work {
     Expiry,
     /// Sends snapshots to replicas that move to another node.
     Rebalance,
+    /// Scans the rows of a global table, to send, compare or purge them.
+    RegionScan,
 }
 
 impl Work {
-    const ALL: [Work; 3] = [Work::IndexBuild, Work::Expiry, Work::Rebalance];
+    const ALL: [Work; 4] = [
+        Work::IndexBuild,
+        Work::Expiry,
+        Work::Rebalance,
+        Work::RegionScan,
+    ];
 }
 
 #[derive(Clone, Copy, Debug, Default)]

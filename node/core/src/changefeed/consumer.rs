@@ -68,6 +68,26 @@ pub(super) fn consumer_of(kind: ConsumerKind) -> &'static dyn ChangeLogConsumer 
         ConsumerKind::Index => &GlobalIndex,
         ConsumerKind::Stream => &Stream,
         ConsumerKind::TombstoneGc => &TombstoneGc,
+        ConsumerKind::Region => &RegionFeed,
+    }
+}
+
+/// The feed to another region. The worker only registers it and trims the log behind it. The module
+/// `regions` sends its changes and advances its checkpoint.
+struct RegionFeed;
+
+impl ChangeLogConsumer for RegionFeed {
+    fn checkpoint_job(&self) -> JobKind {
+        JobKind::Propagate
+    }
+
+    fn start_jobs(
+        &self,
+        _: &mut ChangefeedWorker,
+        _: &mut Context,
+        _: &LedPartition,
+        _: &Consumer,
+    ) {
     }
 }
 

@@ -56,7 +56,7 @@ impl Job for Expire {
             max_rows: EXPIRE_ROWS,
             expired: Some(TtlFilter {
                 attribute: ttl.attribute.clone(),
-                before_s: now_s,
+                before_s: partition.state.expiry_bound_s(now_s),
                 after_s: now_s.saturating_sub(EXPIRE_AGE_S),
             }),
             ..rows_from(partition, at.max(&partition.state.start).clone())

@@ -70,6 +70,7 @@ pub struct Tuning {
     pub balance_delay_us: u64,
     /// How long a node initially rejects learners after it was low on disk space, in µs.
     pub low_space_backoff_us: u64,
+    pub regions: RegionTuning,
 }
 
 impl Default for Tuning {
@@ -86,6 +87,32 @@ impl Default for Tuning {
             dedup_entries_max: crate::admission::DEDUP_ENTRIES_MAX,
             balance_delay_us: BALANCE_DELAY_US,
             low_space_backoff_us: 300_000_000,
+            regions: RegionTuning::default(),
+        }
+    }
+}
+
+/// The intervals and sizes of replication between regions.
+#[derive(Clone, Copy, Debug)]
+pub struct RegionTuning {
+    /// The interval at which the horizon advances, in µs.
+    pub interval_us: u64,
+    /// The silence of a peer after which the others exchange its last writes, in µs. It is also the
+    /// minimum duration of a suspension.
+    pub silence_us: u64,
+    /// The interval between comparisons of a partition with each peer, in ms.
+    pub compare_interval_ms: u64,
+    /// The size of a batch, in bytes.
+    pub page_bytes: u64,
+}
+
+impl Default for RegionTuning {
+    fn default() -> RegionTuning {
+        RegionTuning {
+            interval_us: 5_000_000,
+            silence_us: 60_000_000,
+            compare_interval_ms: 24 * 3600 * 1000,
+            page_bytes: 256 << 10,
         }
     }
 }

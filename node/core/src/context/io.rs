@@ -15,7 +15,7 @@ use crate::events::Event;
 pub use crate::gateway::Request;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
-use crate::meta::wire::{Change, Outcome};
+use crate::meta::wire::{Change, Outcome, TableName};
 use crate::partition::ReadResult;
 use crate::partition::split::SplitInit;
 use crate::store::{Batch, ColumnFamily, KeyRange, LogWrite};
@@ -126,6 +126,27 @@ pub enum Input {
     },
     /// Initializes a split child in this reactor. Its parent is in another reactor.
     SplitInit(Box<SplitInit>),
+    /// A request from the authenticated peer `region`. [`Output::RegionResponse`] always follows.
+    RegionRequest {
+        token: u64,
+        region: String,
+        payload: Bytes,
+    },
+    /// The response to an [`Output::RegionRequest`], or why there is none.
+    RegionResponse {
+        token: u64,
+        result: Result<Bytes, String>,
+    },
+    /// Adds or removes a replica of a table. [`Output::MetaResponse`] follows. `uuid` must be
+    /// random, and identifies a new replica's table. Send it to reactor 0 only.
+    ChangeReplicas {
+        token: u64,
+        table: TableName,
+        change: api::regions::ReplicaChange,
+        uuid: String,
+    },
+    /// The size of the node's volume, in bytes.
+    VolumeBytes(u64),
 }
 
 /// The connection on which a frame is sent.
@@ -233,6 +254,18 @@ pub enum Output {
     },
     /// Passes a split child to the reactor that owns its group.
     SplitInit(Box<SplitInit>),
+    /// Sends a request to any node of a peer. [`Input::RegionResponse`] must follow within
+    /// [`REQUEST_TIMEOUT_US`](crate::regions::REQUEST_TIMEOUT_US).
+    RegionRequest {
+        token: u64,
+        region: String,
+        payload: Bytes,
+    },
+    /// The response to an [`Input::RegionRequest`].
+    RegionResponse {
+        token: u64,
+        payload: Bytes,
+    },
     /// Logs and counts an event. No input follows, and nothing depends on it.
     Event(Box<Event>),
     Fatal(Fatal),

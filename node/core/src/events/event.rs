@@ -4,6 +4,7 @@ use super::{Kind, Reason};
 use crate::ids::GroupId;
 use crate::meta::MetaState;
 use crate::meta::records::{Index, TRANSACTIONS_ACCOUNT, Table};
+use crate::meta::regions::CONFLICTS_TABLE;
 
 /// Something that the cluster did. The fields that do not apply to its kind are `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct Event {
     pub previous_node: Option<NodeName>,
     /// The Raft term of the new leader.
     pub term: Option<u64>,
+    /// The other region that the event is about.
+    pub region: Option<String>,
     /// Additional information for a human reader.
     pub detail: Option<String>,
 }
@@ -43,7 +46,10 @@ pub struct NodeName {
 impl TableName {
     pub(super) fn of(table: &Table, index: Option<&Index>) -> TableName {
         if table.account == TRANSACTIONS_ACCOUNT {
-            return TableName::internal("(transactions)");
+            return TableName::internal(match table.name == CONFLICTS_TABLE {
+                true => "(conflicts)",
+                false => "(transactions)",
+            });
         }
         TableName {
             account: Some(table.account.clone()),
@@ -85,6 +91,7 @@ impl Event {
             node: None,
             previous_node: None,
             term: None,
+            region: None,
             detail: None,
         }
     }

@@ -12,6 +12,7 @@ use crate::meta::MetaState;
 use crate::meta::records::{
     GroupRecord, Index, Key, Node, NodeState, Role, TRANSACTIONS_ACCOUNT, Table, TableState,
 };
+use crate::meta::regions::MemberState;
 use crate::meta::wire::Row;
 
 /// A requested transfer is forgotten if no new leader has reported within this time, in µs.
@@ -106,6 +107,7 @@ impl MetadataEvents {
             let id = &key.id;
             if key == Key::table(key.id) {
                 self.compare_tables(before.tables.get(id), after.tables.get(id));
+                self.compare_replicas(before.tables.get(id), after.tables.get(id));
             } else if key == Key::node(key.id)
                 && let (Some(old), Some(new)) = (before.nodes.get(id), after.nodes.get(id))
                 && let Some((kind, reason)) = node_change(after, old, new, is_automatic)
@@ -149,6 +151,35 @@ impl MetadataEvents {
             if now.is_none() {
                 report(Kind::IndexDeleted, Reason::Requested, new, Some(index));
             }
+        }
+    }
+
+    fn compare_replicas(&mut self, old: Option<&Table>, new: Option<&Table>) {
+        let Some((table, global)) = new.and_then(|t| Some((t, t.live_global()?))) else {
+            return;
+        };
+        let old = old.and_then(Table::live_global);
+        for member in &global.members {
+            let before = old.and_then(|old| old.find(member.id)).map(|m| m.state());
+            let (kind, reason) = match (before, member.state()) {
+                (None, MemberState::Joining) => (Kind::TableReplicaAdded, Reason::Requested),
+                (Some(MemberState::Joining), MemberState::Active) => {
+                    (Kind::TableReplicaAdded, Reason::Completed)
+                }
+                (
+                    Some(MemberState::Disassociating | MemberState::Deleting),
+                    MemberState::Removed,
+                ) => (Kind::TableReplicaRemoved, Reason::Requested),
+                (Some(MemberState::Joining | MemberState::Active), MemberState::Removed) => {
+                    (Kind::TableReplicaRemoved, Reason::MembershipChange)
+                }
+                _ => continue,
+            };
+            self.pending.push(Event {
+                table: Some(TableName::of(table, None)),
+                region: Some(member.region.clone()),
+                ..Event::new(kind, reason)
+            });
         }
     }
 

@@ -21,6 +21,12 @@ pub enum Kind {
     IndexBuildStarted,
     IndexBuildFinished,
     IndexDeleted,
+    RegionUp,
+    RegionDown,
+    RegionSuspended,
+    RegionRemoved,
+    TableReplicaAdded,
+    TableReplicaRemoved,
     ThrottlingStarted,
     ThrottlingEnded,
     RaftWarning,
@@ -64,7 +70,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 19] = [
+    pub const ALL: [Kind; 25] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -81,6 +87,12 @@ impl Kind {
         Kind::IndexBuildStarted,
         Kind::IndexBuildFinished,
         Kind::IndexDeleted,
+        Kind::RegionUp,
+        Kind::RegionDown,
+        Kind::RegionSuspended,
+        Kind::RegionRemoved,
+        Kind::TableReplicaAdded,
+        Kind::TableReplicaRemoved,
         Kind::ThrottlingStarted,
         Kind::ThrottlingEnded,
         Kind::RaftWarning,
@@ -105,6 +117,12 @@ impl Kind {
             Kind::IndexBuildStarted => "index_build_started",
             Kind::IndexBuildFinished => "index_build_finished",
             Kind::IndexDeleted => "index_deleted",
+            Kind::RegionUp => "region_up",
+            Kind::RegionDown => "region_down",
+            Kind::RegionSuspended => "region_suspended",
+            Kind::RegionRemoved => "region_removed",
+            Kind::TableReplicaAdded => "table_replica_added",
+            Kind::TableReplicaRemoved => "table_replica_removed",
             Kind::ThrottlingStarted => "throttling_started",
             Kind::ThrottlingEnded => "throttling_ended",
             Kind::RaftWarning => "raft_warning",
@@ -130,6 +148,12 @@ impl Kind {
             Kind::IndexBuildStarted => "an index build started",
             Kind::IndexBuildFinished => "an index build finished",
             Kind::IndexDeleted => "an index was deleted",
+            Kind::RegionUp => "a region is reachable again",
+            Kind::RegionDown => "a region is unreachable",
+            Kind::RegionSuspended => "changes are no longer retained for a region",
+            Kind::RegionRemoved => "a lost region is removed from all tables",
+            Kind::TableReplicaAdded => "a replica of a global table was added",
+            Kind::TableReplicaRemoved => "a replica of a global table was removed",
             Kind::ThrottlingStarted => "the node started to throttle requests",
             Kind::ThrottlingEnded => "the node stopped throttling requests",
             Kind::RaftWarning => "Raft reported a problem",
@@ -140,7 +164,13 @@ impl Kind {
     pub fn is_warning(self) -> bool {
         matches!(
             self,
-            Kind::NodeDown | Kind::NodeFailed | Kind::ThrottlingStarted | Kind::RaftWarning
+            Kind::NodeDown
+                | Kind::NodeFailed
+                | Kind::RegionDown
+                | Kind::RegionSuspended
+                | Kind::RegionRemoved
+                | Kind::ThrottlingStarted
+                | Kind::RaftWarning
         )
     }
 
@@ -200,6 +230,12 @@ impl Kind {
             Kind::ThrottlingStarted | Kind::ThrottlingEnded => {
                 Throttle::ALL.map(Reason::Throttled).to_vec()
             }
+            Kind::RegionUp => vec![Reason::Reachable],
+            Kind::RegionDown => vec![Reason::Unreachable],
+            Kind::RegionSuspended => vec![Reason::Size, Reason::LowDiskSpace],
+            Kind::RegionRemoved => vec![Reason::Unreachable, Reason::Size],
+            Kind::TableReplicaAdded => vec![Reason::Requested, Reason::Completed],
+            Kind::TableReplicaRemoved => vec![Reason::Requested, Reason::MembershipChange],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
         }
     }

@@ -54,6 +54,7 @@ pub enum Requester {
     Client,
     Changefeed,
     Coordinator,
+    Regions,
 }
 
 #[derive(Debug)]

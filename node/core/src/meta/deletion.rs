@@ -12,6 +12,7 @@
 
 use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};
+use super::regions::{GlobalTable, Leave};
 use super::state::{Edit, MetaState, Result, reject};
 use super::wire::{EndTable, MetaRejection, TableName};
 
@@ -55,6 +56,10 @@ impl Edit<'_> {
         }
         if table.deletion_protection {
             return reject(MetaRejection::Invalid, table.name);
+        }
+        if table.live_global().is_some_and(GlobalTable::has_peers) {
+            let (table, deletes) = (table.id, true);
+            return self.leave(Leave { table, deletes });
         }
         table.set_state(TableState::Deleting);
         let id = table.id;

@@ -87,7 +87,7 @@ impl Table {
     }
 
     /// Returns the consumers of the table's change logs: the global indexes that are not being
-    /// deleted, and the enabled stream.
+    /// deleted, the enabled stream, and the feeds to other regions.
     pub fn change_log_consumers(&self) -> impl Iterator<Item = (u64, ConsumerRole)> {
         let indexes = self.indexes.iter().filter(|index| !index.local);
         let indexes = indexes.filter(|index| index.state() != TableState::Deleting);
@@ -97,6 +97,7 @@ impl Table {
         indexes
             .map(|index| (index.id, ConsumerRole::Index))
             .chain(stream)
+            .chain(self.region_feeds().map(|id| (id, ConsumerRole::Region)))
     }
 
     /// Whether each item collection must stay in one partition.
@@ -110,6 +111,7 @@ impl Table {
 pub enum ConsumerRole {
     Index,
     Stream,
+    Region,
 }
 
 fn key_of(record: &records::KeyAttribute) -> KeyAttribute {

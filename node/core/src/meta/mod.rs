@@ -5,6 +5,7 @@
 //! - [`wire`] defines the commands, and the messages to and from the leader.
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
 //!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
+//! - [`regions`] holds the records and commands of global tables.
 //! - [`capacity`] limits the number of replicas per node.
 //! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
@@ -18,6 +19,7 @@ mod fixtures;
 pub mod indexes;
 mod keyspaces;
 pub mod records;
+pub mod regions;
 pub mod shared;
 pub mod splits;
 pub mod state;

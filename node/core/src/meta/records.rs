@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use kv_api::tables::StreamView;
 use prost::Message;
 
+use super::regions::{GlobalTable, Regions};
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 use crate::tables::TableSettings;
 
@@ -230,6 +231,9 @@ pub struct Table {
     pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
     pub settings: Option<TableSettings>,
+    /// The replication state, if the table has or had replicas in other regions.
+    #[prost(message, optional, boxed, tag = "141")]
+    pub global: Option<Box<GlobalTable>>,
 }
 
 /// The attributes that an index entry contains.
@@ -476,6 +480,7 @@ pub enum Record {
     Table(Table),
     Group(GroupRecord),
     Reply(u64, Reply),
+    Regions(Regions),
 }
 
 /// The key of a record.
@@ -487,6 +492,7 @@ pub struct Key {
 
 impl Key {
     pub const CLUSTER: Key = Key { kind: b'c', id: 0 };
+    pub const REGIONS: Key = Key { kind: b'p', id: 0 };
 
     pub fn node(id: u64) -> Key {
         Key { kind: b'n', id }
@@ -528,6 +534,7 @@ impl Record {
             Record::Table(table) => Key::table(table.id),
             Record::Group(group) => Key::group(group.id),
             Record::Reply(number, _) => Key::reply(*number),
+            Record::Regions(_) => Key::REGIONS,
         }
     }
 
@@ -538,6 +545,7 @@ impl Record {
             Record::Table(r) => r.encode_to_vec(),
             Record::Group(r) => r.encode_to_vec(),
             Record::Reply(_, r) => r.encode_to_vec(),
+            Record::Regions(r) => r.encode_to_vec(),
         }
         .into()
     }
@@ -553,6 +561,7 @@ impl Record {
             b't' => Record::Table(Table::decode(value)?),
             b'g' => Record::Group(GroupRecord::decode(value)?),
             b'r' => Record::Reply(key.id, Reply::decode(value)?),
+            b'p' => Record::Regions(Regions::decode(value)?),
             _ => return Ok(None),
         }))
     }

@@ -16,6 +16,7 @@ use super::indexes::prune_index_settings;
 use super::records::{
     Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
+use super::regions::Regions;
 use super::shared::SharedMap;
 use super::wire::{
     Change, CreateTable, MetaRejection, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
@@ -44,6 +45,7 @@ pub struct MetaState {
     pub nodes: SharedMap<Node>,
     pub tables: SharedMap<Table>,
     pub groups: SharedMap<GroupRecord>,
+    pub regions: Arc<Regions>,
     replies: SharedMap<Reply>,
     /// Maps an account and a table name to the table id.
     names: Arc<BTreeMap<(String, String), u64>>,
@@ -214,11 +216,13 @@ impl MetaState {
             let records = records.iter();
             records.map(move |(id, record)| (key(*id), record as &dyn Encode))
         }
+        let regions = Some(&*self.regions).filter(|regions| !regions.name.is_empty());
         std::iter::once((Key::CLUSTER, &self.cluster as &dyn Encode))
             .chain(keyed(&self.nodes, Key::node))
             .chain(keyed(&self.tables, Key::table))
             .chain(keyed(&self.groups, Key::group))
             .chain(keyed(&self.replies, Key::reply))
+            .chain(regions.map(|regions| (Key::REGIONS, regions as &dyn Encode)))
             .skip(offset)
             .map(|(key, record)| Row {
                 key: key.encode(),
@@ -261,6 +265,7 @@ impl MetaState {
     fn put(&mut self, record: Record) {
         match record {
             Record::Cluster(cluster) => self.cluster = cluster,
+            Record::Regions(regions) => self.regions = Arc::new(regions),
             Record::Node(node) => {
                 self.nodes.insert(node.id, node);
             }
@@ -366,6 +371,7 @@ impl MetaState {
             Some(Change::ReleaseRestartLock(c)) => edit.release_restart_lock(c),
             Some(Change::RaiseVersion(version)) => edit.raise_version(*version),
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
+            Some(Change::Regions(c)) => edit.atomically(|edit| edit.change_regions(c)),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the metadata command: upgrade all nodes first",
@@ -533,7 +539,7 @@ impl Edit<'_> {
         Ok(id)
     }
 
-    fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
+    pub(super) fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
         if let Some(table) = self.state.table_named(&new.table.account, &new.table.name) {
             return reject(
                 MetaRejection::InUse,
@@ -597,6 +603,7 @@ impl Edit<'_> {
             streams,
             ttl: new.ttl.clone(),
             settings,
+            global: None,
         }));
         Ok(id)
     }
@@ -663,6 +670,7 @@ impl Edit<'_> {
         }
         // The requester may not know yet that an index was deleted.
         prune_index_settings(&mut table);
+        table.record_schema_change(change);
         let id = table.id;
         self.set(Record::Table(table));
         Ok(id)

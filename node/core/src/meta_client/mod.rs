@@ -6,11 +6,13 @@
 pub mod requests;
 mod watch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use self::requests::PendingMetaRequest;
 use self::watch::Watch;
+use crate::context::io::MetaError;
 use crate::ids::{NodeId, RequestId};
+use crate::meta::wire::Outcome;
 
 /// A reactor's connection to the metadata group.
 #[derive(Debug, Default)]
@@ -22,4 +24,6 @@ pub struct MetadataClient {
     /// Whether one of them registers this start of the node.
     registering: bool,
     watch: Watch,
+    /// The results of [`Self::request_for_regions`] that the reactor has not passed on yet.
+    pub region_outcomes: VecDeque<(u64, Result<Outcome, MetaError>)>,
 }

@@ -20,10 +20,18 @@ const META_TIMEOUT_US: u64 = 1_000_000;
 /// The largest change of the metadata, in bytes. It must fit into one frame and one log entry.
 const CHANGE_BYTES_MAX: usize = 8 << 20;
 
+/// Who gets the outcome of a change, and under which token.
+#[derive(Clone, Copy, Debug)]
+enum Recipient {
+    Nobody,
+    Runtime(u64),
+    Regions(u64),
+}
+
 /// A metadata change that this reactor has requested and that has no outcome yet.
 #[derive(Debug)]
 pub(super) struct PendingMetaRequest {
-    token: Option<u64>,
+    recipient: Recipient,
     request: MetaRequest,
     deadline_us: u64,
     next_at: u64,
@@ -40,14 +48,38 @@ impl MetadataClient {
         change: Change,
         deadline_us: u64,
     ) {
+        let recipient = token.map_or(Recipient::Nobody, Recipient::Runtime);
+        self.request(cx, recipient, change, deadline_us);
+    }
+
+    /// Like [`Self::request_change`], but adds the outcome to [`Self::region_outcomes`].
+    pub fn request_for_regions(
+        &mut self,
+        cx: &mut Context,
+        token: u64,
+        change: Change,
+        deadline_us: u64,
+    ) {
+        self.request(cx, Recipient::Regions(token), change, deadline_us);
+    }
+
+    fn deliver(&mut self, cx: &mut Context, to: Recipient, result: Result<Outcome, MetaError>) {
+        match to {
+            Recipient::Nobody => {}
+            Recipient::Runtime(token) => cx.outbox.push(Output::MetaResponse { token, result }),
+            Recipient::Regions(token) => self.region_outcomes.push_back((token, result)),
+        }
+    }
+
+    fn request(
+        &mut self,
+        cx: &mut Context,
+        recipient: Recipient,
+        change: Change,
+        deadline_us: u64,
+    ) {
         if self.pending.len() >= META_PENDING_MAX {
-            if let Some(token) = token {
-                cx.outbox.push(Output::MetaResponse {
-                    token,
-                    result: Err(MetaError::Unavailable),
-                });
-            }
-            return;
+            return self.deliver(cx, recipient, Err(MetaError::Unavailable));
         }
         let bytes = change.encoded_len();
         if bytes > CHANGE_BYTES_MAX {
@@ -59,11 +91,7 @@ impl MetadataClient {
                 ),
                 ..Default::default()
             };
-            let result = Ok(outcome);
-            cx.outbox
-                .outputs
-                .extend(token.map(|token| Output::MetaResponse { token, result }));
-            return;
+            return self.deliver(cx, recipient, Ok(outcome));
         }
         let id = cx.request_id();
         let request = MetaRequest {
@@ -75,7 +103,7 @@ impl MetadataClient {
         self.pending.insert(
             id,
             PendingMetaRequest {
-                token,
+                recipient,
                 request,
                 deadline_us,
                 next_at: 0,
@@ -142,12 +170,7 @@ impl MetadataClient {
                 _ => {}
             }
         }
-        if let Some(token) = done.token {
-            cx.outbox.push(Output::MetaResponse {
-                token,
-                result: Ok(reply.outcome),
-            });
-        }
+        self.deliver(cx, done.recipient, Ok(reply.outcome));
     }
 
     /// Fails the requests whose deadline has passed, and resends those that are due.
@@ -166,12 +189,7 @@ impl MetadataClient {
             if matches!(pending.request.change, Some(Change::Register(_))) {
                 self.registering = false;
             }
-            if let Some(token) = pending.token {
-                cx.outbox.push(Output::MetaResponse {
-                    token,
-                    result: Err(MetaError::Unavailable),
-                });
-            }
+            self.deliver(cx, pending.recipient, Err(MetaError::Unavailable));
         }
         let due: Vec<_> = self
             .pending

@@ -143,6 +143,7 @@ impl Partition {
             || command.range_version != self.state.range_version
             || command.timestamp > command.deadline
             || self.is_emptied()
+            || !self.admits_origin(command.kind.as_ref())
         {
             self.not_applied += 1;
             return Applied::Skipped;
@@ -167,10 +168,15 @@ impl Partition {
                 return Applied::Skipped;
             }
         };
+        let is_idempotent = write.as_ref().is_some_and(RowWrite::is_from_replication);
         if let Some(write) = write {
             self.apply_write(group, id, command.timestamp, write, entry, fx);
         }
         self.state.timestamp = self.state.timestamp.max(command.timestamp);
+        // A region that catches up must not fill the dedup table that clients need.
+        if is_idempotent {
+            return Applied::Done;
+        }
         self.requests.insert(
             group,
             entry.index,
@@ -192,10 +198,11 @@ impl Partition {
         group: GroupId,
         id: RequestId,
         timestamp: u64,
-        write: RowWrite,
+        mut write: RowWrite,
         entry: &Entry,
         fx: &mut Effects,
     ) {
+        let tombstone = self.apply_version(&mut write, timestamp);
         if self.is_logged() && !write.unlogged {
             let len = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
             let bytes = CHANGE_BYTES + write.row.len() + len(&write.record) + len(&write.old);
@@ -207,9 +214,10 @@ impl Partition {
                 origin: 0,
                 cause: write.cause,
                 row: write.row.clone(),
-                new: write.record.clone(),
+                new: write.record.clone().filter(|_| tombstone.is_none()),
                 old: write.old,
                 logged_bytes: self.state.logged_bytes,
+                tombstone,
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch

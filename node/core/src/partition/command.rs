@@ -108,6 +108,15 @@ pub struct RowWrite {
     /// log and the write changes none of their entries.
     #[prost(bool, tag = "41")]
     pub unlogged: bool,
+    /// The member that sent a replicated write.
+    #[prost(fixed64, tag = "141")]
+    pub sender: u64,
+    /// The size of the tombstone that the write replaces, in bytes.
+    #[prost(uint64, tag = "142")]
+    pub old_tombstone_bytes: u64,
+    /// The clock of the tombstone that a purge removes.
+    #[prost(uint64, tag = "143")]
+    pub purged_clock: u64,
 }
 
 /// A command that the leader proposes and all replicas apply.
@@ -235,6 +244,9 @@ pub struct ReplicaState {
     /// The group that this partition was split from, or 0.
     #[prost(uint64, tag = "51")]
     pub parent: u64,
+    /// The replication state, once the partition knows that its table is global.
+    #[prost(message, optional, boxed, tag = "141")]
+    pub regions: Option<Box<super::regions::RegionState>>,
 }
 
 impl ReplicaState {

@@ -67,7 +67,7 @@ pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
                 end.is_some_and(|end| consumer.logged_bytes >= end.logged_bytes)
             }
             ConsumerKind::TombstoneGc => consumer.parent_group == 0,
-            ConsumerKind::Stream => true,
+            ConsumerKind::Stream | ConsumerKind::Region => true,
         })
 }
 
@@ -76,6 +76,8 @@ fn excess_closed(consumer: &Consumer) -> usize {
     let limit = match consumer.kind() {
         ConsumerKind::Stream => CLOSED_UNREAD_MAX,
         ConsumerKind::Index | ConsumerKind::TombstoneGc => CLOSED_MAX,
+        // A feed to another region never looks at earlier range versions.
+        ConsumerKind::Region => return consumer.closed.len(),
     };
     let done = consumer
         .closed
@@ -109,11 +111,20 @@ pub struct ConsumerUpdate {
     /// appear in the stream.
     #[prost(bool, tag = "6")]
     pub empty: bool,
+    #[prost(message, optional, tag = "141")]
+    pub regions: Option<super::regions::RegionUpdate>,
 }
 
 impl Partition {
     /// Returns the number of bytes of changes that the slowest index has not yet received.
     pub fn backlog(&self) -> u64 {
+        if active(Mutant::RegionFeedThrottles) {
+            let mut consumers = self.state.consumers.iter();
+            let is_behind = |c: &Consumer| c.logged_bytes + 1024 < self.state.logged_bytes;
+            if consumers.any(|c| c.kind() == ConsumerKind::Region && is_behind(c)) {
+                return u64::MAX;
+            }
+        }
         let indexes = self
             .state
             .consumers
@@ -130,6 +141,7 @@ impl Partition {
             || self.definition().is_some_and(|definition| {
                 let expiry = definition.record.ttl.as_ref();
                 definition.has_consumers()
+                    || definition.record.live_global().is_some()
                     || expiry.is_some_and(|expiry| expiry.enabled)
                     || self.needs_emptying(definition)
             })
@@ -172,6 +184,7 @@ impl Partition {
         let of_reader = |(id, reader)| match reader {
             ConsumerRole::Index => (id, ConsumerKind::Index),
             ConsumerRole::Stream => (id, ConsumerKind::Stream),
+            ConsumerRole::Region => (id, ConsumerKind::Region),
         };
         let mut wanted: Vec<(u64, ConsumerKind)> =
             record.change_log_consumers().map(of_reader).collect();
@@ -303,6 +316,9 @@ impl Partition {
         self.state
             .consumers
             .retain(|consumer| !change.drop.contains(&consumer.id));
+        if let Some(update) = change.regions {
+            self.apply_region_update(update);
+        }
         if change.trim || !change.drop.is_empty() {
             self.trim(fx);
         }
@@ -349,6 +365,7 @@ impl Partition {
 pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, new_version: u64) {
     let old_version = parent.range_version;
     child.logged_bytes = 0;
+    child.regions = parent.split_regions();
     child.consumers = match active(Mutant::CheckpointsResetAtSplit) {
         true => Vec::new(),
         false => parent.consumers.clone(),

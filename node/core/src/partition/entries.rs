@@ -422,6 +422,7 @@ mod tests {
             intent: false,
             siblings: false,
             expiry_s: None,
+            vector: &[],
             payload: b"",
         }
         .encode_into(&mut out);

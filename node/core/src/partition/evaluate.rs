@@ -119,7 +119,9 @@ pub fn evaluate(old: Option<&[u8]>, write: &Write, parsed: &Parsed) -> Result<Mu
             let update = parsed.update.as_ref();
             apply(old, old_item.as_ref(), old_size, write, update)
         }
-        None => Err(Error::Validation("the write has no action".into())),
+        Some(Action::Replicate(_)) | None => {
+            Err(Error::Validation("the write has no action".into()))
+        }
     }
 }
 

@@ -6,7 +6,8 @@
 //! | Each entry is new, changes in place, or does not exist. | The new item |
 //! | An entry is removed or moves, or some change while others do not. | Both items |
 //!
-//! A stream may expose either item, so both are always logged if the table has a stream.
+//! A stream may expose either item, so both are always logged if the table has a stream. Other
+//! regions need at least the new item of every local write.
 
 use bytes::Bytes;
 
@@ -40,13 +41,14 @@ impl Partition {
         row: &[u8],
         old: Option<&Bytes>,
         new: Option<&Bytes>,
+        is_local: bool,
     ) -> Needed {
         let Some(definition) = &self.definition else {
             return Needed::OldAndNew;
         };
         let is_known = |consumer: &Consumer| match consumer.kind() {
             ConsumerKind::Index => definition.index(consumer.id).is_some(),
-            ConsumerKind::TombstoneGc => true,
+            ConsumerKind::TombstoneGc | ConsumerKind::Region => true,
             ConsumerKind::Stream => false,
         };
         let only_indexes = self.state.named_consumers.is_empty()
@@ -60,7 +62,7 @@ impl Partition {
         {
             return Needed::Nothing;
         }
-        let (mut changes, mut needs_old) = (false, false);
+        let (mut changes, mut needs_old) = (is_local && self.feeds_regions(), false);
         for index in &definition.global {
             let Ok((before, after)) = definition.entries(index, row, old, new) else {
                 return Needed::OldAndNew;

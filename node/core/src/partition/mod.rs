@@ -19,6 +19,7 @@
 //! | [`membership`] | Applies membership changes to a replica's state. |
 //! | `memory` | Charges the dedup table and the intents to the node's budgets. |
 //! | `reads` | Serves eventual reads, lease reads and ReadIndex reads. |
+//! | [`regions`], [`replicated`] | Hold the state and the versions of a global table. |
 //! | `responses` | Builds error responses. |
 //! | [`dedup`] | Deduplicates retried requests. |
 //! | [`split`] | Proposes and applies splits. |
@@ -81,6 +82,8 @@ mod logging;
 pub mod membership;
 mod memory;
 mod reads;
+pub mod regions;
+pub mod replicated;
 mod responses;
 pub mod split;
 mod writes;
@@ -193,6 +196,7 @@ pub(crate) fn encode_record(timestamp: HlcTimestamp, item: &[u8]) -> Bytes {
         intent: false,
         siblings: false,
         expiry_s: None,
+        vector: &[],
         payload: item,
     };
     let mut out = Vec::with_capacity(item.len() + 16);
@@ -209,6 +213,7 @@ pub(crate) fn encode_tombstone(timestamp: HlcTimestamp) -> Bytes {
         intent: false,
         siblings: false,
         expiry_s: None,
+        vector: &[],
         payload: &[],
     };
     let mut out = Vec::new();

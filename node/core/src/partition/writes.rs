@@ -14,10 +14,11 @@ use super::counts::Count;
 use super::intents::ATTEMPT_TIMEOUT_MS;
 use super::intents::{Intent, PrepareRow};
 use super::logging::Needed;
+use super::replicated::tombstone_bytes;
 use super::responses::{check_deadline, depends_on_read, rejection, throttled};
 use super::{
     AdmissionState, Effects, Partition, PendingRead, PendingWrite, ReadIndexWaiter, ReadResult,
-    ReplyTo, Stage, encode_record, evaluate,
+    ReplyTo, Stage, evaluate,
 };
 use crate::admission::{ProposalLoad, Throttle, WriteLoad};
 use crate::api::{
@@ -117,7 +118,12 @@ impl Partition {
         let Some(row) = write.map(|write| write.row.clone()) else {
             return;
         };
-        if self.block_write(id, &row, fx) {
+        let passes = active(Mutant::ReplicatesPastIntent)
+            && matches!(
+                write.and_then(|w| w.action.as_ref()),
+                Some(Action::Replicate(_))
+            );
+        if !passes && self.block_write(id, &row, fx) {
             return;
         }
         let Some(writing) = self.writes.get_mut(&id) else {
@@ -224,6 +230,10 @@ impl Partition {
         term: u64,
         timestamp: HlcTimestamp,
     ) -> Result<(Command, ForwardResponse), ForwardResponse> {
+        if let Some(Action::Replicate(replicate)) = &write.action {
+            return self.evaluate_replicate(forward, &write.row, replicate, old, term, timestamp);
+        }
+        self.check_writable(forward)?;
         let parsed = match old.as_deref().map(record::Record::parse).transpose() {
             Ok(parsed) => parsed,
             Err(error) => return Err(rejection(forward, Rejection::Storage, error.to_string())),
@@ -232,8 +242,9 @@ impl Partition {
         if write.expected_version > 0 && version != write.expected_version {
             return Err(rejection(forward, Rejection::ConditionFailed, ""));
         }
+        let payload = parsed.as_ref().filter(|record| !record.tombstone);
         let evaluated = evaluate::Parsed::of(write).and_then(|expressions| {
-            evaluate::evaluate(parsed.as_ref().map(|r| r.payload), write, &expressions)
+            evaluate::evaluate(payload.map(|r| r.payload), write, &expressions)
         });
         let mutation = evaluated.map_err(|error| match error {
             Error::ConditionFailed { item } => ForwardResponse {
@@ -246,7 +257,6 @@ impl Partition {
         if grows && self.collections.is_full(&write.row) {
             return Err(rejection(forward, Rejection::CollectionFull, ""));
         }
-        let payload = parsed.as_ref().filter(|record| !record.tombstone);
         let old_item = old
             .as_ref()
             .zip(payload)
@@ -297,16 +307,18 @@ impl Partition {
             // consumer waits for existing intents.
             (Some(_), true) => Needed::OldAndNew,
             (None, true) => {
-                self.consumers_need(&write.row, old_item.as_ref(), mutation.new.as_ref())
+                self.consumers_need(&write.row, old_item.as_ref(), mutation.new.as_ref(), true)
             }
             // Nothing is logged at apply time anyway.
             (_, false) => Needed::New,
         };
-        let lacks_old = old.is_some() && !is_read;
+        let lacks_old = old_item.is_some() && !is_read;
+        let record = self.local_record(parsed.as_ref(), mutation.new.as_ref(), timestamp);
+        let old_tombstone_bytes = tombstone_bytes(&write.row, parsed.as_ref());
         let what = RowWrite {
             row: write.row.clone(),
-            record: mutation.new.map(|item| encode_record(timestamp, &item)),
-            old: old.filter(|_| needed == Needed::OldAndNew),
+            record,
+            old: old.filter(|_| old_item.is_some() && needed == Needed::OldAndNew),
             outcome: Outcome {
                 written: Some(written.clone()),
                 ..Default::default()
@@ -317,6 +329,8 @@ impl Partition {
             cause: u32::from(expires(forward)),
             counts,
             unlogged: needed == Needed::Nothing,
+            old_tombstone_bytes,
+            ..Default::default()
         };
         let what = match attempt {
             None => CommandKind::Write(what),

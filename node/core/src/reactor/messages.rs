@@ -100,6 +100,7 @@ impl Reactor {
                 on_backpressure(&mut self.cx, GroupId(message.group))
             }
             PeerMessage::NodeReport(report) => on_node_report(&mut self.cx, report),
+            PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
         }
     }
 
@@ -155,6 +156,7 @@ impl Reactor {
                     Requester::Changefeed => {
                         self.changefeed.on_response(&mut self.cx, token, result)
                     }
+                    Requester::Regions => self.regions.on_response(&mut self.cx, token, result),
                     Requester::Coordinator => {
                         self.coordinator.on_response(&mut self.cx, token, result)
                     }

@@ -32,7 +32,7 @@ mod tick;
 mod views;
 
 pub use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
-pub use crate::context::config::{Config, Tuning};
+pub use crate::context::config::{Config, RegionTuning, Tuning};
 pub use crate::context::counts::Counts;
 pub use crate::context::io::{self, Fatal, Input, Lane, MetaError, Output, Request};
 pub use crate::context::reservations::RangeReservations;
@@ -45,6 +45,7 @@ use crate::changefeed::ChangefeedWorker;
 use crate::context::Context;
 use crate::gateway::ReplayFilter;
 use crate::meta_client::MetadataClient;
+use crate::regions::Replicator;
 use crate::replica::flush::FlushPolicy;
 use crate::replica::follower_leases::FollowerLeases;
 use crate::replica::lifecycle::Lifecycle;
@@ -65,6 +66,7 @@ pub struct Reactor {
     pub(crate) follower_leases: FollowerLeases,
     pub(crate) coordinator: Coordinator,
     pub(crate) changefeed: ChangefeedWorker,
+    pub(crate) regions: Replicator,
     pub(crate) meta_client: MetadataClient,
     pub(crate) reporter: Reporter,
     replays: ReplayFilter,
@@ -94,6 +96,7 @@ impl Reactor {
             follower_leases: FollowerLeases::default(),
             coordinator: Coordinator::default(),
             changefeed: ChangefeedWorker::default(),
+            regions: Replicator::default(),
             meta_client: MetadataClient::default(),
             reporter: Reporter::default(),
             replays: ReplayFilter::default(),

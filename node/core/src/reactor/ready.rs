@@ -37,6 +37,7 @@ impl Reactor {
         self.snapshots.advance_catch_up(&mut self.cx, id);
         self.process_queued_requests(id);
         self.changefeed.start_jobs(&mut self.cx, id);
+        self.regions.on_applied(&mut self.cx, id);
         let has_index_lag = self.changefeed.has_index_lag(&self.cx, id);
         self.cx.publish_read_delegate(id, has_index_lag);
     }

@@ -1,5 +1,6 @@
 //! The state of a reactor, for metrics, the cluster's status and invariant checks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Reactor;
@@ -10,6 +11,7 @@ use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta_replica::{IndexBuild, SchedulerStatus};
 use crate::partition::command::ReplicaState;
+use crate::regions::{PeerCounts, RegionStatus};
 
 impl Reactor {
     /// The event counters.
@@ -52,6 +54,16 @@ impl Reactor {
     pub fn scheduler_status(&self) -> Option<SchedulerStatus> {
         let metadata = self.cx.replicas.get(&GroupId::META)?.metadata()?;
         metadata.scheduler_status(self.cx.now)
+    }
+
+    /// The state of the peers, or `None` unless this reactor leads the metadata of a region.
+    pub fn region_status(&self) -> Option<RegionStatus> {
+        self.regions.status(&self.cx)
+    }
+
+    /// What this reactor has received from each peer, by region.
+    pub fn region_counts(&self) -> &BTreeMap<String, PeerCounts> {
+        self.regions.counts()
     }
 
     /// The progress of all index builds. The list is empty unless this reactor leads the metadata.

@@ -46,6 +46,8 @@ impl Reactor {
         loop {
             if let Some(kind) = self.cx.outbox.local.pop_front() {
                 self.on_peer_message(self.cx.config.node, kind);
+            } else if let Some((token, result)) = self.meta_client.region_outcomes.pop_front() {
+                self.regions.on_outcome(&mut self.cx, token, result);
             } else if let Some(group) = self.cx.dirty.pop_first() {
                 self.drive(group);
             } else {
@@ -112,6 +114,9 @@ impl Reactor {
             Input::Read { id, group, result } if self.changefeed.is_read(id) => {
                 self.changefeed.on_read(&mut self.cx, id, group, result);
             }
+            Input::Read { id, result, .. } if self.regions.is_read(id) => {
+                self.regions.on_read(&mut self.cx, id, result);
+            }
             Input::Read { id, group, result } => {
                 meter_read_result(&self.cx, group, &result);
                 self.with_partition(group, |partition, group, now, fx| {
@@ -168,6 +173,31 @@ impl Reactor {
                 self.cx.is_shutting_down = true;
                 self.cx.transfer_all_leaders();
             }
+            Input::RegionRequest {
+                token,
+                region,
+                payload,
+            } => {
+                let (cx, meta_client) = (&mut self.cx, &mut self.meta_client);
+                self.regions
+                    .on_peer_request(cx, meta_client, token, region, payload);
+            }
+            Input::RegionResponse { token, result } => {
+                let (cx, meta_client) = (&mut self.cx, &mut self.meta_client);
+                self.regions
+                    .on_peer_response(cx, meta_client, token, result);
+            }
+            Input::ChangeReplicas {
+                token,
+                table,
+                change,
+                uuid,
+            } => {
+                let (cx, meta_client) = (&mut self.cx, &mut self.meta_client);
+                self.regions
+                    .change_replicas(cx, meta_client, token, &table, &change, uuid);
+            }
+            Input::VolumeBytes(bytes) => self.regions.volume_bytes = bytes,
             Input::CpuUsage(us) => self.reporter.cpu_us = us,
             Input::Bootstrap(state) => bootstrap(&mut self.cx, *state),
             Input::SplitInit(split_init) => self.on_split_init(*split_init),

@@ -48,6 +48,7 @@ impl Reactor {
             self.reporter.refresh_led_partitions(&self.cx);
         }
         self.changefeed.tick(&mut self.cx);
+        self.regions.tick(&mut self.cx, &mut self.meta_client);
         self.coordinator.tick(&mut self.cx);
         self.cx.expire_dedup_entries();
         tick_backpressure(&mut self.cx);
@@ -94,6 +95,7 @@ impl Reactor {
                     100 * u32::from(self.changefeed.is_running(work))
                 }
                 Work::Rebalance => self.snapshots.senders.busy_percent(),
+                Work::RegionScan => 100 * u32::from(self.regions.is_scanning()),
             });
         self.snapshots.pause_moves(&self.cx);
     }

@@ -1,13 +1,15 @@
 //! The header that precedes every stored version of a row.
 //!
 //! ```text
-//! format (01) | HLC timestamp (8 bytes) | origin (2 bytes) | flags | [expiry (8 bytes)] | payload
+//! format (01) | HLC timestamp (8 bytes) | origin (2 bytes) | flags | [expiry (8 bytes)] |
+//! [number of entries | version vector] | payload
 //! ```
 //! Integers are big-endian. The payload is an encoded item, unless the flags mark it as an intent
 //! or a list of siblings. The payload of a tombstone may be empty.
 
 use super::Error;
 use super::reader::Reader;
+use super::version::{self, ENTRY_BYTES, Version, VersionVector};
 
 /// The format version that [`Record::encode_into`] writes.
 const FORMAT: u8 = 1;
@@ -16,7 +18,8 @@ const TOMBSTONE: u8 = 1 << 0;
 const INTENT: u8 = 1 << 1;
 const SIBLINGS: u8 = 1 << 2;
 const EXPIRY: u8 = 1 << 3;
-const KNOWN_FLAGS: u8 = TOMBSTONE | INTENT | SIBLINGS | EXPIRY;
+const VECTOR: u8 = 1 << 5;
+const KNOWN_FLAGS: u8 = TOMBSTONE | INTENT | SIBLINGS | EXPIRY | VECTOR;
 
 /// A version of a row that borrows from its encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +37,8 @@ pub struct Record<'a> {
     pub siblings: bool,
     /// When the item expires, in seconds since the Unix epoch.
     pub expiry_s: Option<u64>,
+    /// The encoded [`VersionVector`] of an item in a global table. Empty otherwise.
+    pub vector: &'a [u8],
     pub payload: &'a [u8],
 }
 
@@ -42,7 +47,8 @@ impl<'a> Record<'a> {
     ///
     /// # Errors
     /// Returns [`Error::Truncated`] if the header is incomplete, and [`Error::Format`] or
-    /// [`Error::Flags`] if it has an unknown version or flag.
+    /// [`Error::Flags`] if it has an unknown version or flag. A malformed version vector is
+    /// [`Error::Length`] or [`Error::Order`].
     pub fn parse(bytes: &'a [u8]) -> Result<Self, Error> {
         let mut reader = Reader::new(bytes);
         match reader.byte()? {
@@ -60,6 +66,12 @@ impl<'a> Record<'a> {
         } else {
             None
         };
+        let mut vector: &[u8] = &[];
+        if flags & VECTOR != 0 {
+            let entries = usize::from(reader.byte()?);
+            vector = reader.take(entries * ENTRY_BYTES)?;
+            version::check(vector)?;
+        }
         Ok(Self {
             clock,
             origin,
@@ -67,8 +79,25 @@ impl<'a> Record<'a> {
             intent: flags & INTENT != 0,
             siblings: flags & SIBLINGS != 0,
             expiry_s,
+            vector,
             payload: reader.rest(),
         })
+    }
+
+    /// Returns the version by which regions order this record. A record without a vector was
+    /// written before its table became global, and so by the first member, whose id is 0.
+    pub fn version(&self) -> Version {
+        version::entries(self.vector).max().unwrap_or(Version {
+            clock: self.clock,
+            member: 0,
+        })
+    }
+
+    /// Returns the version vector. A record without one has only its [version](Self::version).
+    pub fn version_vector(&self) -> VersionVector {
+        let mut vector = VersionVector::decode(self.vector);
+        vector.raise(self.version());
+        vector
     }
 
     /// Appends the header and the payload.
@@ -80,20 +109,26 @@ impl<'a> Record<'a> {
             intent,
             siblings,
             expiry_s,
+            vector,
             payload,
         } = *self;
         let flag = |set, flag| if set { flag } else { 0 };
         let flags = flag(tombstone, TOMBSTONE)
             | flag(intent, INTENT)
             | flag(siblings, SIBLINGS)
-            | flag(expiry_s.is_some(), EXPIRY);
-        out.reserve(20 + payload.len());
+            | flag(expiry_s.is_some(), EXPIRY)
+            | flag(!vector.is_empty(), VECTOR);
+        out.reserve(21 + vector.len() + payload.len());
         out.push(FORMAT);
         out.extend_from_slice(&clock.to_be_bytes());
         out.extend_from_slice(&origin.to_be_bytes());
         out.push(flags);
         if let Some(expiry_s) = expiry_s {
             out.extend_from_slice(&expiry_s.to_be_bytes());
+        }
+        if !vector.is_empty() {
+            out.push((vector.len() / ENTRY_BYTES) as u8);
+            out.extend_from_slice(vector);
         }
         out.extend_from_slice(payload);
     }

@@ -74,8 +74,10 @@ fn records_of_version_1() {
             intent,
             siblings,
             expiry_s,
+            vector,
             payload,
         } = record;
+        assert!(vector.is_empty());
         let described = serde_json::json!([
             clock,
             origin,

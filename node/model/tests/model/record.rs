@@ -19,6 +19,7 @@ fn rejects_truncated_and_unknown_headers() {
         intent: false,
         siblings: false,
         expiry_s: Some(9),
+        vector: &[0; 16],
         payload: b"",
     });
     for len in 0..live.len() {
@@ -42,7 +43,7 @@ proptest! {
         expiry_s in any::<Option<u64>>(),
         payload in prop::collection::vec(any::<u8>(), 0..20),
     ) {
-        let record = Record { clock, origin, tombstone, intent, siblings, expiry_s, payload: &payload };
+        let record = Record { clock, origin, tombstone, intent, siblings, expiry_s, vector: &[], payload: &payload };
         let bytes = encoded(&record);
         prop_assert_eq!(Record::parse(&bytes), Ok(record));
     }

@@ -1,0 +1,28 @@
+//! The metadata of global tables. See `docs/architecture/regions.md`.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `records` | The peers of the cluster, and the members of a table. |
+//! | `membership` | How members are added, merged and removed, and which scans that causes. |
+//! | `schema` | The registers through which indexes, TTL and streams follow a table. |
+//! | `commands` | The commands that change these records. |
+//! | `reports` | What partition leaders report about their replication. |
+
+mod commands;
+mod membership;
+mod records;
+mod reports;
+mod schema;
+#[cfg(test)]
+mod tests;
+
+pub use commands::{
+    CreateReplica, GlobalUpdate, GlobalUpdates, LearnCa, Leave, MergeMember, PeerSilence,
+    ReconcileSchema, RegionChange, RegionCommand,
+};
+pub use records::{
+    CONFLICTS_TABLE, GlobalTable, Link, MEMBERS_MAX, MemberState, PEERS_MAX, Peer, Regions,
+    TableMember,
+};
+pub use reports::{FeedReport, PartitionReport, RegionReport};
+pub use schema::Register;

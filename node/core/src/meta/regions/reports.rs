@@ -1,0 +1,49 @@
+//! The reports from which the metadata leader derives resolved timestamps, lag and backlog.
+
+use prost::Message;
+
+/// A reactor's report on the partitions of global tables that it leads. It is sent every second.
+#[derive(Clone, PartialEq, Message)]
+pub struct RegionReport {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// The size of the node's volume in bytes, or 0 if it is unknown.
+    #[prost(uint64, tag = "2")]
+    pub volume_bytes: u64,
+    #[prost(bool, tag = "3")]
+    pub low_space: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub partitions: Vec<PartitionReport>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct PartitionReport {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint64, tag = "2")]
+    pub range_version: u64,
+    /// The epoch of the table that the partition has applied.
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+    /// All members of that epoch have the partition's writes up to this timestamp. 0 if unknown.
+    #[prost(uint64, tag = "4")]
+    pub resolved: u64,
+    /// The size of the tombstones that were written since the horizon last advanced, in bytes.
+    #[prost(uint64, tag = "5")]
+    pub tombstone_bytes: u64,
+    /// The feeds that are behind.
+    #[prost(message, repeated, tag = "6")]
+    pub feeds: Vec<FeedReport>,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct FeedReport {
+    #[prost(fixed64, tag = "1")]
+    pub member: u64,
+    /// The size of the changes that the member has not acknowledged, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub backlog_bytes: u64,
+    /// The age of the oldest of them, in ms.
+    #[prost(uint64, tag = "3")]
+    pub lag_ms: u64,
+}

@@ -1,0 +1,348 @@
+//! The versions of writes to a global table, and the writes that other regions send.
+//!
+//! ```text
+//!   local write ─► old vector, own entry above the old version ─┐
+//!   replicated  ─► greater than the stored version? ─► yes ─────┼─► propose ─► apply
+//!   purge       ─► a tombstone up to the horizon?   ─► yes ─────┘
+//! ```
+//! All three hold the row's latch, and wait for its intent.
+//!
+//! Invariant: a row's version only increases until its tombstone is purged. After that, the horizon
+//! keeps older versions out.
+
+use bytes::Bytes;
+use kv_model::encoding::record::Record;
+use kv_model::encoding::version::{Version, VersionVector};
+use kv_model::encoding::{Error as EncodingError, item};
+use prost::Message;
+
+use super::Partition;
+use super::command::{Command, CommandKind, RowWrite};
+use super::counts::Count;
+use super::logging::Needed;
+use super::regions::RegionState;
+use super::responses::{check_deadline, rejection};
+use crate::api::regions::Replicate;
+use crate::api::{Response, WriteResponse};
+use crate::mutants::{Mutant, active};
+use crate::time::HlcTimestamp;
+use crate::wire::{Forward, ForwardResponse, Rejection};
+
+/// The [`RowWrite::cause`] of a version from another region.
+pub const REPLICATED: u32 = 2;
+/// The [`RowWrite::cause`] of a tombstone's removal. It never appears in the change log.
+const PURGED: u32 = 3;
+
+/// What a replicated write has found. It is returned in [`WriteResponse::attributes`].
+#[derive(Clone, PartialEq, Message)]
+pub struct Findings {
+    /// The record that lost, if the two versions were concurrent.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub loser: Option<Bytes>,
+    #[prost(uint64, tag = "2")]
+    pub winner_clock: u64,
+    #[prost(fixed64, tag = "3")]
+    pub winner_member: u64,
+    /// Whether the row lacked a version that every region should have had.
+    #[prost(bool, tag = "4")]
+    pub was_divergent: bool,
+}
+
+/// Encodes the record of an item, or a tombstone if there is none.
+fn versioned_record(clock: u64, vector: &VersionVector, item: Option<&[u8]>) -> Bytes {
+    let mut out = Vec::new();
+    Record {
+        clock,
+        origin: 0,
+        tombstone: item.is_none(),
+        intent: false,
+        siblings: false,
+        expiry_s: None,
+        vector: &vector.encode(),
+        payload: item.unwrap_or_default(),
+    }
+    .encode_into(&mut out);
+    out.into()
+}
+
+fn item_of<'a>(record: &Record<'a>) -> Option<&'a [u8]> {
+    (!record.tombstone).then_some(record.payload)
+}
+
+/// Returns a record with its version in a vector, as it is sent to other regions.
+pub fn with_explicit_version(encoded: &Bytes, record: &Record<'_>) -> Bytes {
+    match record.vector.is_empty() {
+        true => versioned_record(record.clock, &record.version_vector(), item_of(record)),
+        false => encoded.clone(),
+    }
+}
+
+/// Returns the size of a row in bytes if it holds a tombstone, and otherwise 0.
+pub(super) fn tombstone_bytes(row: &[u8], record: Option<&Record<'_>>) -> u64 {
+    const HEADER_BYTES: usize = 13;
+    let tombstone = record.filter(|record| record.tombstone);
+    tombstone.map_or(0, |r| (row.len() + HEADER_BYTES + r.vector.len()) as u64)
+}
+
+/// Whether `loser` was written without the knowledge of the writer of `winner`, and differs.
+fn is_conflict(winner: &Record<'_>, loser: &Record<'_>, horizon: u64) -> bool {
+    loser.version().clock > horizon
+        && !winner.version_vector().covers(loser.version())
+        && item_of(winner) != item_of(loser)
+}
+
+/// Whether an incoming record replaces the stored one.
+fn wins(incoming: &Record<'_>, stored: Option<&Record<'_>>, horizon: u64) -> bool {
+    let version = incoming.version();
+    match stored.map(Record::version) {
+        Some(stored) if active(Mutant::TieKeepsLocal) => version.clock > stored.clock,
+        Some(stored) => version > stored,
+        None if incoming.tombstone && active(Mutant::SkipsDeleteOfAbsent) => false,
+        // The row had this version before. It was deleted, and its tombstone was purged.
+        None => version.clock > horizon || active(Mutant::AcceptsBelowHorizon),
+    }
+}
+
+impl RowWrite {
+    /// Whether replication made the write. Such a write has the same effect if it is repeated.
+    pub(super) fn is_from_replication(&self) -> bool {
+        matches!(self.cause, REPLICATED | PURGED)
+    }
+}
+
+impl Partition {
+    /// Rejects a local write to a replica that is joining or leaving.
+    pub(super) fn check_writable(&self, forward: &Forward) -> Result<(), ForwardResponse> {
+        let table = self.definition.as_ref().map(|d| &d.record);
+        let is_read_only = match &self.state.regions {
+            Some(regions) => regions.read_only,
+            // Only the first member can have records without a version vector.
+            None => table.is_some_and(|t| t.global.as_ref().is_some_and(|g| g.member != 0)),
+        };
+        if !is_read_only {
+            return Ok(());
+        }
+        Err(match table.filter(|t| t.is_leaving_for_deletion()) {
+            Some(table) => {
+                let message = format!(
+                    "The replica of the table {} in this region is being deleted. Write to another \
+                     region.",
+                    table.name
+                );
+                rejection(forward, Rejection::Validation, message)
+            }
+            // The state is temporary, so the gateway retries.
+            None => rejection(forward, Rejection::NotApplied, ""),
+        })
+    }
+
+    /// Whether a command may be applied. The epoch may have changed since it was evaluated.
+    pub(super) fn admits_origin(&self, kind: Option<&CommandKind>) -> bool {
+        let Some(regions) = &self.state.regions else {
+            return true;
+        };
+        match kind {
+            Some(CommandKind::Write(write)) if write.cause == PURGED => true,
+            Some(CommandKind::Write(write)) if write.cause == REPLICATED => {
+                regions.peer(write.sender).is_some()
+            }
+            Some(CommandKind::Write(_) | CommandKind::Prepare(_)) => !regions.read_only,
+            _ => true,
+        }
+    }
+
+    /// Returns the record that a local write leaves, or `None` if it removes the row. In a global
+    /// table, the record's version exceeds the one that it replaces under any clock skew.
+    pub(super) fn local_record(
+        &self,
+        old: Option<&Record<'_>>,
+        item: Option<&Bytes>,
+        timestamp: HlcTimestamp,
+    ) -> Option<Bytes> {
+        let Some(regions) = &self.state.regions else {
+            return item.map(|item| super::encode_record(timestamp, item));
+        };
+        let mut vector = old.map(Record::version_vector).unwrap_or_default();
+        let clock = match active(Mutant::StampsBelowRemote) {
+            true => timestamp.0,
+            false => timestamp.0.max(vector.version().clock.saturating_add(1)),
+        };
+        let member = regions.member;
+        vector.raise(Version { clock, member });
+        let item = item.map(|item| &item[..]);
+        Some(versioned_record(timestamp.0, &vector, item))
+    }
+
+    /// Completes a write to a global table as it is applied at `timestamp`. Returns the record if
+    /// it is a tombstone.
+    ///
+    /// A local write gets a version of at least `timestamp`, so that it is above every resolved
+    /// timestamp. That changes only a transaction's write, which was evaluated earlier, and a write
+    /// that was evaluated before the table became global.
+    pub(super) fn apply_version(&mut self, write: &mut RowWrite, timestamp: u64) -> Option<Bytes> {
+        let regions = self.state.regions.as_mut()?;
+        if write.cause == PURGED {
+            regions.last_purged = regions.last_purged.max(write.purged_clock);
+            return None;
+        }
+        if write.cause != REPLICATED {
+            let member = regions.member;
+            let clock = timestamp;
+            write.record = Some(raised(write.record.take(), Version { clock, member }));
+        }
+        let record = Record::parse(write.record.as_ref()?).ok()?;
+        let bytes = regions.tombstone_bytes + tombstone_bytes(&write.row, Some(&record));
+        regions.tombstone_bytes = bytes.saturating_sub(write.old_tombstone_bytes);
+        if !record.tombstone {
+            return None;
+        }
+        // A repair can write a tombstone below the horizon, which needs another purge.
+        let clock = record.version().clock.max(regions.horizon + 1);
+        regions.last_tombstone = regions.last_tombstone.max(clock);
+        write.record.clone()
+    }
+
+    /// Evaluates a write of replication. The error is the response if there is nothing to propose,
+    /// which is a success if the row already has a greater version.
+    pub(super) fn evaluate_replicate(
+        &self,
+        forward: &Forward,
+        row: &Bytes,
+        replicate: &Replicate,
+        stored: Option<Bytes>,
+        term: u64,
+        timestamp: HlcTimestamp,
+    ) -> Result<(Command, ForwardResponse), ForwardResponse> {
+        let unreadable = |e: EncodingError| rejection(forward, Rejection::Storage, e.to_string());
+        let regions = self.state.regions.as_deref();
+        let (write, findings) = match (&replicate.record, regions) {
+            (None, _) => (self.purge(row, stored.as_ref()), Findings::default()),
+            (Some(record), Some(regions)) if regions.peer(replicate.sender).is_some() => {
+                // The sender's horizon is below any tombstone that it has not seen.
+                let is_repair = replicate.repair_horizon > 0;
+                if is_repair && stored.is_none() && regions.last_purged > replicate.repair_horizon {
+                    let message = "the item may have been deleted since it was compared";
+                    return Err(rejection(forward, Rejection::Validation, message));
+                }
+                self.merge(regions, row, replicate, record, stored.as_ref(), timestamp)
+                    .map_err(unreadable)?
+            }
+            (Some(_), _) => {
+                let message = "the partition does not know the sender as a member of its table";
+                return Err(rejection(forward, Rejection::Validation, message));
+            }
+        };
+        let has_findings = findings != Findings::default();
+        let written = WriteResponse {
+            attributes: has_findings.then(|| findings.encode_to_vec().into()),
+            ..Default::default()
+        };
+        let reply = self.response(forward, Response::Write(written));
+        // Applied state is committed, so even a deposed leader may report that it is newer.
+        let Some(write) = write else {
+            return Err(reply);
+        };
+        if let Some(reply) = check_deadline(forward, timestamp) {
+            return Err(reply);
+        }
+        let command = Command {
+            term,
+            range_version: self.state.range_version,
+            timestamp: timestamp.0,
+            id: Some(forward.id),
+            deadline: forward.deadline,
+            kind: Some(CommandKind::Write(write)),
+        };
+        Ok((command, reply))
+    }
+
+    fn purge(&self, row: &Bytes, stored: Option<&Bytes>) -> Option<RowWrite> {
+        let stored = Record::parse(stored?).ok()?;
+        let clock = stored.version().clock;
+        (stored.tombstone && clock <= self.state.purge_bound()).then(|| RowWrite {
+            row: row.clone(),
+            cause: PURGED,
+            unlogged: true,
+            purged_clock: clock,
+            ..Default::default()
+        })
+    }
+
+    /// Compares an incoming record with the stored one. Returns the write if it wins. Unlike a
+    /// local write, it cannot be rejected for its index keys or for the size of its collection.
+    fn merge(
+        &self,
+        regions: &RegionState,
+        row: &Bytes,
+        replicate: &Replicate,
+        new_record: &Bytes,
+        old_record: Option<&Bytes>,
+        timestamp: HlcTimestamp,
+    ) -> Result<(Option<RowWrite>, Findings), EncodingError> {
+        let incoming = Record::parse(new_record)?;
+        let stored = old_record.map(|old| Record::parse(old)).transpose()?;
+        let is_repair = replicate.repair_horizon > 0;
+        let is_winner =
+            wins(&incoming, stored.as_ref(), regions.horizon) || is_repair && stored.is_none();
+        let mut findings = Findings {
+            was_divergent: is_repair && is_winner,
+            ..Default::default()
+        };
+        if let (Some(stored), Some(old_record)) = (&stored, old_record) {
+            let (winner, loser, lost) = match is_winner {
+                true => (&incoming, stored, old_record),
+                false => (stored, &incoming, new_record),
+            };
+            if !is_repair && is_conflict(winner, loser, regions.horizon) {
+                findings.loser = Some(lost.clone());
+                findings.winner_clock = winner.version().clock;
+                findings.winner_member = winner.version().member;
+            }
+        }
+        if !is_winner {
+            return Ok((None, findings));
+        }
+        let new = item_of(&incoming).map(|item| new_record.slice_ref(item));
+        let old = (old_record.zip(stored.as_ref().and_then(item_of)))
+            .map(|(record, item)| record.slice_ref(item));
+        let (old, new) = (old.as_ref(), new.as_ref());
+        let size = |item: Option<&Bytes>| item.map(|i| item::size(i).map(|n| n as u64)).transpose();
+        let mut counts = Vec::from_iter(Count::of_change(0, size(old)?, size(new)?));
+        let entries = match &self.definition {
+            Some(definition) => definition.local_entries(row, old, new, timestamp, &mut counts)?,
+            None => Vec::new(),
+        };
+        let needed = self.consumers_need(row, old, new, active(Mutant::EchoesReplicated));
+        let vector = incoming.version_vector();
+        let write = RowWrite {
+            row: row.clone(),
+            record: Some(versioned_record(timestamp.0, &vector, item_of(&incoming))),
+            old: old_record
+                .filter(|_| old.is_some() && needed == Needed::OldAndNew)
+                .cloned(),
+            entries,
+            cause: REPLICATED,
+            counts,
+            unlogged: needed == Needed::Nothing,
+            sender: replicate.sender,
+            old_tombstone_bytes: tombstone_bytes(row, stored.as_ref()),
+            ..Default::default()
+        };
+        Ok((Some(write), findings))
+    }
+}
+
+/// Returns `record` with a vector that covers `version`. A missing record becomes a tombstone.
+fn raised(record: Option<Bytes>, version: Version) -> Bytes {
+    let parsed = record.as_deref().and_then(|r| Record::parse(r).ok());
+    let mut vector = match &parsed {
+        Some(parsed) if !parsed.vector.is_empty() => parsed.version_vector(),
+        _ => VersionVector::default(),
+    };
+    if let Some(record) = record.as_ref().filter(|_| vector.covers(version)) {
+        return record.clone();
+    }
+    vector.raise(version);
+    let clock = parsed.map_or(version.clock, |parsed| parsed.clock);
+    versioned_record(clock, &vector, parsed.as_ref().and_then(item_of))
+}

@@ -1,0 +1,441 @@
+//! The control loop of the metadata leader: heartbeats, the health of peers, and the commands that
+//! follow from them.
+//!
+//! A heartbeat asks a peer for the status of the tables that both share. Only the asking side acts
+//! on it, so a region's metadata changes only through its own leader.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+
+use super::plan::{Facts, Verdict, next_update};
+use super::summary::{PeerLoad, Reports, Summary};
+use super::wire::{
+    Address, Digest, Failure, Request, Response, Status, StatusRequest, TableQuery, TableStatus,
+};
+use super::{conflicts, send};
+use crate::context::Context;
+use crate::events::{Event, Kind, Reason};
+use crate::meta::MetaState;
+use crate::meta::records::TRANSACTIONS_ACCOUNT;
+use crate::meta::regions::{
+    GlobalTable, GlobalUpdates, Link, Peer, PeerSilence, ReconcileSchema, RegionChange,
+};
+use crate::meta::wire::Change;
+use crate::meta_client::MetadataClient;
+use crate::time::HlcTimestamp;
+
+/// The maximum number of tables in one heartbeat.
+const HEARTBEAT_TABLES_MAX: usize = 512;
+/// A command ends with the table that reaches this size, in bytes.
+const COMMAND_BYTES: usize = 512 << 10;
+/// The maximum number of schema changes per round.
+const SCHEMA_CHANGES_MAX: usize = 16;
+/// The deadline of a command, in µs. The next round repeats a command that is lost.
+const COMMAND_TIMEOUT_US: u64 = 900_000;
+/// One round counts as at most this much silence, in µs, because this process may have been paused.
+const ROUND_MAX_US: u64 = 2_000_000;
+/// A peer counts as down after its heartbeats have failed for this long, in µs.
+const DOWN_US: u64 = 3_000_000;
+/// The silence is stored whenever it has grown by this much, in ms.
+const SILENCE_STEP_MS: u64 = 60_000;
+
+/// The state of a peer, as the metadata leader sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerState {
+    /// This leader has had no response yet.
+    #[default]
+    Connecting,
+    Up,
+    Down,
+    /// No changes are retained for the peer. It catches up by a scan.
+    Suspended,
+}
+
+impl PeerState {
+    pub fn name(self) -> &'static str {
+        match self {
+            PeerState::Connecting => "Connecting",
+            PeerState::Up => "Up",
+            PeerState::Down => "Down",
+            PeerState::Suspended => "Suspended",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PeerStatus {
+    pub name: String,
+    pub state: PeerState,
+    /// Why the last heartbeat failed, or empty if it succeeded.
+    pub error: String,
+    pub silent_ms: u64,
+    /// The age of the oldest local write that the peer has not acknowledged. After a suspension it
+    /// is an upper bound.
+    pub lag_ms: u64,
+    pub backlog_bytes: u64,
+    /// The peer's wall clock minus this node's.
+    pub clock_offset_ms: i64,
+    /// The peer is removed from its tables when this reaches 1. It is 0 if the peer has none.
+    pub removal_ratio: f64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RegionStatus {
+    pub peers: Vec<PeerStatus>,
+    /// The age of the oldest horizon among the tables that have one and have peers, in ms.
+    pub horizon_age_ms: u64,
+}
+
+/// A heartbeat in flight.
+#[derive(Debug)]
+struct Heartbeat {
+    token: u64,
+    sent_at_us: u64,
+    /// The tables that it asks about, each with the peer's member.
+    tables: Vec<(u64, u64)>,
+}
+
+/// What the leader knows about one peer.
+#[derive(Debug, Default)]
+struct Contact {
+    state: PeerState,
+    heartbeat: Option<Heartbeat>,
+    /// The first table of the next heartbeat.
+    next_table: u64,
+    error: String,
+    silent_us: u64,
+    /// The part of the silence that this leader has seen while the peer shared a table.
+    shared_silent_us: u64,
+    clock_offset_ms: i64,
+    /// A suspended peer is not resumed before this time, in monotonic µs.
+    resume_at_us: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Leader {
+    pub reports: Reports,
+    summary: Summary,
+    contacts: BTreeMap<String, Contact>,
+    /// By table and member: the latest status.
+    statuses: BTreeMap<u64, BTreeMap<u64, TableStatus>>,
+    /// The times of the last round and of the next update of the timestamps, in monotonic µs.
+    round_at_us: Option<u64>,
+    due_at_us: u64,
+}
+
+fn propose(cx: &mut Context, meta_client: &mut MetadataClient, change: impl Into<Change>) {
+    let deadline_us = cx.now.mono_us + COMMAND_TIMEOUT_US;
+    meta_client.request_change(cx, None, change.into(), deadline_us);
+}
+
+fn emit(cx: &mut Context, kind: Kind, reason: Reason, region: &str, detail: Option<String>) {
+    cx.emit(Event {
+        region: Some(region.to_owned()),
+        detail,
+        ..Event::new(kind, reason)
+    });
+}
+
+/// Returns the links to a region, each with its table's state.
+fn links_to<'a>(
+    state: &'a MetaState,
+    region: &'a str,
+) -> impl Iterator<Item = (&'a GlobalTable, &'a Link)> {
+    state.tables.values().filter_map(move |table| {
+        let global = table.live_global()?;
+        let member = global.peer_in(region)?.id;
+        Some((global, global.links.iter().find(|l| l.member == member)?))
+    })
+}
+
+impl Leader {
+    pub fn is_waiting(&self, token: u64) -> bool {
+        self.contacts.values().any(|c| c.is_waiting(token))
+    }
+
+    pub fn round(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
+        let (state, now_us) = (cx.view.state.clone(), cx.now.mono_us);
+        let elapsed_us = now_us - self.round_at_us.replace(now_us).unwrap_or(now_us);
+        self.summary = self.reports.summarize(&state);
+        (self.contacts).retain(|region, _| state.regions.peer(region).is_some());
+        let mut verdicts = BTreeMap::new();
+        for peer in &state.regions.peers {
+            let contact = self.contacts.entry(peer.name.clone()).or_insert(Contact {
+                silent_us: peer.silent_ms * 1000,
+                ..Default::default()
+            });
+            let load = self
+                .summary
+                .peers
+                .get(&peer.name)
+                .cloned()
+                .unwrap_or_default();
+            contact.count_silence(cx, meta_client, peer, elapsed_us.min(ROUND_MAX_US));
+            contact.remove_if_lost(cx, meta_client, &peer.name, &load);
+            verdicts.insert(peer.name.clone(), contact.verdict(cx, &peer.name, &load));
+            contact.send_heartbeat(cx, &peer.name);
+        }
+        self.update_tables(cx, meta_client, &verdicts);
+        let has_conflict_table = state
+            .table_named(TRANSACTIONS_ACCOUNT, conflicts::TABLE)
+            .is_some();
+        if !has_conflict_table && !self.summary.resolved.is_empty() {
+            let table = conflicts::create_table(cx.now.wall_ms);
+            propose(cx, meta_client, Change::CreateTable(table));
+        }
+    }
+
+    fn update_tables(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        verdicts: &BTreeMap<String, Verdict>,
+    ) {
+        let (state, now) = (cx.view.state.clone(), cx.now);
+        let is_due = now.mono_us >= self.due_at_us;
+        if is_due {
+            self.due_at_us = now.mono_us + cx.config.tuning.regions.interval_us;
+        }
+        (self.statuses).retain(|table, _| self.summary.resolved.contains_key(table));
+        let (mut tables, mut bytes, mut schema_changes) = (Vec::new(), 0, 0);
+        for (id, resolved) in &self.summary.resolved {
+            let Some(table) = state.tables.get(id) else {
+                continue;
+            };
+            let statuses = self.statuses.entry(*id).or_default();
+            let peers = || table.live_global().into_iter().flat_map(GlobalTable::peers);
+            statuses.retain(|member, _| peers().any(|peer| peer.id == *member));
+            let facts = Facts {
+                resolved: *resolved,
+                statuses,
+                verdicts,
+                is_due,
+            };
+            if let Some(update) = next_update(table, &facts) {
+                bytes += update.encoded_len();
+                tables.push(update);
+            }
+            if bytes >= COMMAND_BYTES {
+                let tables = std::mem::take(&mut tables);
+                propose(
+                    cx,
+                    meta_client,
+                    RegionChange::Update(GlobalUpdates { tables }),
+                );
+                bytes = 0;
+            }
+            if schema_changes < SCHEMA_CHANGES_MAX && table.next_schema_change(0).is_some() {
+                schema_changes += 1;
+                let (table, at_ms) = (*id, now.wall_ms);
+                let change = RegionChange::ReconcileSchema(ReconcileSchema { table, at_ms });
+                propose(cx, meta_client, change);
+            }
+        }
+        if !tables.is_empty() {
+            propose(
+                cx,
+                meta_client,
+                RegionChange::Update(GlobalUpdates { tables }),
+            );
+        }
+    }
+
+    pub fn on_response(&mut self, cx: &mut Context, token: u64, result: Result<Response, Failure>) {
+        let mut contacts = self.contacts.iter_mut();
+        let Some((region, contact)) = contacts.find(|(_, contact)| contact.is_waiting(token))
+        else {
+            return;
+        };
+        let Some(heartbeat) = contact.heartbeat.take() else {
+            return;
+        };
+        let Ok(Response::Status(Status { wall_ms, tables })) = result else {
+            contact.error = result.err().unwrap_or_else(Failure::unexpected).message;
+            return;
+        };
+        if contact.state == PeerState::Down || contact.silent_us >= DOWN_US {
+            emit(cx, Kind::RegionUp, Reason::Reachable, region, None);
+        }
+        let one_way_ms = (cx.now.mono_us - heartbeat.sent_at_us) / 2000;
+        let peer_ms = wall_ms.saturating_add(one_way_ms);
+        contact.clock_offset_ms = peer_ms.wrapping_sub(cx.now.wall_ms) as i64;
+        (contact.silent_us, contact.shared_silent_us) = (0, 0);
+        (contact.state, contact.error) = (PeerState::Up, String::new());
+        let is_complete =
+            tables.len() >= heartbeat.tables.len() && heartbeat.tables.len() < HEARTBEAT_TABLES_MAX;
+        contact.next_table = 0;
+        for ((table, member), status) in heartbeat.tables.into_iter().zip(tables) {
+            let statuses = self.statuses.entry(table).or_default();
+            statuses.insert(member, status);
+            contact.next_table = if is_complete { 0 } else { table + 1 };
+        }
+        if contact.next_table > 0 {
+            contact.send_heartbeat(cx, region);
+        }
+    }
+
+    pub fn status(&self, cx: &Context) -> RegionStatus {
+        let state = &cx.view.state;
+        let age_ms = |global: &GlobalTable| match global.horizon {
+            0 => 0,
+            horizon => (cx.now.wall_ms).saturating_sub(HlcTimestamp(horizon).wall_ms()),
+        };
+        let (no_contact, no_load) = (Contact::default(), PeerLoad::default());
+        let peers = state.regions.peers.iter().map(|peer| {
+            let contact = self.contacts.get(&peer.name).unwrap_or(&no_contact);
+            let load = self.summary.peers.get(&peer.name).unwrap_or(&no_load);
+            let links = || links_to(state, &peer.name);
+            let behind = links().filter(|(_, link)| link.is_suspended || link.is_catching_up);
+            PeerStatus {
+                name: peer.name.clone(),
+                state: match links().any(|(_, link)| link.is_suspended) {
+                    true => PeerState::Suspended,
+                    false => contact.state,
+                },
+                error: contact.error.clone(),
+                silent_ms: contact.silent_us / 1000,
+                lag_ms: behind.map(|(g, _)| age_ms(g)).fold(load.lag_ms, u64::max),
+                backlog_bytes: load.backlog_bytes,
+                clock_offset_ms: contact.clock_offset_ms,
+                removal_ratio: match links().next() {
+                    Some(_) => contact.removal_ratio(state, load).0,
+                    None => 0.0,
+                },
+            }
+        });
+        let globals = state
+            .tables
+            .values()
+            .filter_map(|table| table.live_global());
+        RegionStatus {
+            peers: peers.collect(),
+            horizon_age_ms: (globals.filter(|g| g.has_peers()).map(age_ms)).fold(0, u64::max),
+        }
+    }
+}
+
+impl Contact {
+    fn is_waiting(&self, token: u64) -> bool {
+        self.heartbeat.as_ref().is_some_and(|h| h.token == token)
+    }
+
+    fn send_heartbeat(&mut self, cx: &mut Context, region: &str) {
+        if self.heartbeat.is_some() {
+            return;
+        }
+        let tables = cx.view.state.tables.values();
+        let shared = tables
+            .filter(|t| t.id >= self.next_table)
+            .flat_map(|table| {
+                let global = table.live_global().into_iter();
+                let peers =
+                    global.flat_map(|global| global.peers().map(move |peer| (global, peer)));
+                let peers = peers.filter(|(_, peer)| peer.region == region);
+                peers.map(move |(global, peer)| {
+                    let query = TableQuery {
+                        address: Address::new(table, global, peer.id),
+                        registers: Digest::of_registers(&global.registers),
+                    };
+                    ((table.id, peer.id), query)
+                })
+            });
+        let (tables, queries) = shared.take(HEARTBEAT_TABLES_MAX).unzip();
+        let request = Request::Status(StatusRequest { tables: queries });
+        self.heartbeat = Some(Heartbeat {
+            token: send(cx, region, request),
+            sent_at_us: cx.now.mono_us,
+            tables,
+        });
+    }
+
+    /// Adds the time since the last round to the silence if heartbeats fail, and stores it.
+    fn count_silence(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        peer: &Peer,
+        elapsed_us: u64,
+    ) {
+        let state = cx.view.state.clone();
+        if !self.error.is_empty() {
+            self.silent_us += elapsed_us;
+            self.shared_silent_us = match links_to(&state, &peer.name).next() {
+                Some(_) => self.shared_silent_us + elapsed_us,
+                None => 0,
+            };
+            if self.state != PeerState::Down && self.silent_us >= DOWN_US {
+                self.state = PeerState::Down;
+                let detail = Some(self.error.clone());
+                emit(
+                    cx,
+                    Kind::RegionDown,
+                    Reason::Unreachable,
+                    &peer.name,
+                    detail,
+                );
+            }
+        }
+        let silent_ms = self.silent_us / 1000;
+        let step_ms = SILENCE_STEP_MS.min(state.regions.silence_max_ms() / 8);
+        if silent_ms < peer.silent_ms || silent_ms > peer.silent_ms + step_ms {
+            let region = peer.name.clone();
+            let change = RegionChange::RecordSilence(PeerSilence { region, silent_ms });
+            propose(cx, meta_client, change);
+        }
+    }
+
+    /// Returns how close the peer is to its automatic removal, and for which reason.
+    fn removal_ratio(&self, state: &MetaState, load: &PeerLoad) -> (f64, Reason) {
+        let silence = (self.silent_us / 1000) as f64 / state.regions.silence_max_ms() as f64;
+        match self.state == PeerState::Down && load.tombstone_ratio > silence {
+            true => (load.tombstone_ratio, Reason::Size),
+            false => (silence, Reason::Unreachable),
+        }
+    }
+
+    fn remove_if_lost(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        region: &str,
+        load: &PeerLoad,
+    ) {
+        let (ratio, reason) = self.removal_ratio(&cx.view.state, load);
+        // The stored silence may be out of date, so this leader must see some of it too.
+        let seen_min_us = match reason {
+            Reason::Size => cx.config.tuning.regions.silence_us,
+            _ => DOWN_US,
+        };
+        if ratio >= 1.0 && self.shared_silent_us >= seen_min_us {
+            self.shared_silent_us = 0;
+            emit(cx, Kind::RegionRemoved, reason, region, None);
+            propose(cx, meta_client, RegionChange::RemovePeer(region.to_owned()));
+        }
+    }
+
+    fn verdict(&mut self, cx: &mut Context, region: &str, load: &PeerLoad) -> Verdict {
+        let (now_us, silence_us) = (cx.now.mono_us, cx.config.tuning.regions.silence_us);
+        let is_up = self.state == PeerState::Up && self.error.is_empty();
+        // On a disk that is nearly full, only the small backlog of a healthy peer may stay.
+        let is_in_the_way = self.state == PeerState::Down || load.backlog_ratio >= 0.1;
+        let must_suspend = load.backlog_ratio >= 1.0 || load.lacks_space && is_in_the_way;
+        if must_suspend {
+            if now_us >= self.resume_at_us {
+                let reason = match load.backlog_ratio >= 1.0 {
+                    true => Reason::Size,
+                    false => Reason::LowDiskSpace,
+                };
+                emit(cx, Kind::RegionSuspended, reason, region, None);
+            }
+            // A peer that responds but cannot keep up would otherwise be resumed at once.
+            self.resume_at_us = now_us + silence_us;
+        }
+        Verdict {
+            is_up,
+            is_silent: self.state == PeerState::Down && self.silent_us >= silence_us,
+            must_suspend,
+            may_resume: is_up && now_us >= self.resume_at_us,
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Replication between regions, for global tables. See `docs/architecture/regions.md`.
+//!
+//! ```text
+//!   partition leader ── rows ──────────────► any node ─► gateway ─► partition leader
+//!         │ resolved timestamp                              (the greater version wins)
+//!         ▼
+//!   metadata leader ─── asks for status ───► any node ─► its view of the metadata
+//!         │ members, schema, horizon
+//!         ▼
+//!   all partitions of the table
+//! ```
+//!
+//! Every exchange is a request and a response of opaque bytes, which the runtime carries. Requests
+//! may be lost, repeated or delayed for any time.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | [`wire`] | The messages between regions. |
+//! | `sender`, `jobs` | Sends changes, scans and comparisons, and purges tombstones. |
+//! | `progress` | Replicates the progress of those jobs, and reports resolved timestamps. |
+//! | `receiver` | Writes the rows that peers send, and computes digests for their comparisons. |
+//! | `responder` | Responds to the requests of peers that concern the metadata. |
+//! | `leader`, `plan`, `summary` | The control loop of the metadata leader. |
+//! | `replicas` | Adds and removes replicas at a client's request. |
+//! | [`conflicts`] | The table of versions that lost a conflict. |
+
+pub mod conflicts;
+mod jobs;
+mod leader;
+mod plan;
+mod progress;
+mod receiver;
+mod replicas;
+mod responder;
+mod sender;
+mod summary;
+pub mod wire;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+pub use self::leader::{PeerState, PeerStatus, RegionStatus};
+pub use self::receiver::PeerCounts;
+
+use self::leader::Leader;
+use self::progress::Resolver;
+use self::receiver::Receiver;
+use self::replicas::ReplicaChanges;
+use self::responder::Responder;
+use self::sender::Sender;
+use self::wire::{Failure, Request, Response};
+use crate::api;
+use crate::api::regions::ReplicaChange;
+use crate::context::Context;
+use crate::context::io::{MetaError, Output};
+use crate::ids::GroupId;
+use crate::meta::regions::RegionReport;
+use crate::meta::wire::{Outcome, TableName};
+use crate::meta_client::MetadataClient;
+use crate::partition::ReadResult;
+
+/// The time within which the runtime must return a result for a request to a peer, in µs.
+pub const REQUEST_TIMEOUT_US: u64 = 5_000_000;
+/// The maximum size of a request or a response, in bytes.
+pub const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+/// The time within which a peer's request gets a response, in µs.
+const RESPONSE_TIMEOUT_US: u64 = 3_500_000;
+/// Ticks between checkpoints, between reports, and between rounds of the metadata leader.
+const ROUND_TICKS: u64 = 5;
+
+/// The replication between regions of one reactor.
+#[derive(Debug, Default)]
+pub(crate) struct Replicator {
+    sender: Sender,
+    resolver: Resolver,
+    receiver: Receiver,
+    responder: Responder,
+    changes: ReplicaChanges,
+    /// Exists while this reactor leads the metadata of a cluster that has a region.
+    leader: Option<Leader>,
+    /// The size of the node's volume in bytes, or 0 if it is unknown.
+    pub volume_bytes: u64,
+}
+
+impl Replicator {
+    pub fn tick(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
+        self.responder.tick(cx);
+        if cx.view.state.regions.name.is_empty() {
+            return;
+        }
+        self.receiver.tick(cx);
+        self.sender.tick(cx);
+        let is_round = cx.ticks.is_multiple_of(ROUND_TICKS);
+        if is_round {
+            self.resolver
+                .round(cx, &self.sender, meta_client, self.volume_bytes);
+        }
+        if !cx.leads(GroupId::META) {
+            self.leader = None;
+        } else if is_round {
+            self.leader.get_or_insert_default().round(cx, meta_client);
+        }
+    }
+
+    /// Sends the changes that a partition has just applied.
+    pub fn on_applied(&mut self, cx: &mut Context, group: GroupId) {
+        self.sender.start_feeds(cx, group);
+    }
+
+    pub fn on_view(&mut self, cx: &mut Context) {
+        self.responder.respond_to_ready(cx);
+    }
+
+    pub fn is_read(&self, read: u64) -> bool {
+        self.sender.is_read(read)
+    }
+
+    pub fn on_read(&mut self, cx: &mut Context, read: u64, result: ReadResult) {
+        self.sender.on_read(cx, read, result);
+    }
+
+    /// Whether a scan has a step in flight.
+    pub fn is_scanning(&self) -> bool {
+        self.sender.is_scanning()
+    }
+
+    /// Handles a request from the authenticated peer `region`.
+    pub fn on_peer_request(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        token: u64,
+        region: String,
+        payload: Bytes,
+    ) {
+        let bytes = payload.len();
+        let result = wire::decode_request(payload).and_then(|request| match request {
+            _ if cx.view.state.regions.peer(&region).is_none() => Err(Failure::new(format!(
+                "the region {region} is not a peer of the cluster that it contacted: add it to \
+                 spec.regions.peers there"
+            ))),
+            Request::Rows(rows) => self.receiver.on_rows(cx, token, region, rows, bytes),
+            Request::Compare(range) => self.receiver.on_compare(cx, token, region, range, bytes),
+            other => (self.responder).on_request(cx, meta_client, token, region, other, bytes),
+        });
+        if let Err(failure) = result {
+            respond(cx, token, Response::Failure(failure));
+        }
+    }
+
+    /// Handles the result of a request to a peer.
+    pub fn on_peer_response(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        token: u64,
+        result: Result<Bytes, String>,
+    ) {
+        let result = result.map_err(Failure::new).and_then(wire::decode_response);
+        if self.changes.is_waiting(token) {
+            self.changes.on_response(cx, meta_client, token, result);
+        } else if let Some(leader) = self.leader.as_mut().filter(|l| l.is_waiting(token)) {
+            leader.on_response(cx, token, result);
+        } else {
+            self.sender.on_peer_response(cx, token, result);
+        }
+    }
+
+    /// Handles the response to a request through the gateway.
+    pub fn on_response(
+        &mut self,
+        cx: &mut Context,
+        token: u64,
+        result: Result<api::Response, api::Error>,
+    ) {
+        match self.receiver.is_waiting(token) {
+            true => self.receiver.on_response(cx, token, result),
+            false => self.sender.on_purged(cx, token, result.is_ok()),
+        }
+    }
+
+    /// Handles the outcome of a metadata change that a peer has requested.
+    pub fn on_outcome(&mut self, cx: &mut Context, token: u64, result: Result<Outcome, MetaError>) {
+        self.responder.on_outcome(cx, token, result);
+    }
+
+    pub fn on_report(&mut self, cx: &Context, report: RegionReport) {
+        if let Some(leader) = &mut self.leader {
+            leader.reports.record(&cx.view.state, report);
+        }
+    }
+
+    pub fn change_replicas(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        token: u64,
+        table: &TableName,
+        change: &ReplicaChange,
+        uuid: String,
+    ) {
+        (self.changes).start(cx, meta_client, token, table, change, uuid);
+    }
+
+    pub fn status(&self, cx: &Context) -> Option<RegionStatus> {
+        Some(self.leader.as_ref()?.status(cx))
+    }
+
+    pub fn counts(&self) -> &BTreeMap<String, PeerCounts> {
+        &self.receiver.counts
+    }
+}
+
+/// Returns a number that no other read or request of this module has.
+fn next_token(cx: &mut Context) -> u64 {
+    cx.outbox.next_read += 1;
+    cx.outbox.next_read
+}
+
+/// Sends a request to a peer, and returns its token.
+fn send(cx: &mut Context, region: &str, request: Request) -> u64 {
+    let token = next_token(cx);
+    cx.outbox.push(Output::RegionRequest {
+        token,
+        region: region.to_owned(),
+        payload: wire::encode_request(request),
+    });
+    token
+}
+
+fn respond(cx: &mut Context, token: u64, response: Response) {
+    let payload = wire::encode_response(response);
+    cx.outbox.push(Output::RegionResponse { token, payload });
+}
+
+/// Returns the caller of this module's requests through the gateway.
+fn caller() -> api::Caller {
+    api::Caller {
+        class: api::RequestClass::Geo as i32,
+        ..Default::default()
+    }
+}
+
+/// The memory for the requests of all peers in one reactor, in bytes. The requests to each peer
+/// have half as much. Neither is shared with index updates, whose backlog would throttle clients.
+fn memory_bytes_max(cx: &Context) -> usize {
+    cx.config.admission.changefeed_bytes_max(cx.config.reactors)
+}

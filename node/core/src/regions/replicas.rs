@@ -1,0 +1,270 @@
+//! Adds and removes the replicas of a table at a client's request.
+//!
+//! ```text
+//!   add:     all members know the region? ─► the region creates its table ─► record the member
+//!   remove:  the region begins to leave ─► record its state
+//! ```
+//! The other members learn of the change from heartbeats. If the last step fails, a retry of the
+//! request finds the table that the first attempt has created.
+
+use std::collections::BTreeMap;
+
+use super::wire::{Address, Digest, Failure, RemoveReplica, Request, Response};
+use super::{REQUEST_TIMEOUT_US, send};
+use crate::api::regions::ReplicaChange;
+use crate::context::Context;
+use crate::context::io::Output;
+use crate::meta::MetaState;
+use crate::meta::records::{Index, Table, TableState};
+use crate::meta::regions::{
+    CreateReplica, GlobalTable, Leave, MEMBERS_MAX, MemberState, MergeMember, RegionChange,
+    TableMember,
+};
+use crate::meta::wire::{CreateTable, MetaRejection, Outcome, TableName};
+use crate::meta_client::MetadataClient;
+
+/// The maximum number of changes in progress.
+const CHANGES_MAX: usize = 64;
+
+#[derive(Debug)]
+struct PendingChange {
+    /// The number of members that have not confirmed that they know the new region.
+    checks: usize,
+    /// The request to the region whose replica changes, until it is sent.
+    request: Option<Request>,
+    /// The command that records the change once that region has made it.
+    merge: MergeMember,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ReplicaChanges {
+    /// By the client's token.
+    changes: BTreeMap<u64, PendingChange>,
+    /// By request to a peer: the client's token, and the peer.
+    requests: BTreeMap<u64, (u64, String)>,
+}
+
+fn invalid<T>(message: String) -> Result<T, Failure> {
+    Err(Failure::rejected(MetaRejection::Invalid, message))
+}
+
+impl ReplicaChanges {
+    pub fn is_waiting(&self, token: u64) -> bool {
+        self.requests.contains_key(&token)
+    }
+
+    pub fn start(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        token: u64,
+        name: &TableName,
+        change: &ReplicaChange,
+        uuid: String,
+    ) {
+        let state = cx.view.state.clone();
+        let Some(table) = state.table_named(&name.account, &name.name) else {
+            let failure = Failure::rejected(MetaRejection::NotFound, &name.name);
+            return fail(cx, token, failure);
+        };
+        let deletes = matches!(change, ReplicaChange::Delete(_));
+        let planned = match change {
+            _ if self.changes.len() >= CHANGES_MAX => Err(Failure::rejected(
+                MetaRejection::Limit,
+                "Too many replicas are being changed at once. Retry later.",
+            )),
+            ReplicaChange::Create(region) => plan_creation(&state, table, region, uuid),
+            _ if change.region() == state.regions.name && !table.replicas().is_empty() => {
+                let table = table.id;
+                let leave = RegionChange::Leave(Leave { table, deletes });
+                return commit(cx, meta_client, token, leave);
+            }
+            _ => plan_removal(table, change.region(), deletes),
+        };
+        let change = match planned {
+            Ok(change) => change,
+            Err(failure) => return fail(cx, token, failure),
+        };
+        for replica in table.replicas().into_iter().take(change.checks) {
+            let check = Request::CheckPeer(change.merge.member.region.clone());
+            let request = send(cx, &replica.region, check);
+            self.requests.insert(request, (token, replica.region));
+        }
+        self.changes.insert(token, change);
+        self.send_change(cx, token);
+    }
+
+    /// Sends the request for the change itself, once all checks have succeeded.
+    fn send_change(&mut self, cx: &mut Context, token: u64) {
+        if let Some(change) = self.changes.get_mut(&token).filter(|c| c.checks == 0)
+            && let Some(request) = change.request.take()
+        {
+            let region = change.merge.member.region.clone();
+            let request = send(cx, &region, request);
+            self.requests.insert(request, (token, region));
+        }
+    }
+
+    pub fn on_response(
+        &mut self,
+        cx: &mut Context,
+        meta_client: &mut MetadataClient,
+        request: u64,
+        result: Result<Response, Failure>,
+    ) {
+        let Some((token, region)) = self.requests.remove(&request) else {
+            return;
+        };
+        let Some(mut change) = self.changes.remove(&token) else {
+            return;
+        };
+        match result {
+            Ok(Response::Done(_)) if change.checks > 0 => {
+                change.checks -= 1;
+                self.changes.insert(token, change);
+                self.send_change(cx, token);
+            }
+            Ok(Response::Done(member)) => {
+                if change.merge.member.state() == MemberState::Joining {
+                    change.merge.member.id = member;
+                }
+                commit(
+                    cx,
+                    meta_client,
+                    token,
+                    RegionChange::MergeMember(change.merge),
+                );
+            }
+            Err(failure) if failure.rejection() != MetaRejection::None => fail(cx, token, failure),
+            other => {
+                let cause = other.err().unwrap_or_else(Failure::unexpected).message;
+                let message = format!(
+                    "The request to the region {region} failed: {cause}. Retry when the region is \
+                     reachable, or remove it by force if it is lost."
+                );
+                let failure = Failure::rejected(MetaRejection::FailedPrecondition, message);
+                fail(cx, token, failure);
+            }
+        }
+    }
+}
+
+fn commit(cx: &mut Context, meta_client: &mut MetadataClient, token: u64, change: RegionChange) {
+    let deadline_us = cx.now.mono_us + REQUEST_TIMEOUT_US;
+    meta_client.request_change(cx, Some(token), change.into(), deadline_us);
+}
+
+fn fail(cx: &mut Context, token: u64, failure: Failure) {
+    let result = Ok(Outcome {
+        rejection: failure.rejection,
+        message: failure.message,
+        ..Default::default()
+    });
+    cx.outbox.push(Output::MetaResponse { token, result });
+}
+
+fn check_creation(
+    state: &MetaState,
+    table: &Table,
+    global: &GlobalTable,
+    region: &str,
+) -> Result<(), Failure> {
+    let name = &table.name;
+    if region == state.regions.name || global.peer_in(region).is_some() {
+        return invalid(format!(
+            "The table {name} already has a replica in the region {region}."
+        ));
+    }
+    if state.regions.peer(region).is_none() {
+        return invalid(format!(
+            "The region {region} is not a peer of this cluster. Add it to spec.regions.peers first."
+        ));
+    }
+    if table.state() != TableState::Active || global.own_state() != MemberState::Active {
+        return Err(Failure::rejected(MetaRejection::InUse, name));
+    }
+    if global.members.len() >= MEMBERS_MAX {
+        let message = format!(
+            "The table {name} has had {MEMBERS_MAX} replicas, which is the limit. Copy its items \
+             to a new table."
+        );
+        return Err(Failure::rejected(MetaRejection::Limit, message));
+    }
+    Ok(())
+}
+
+fn plan_creation(
+    state: &MetaState,
+    table: &Table,
+    region: &str,
+    uuid: String,
+) -> Result<PendingChange, Failure> {
+    let first = || GlobalTable::first(table, &state.regions.name);
+    let global = table.global.as_deref().cloned().unwrap_or_else(first);
+    check_creation(state, table, &global, region)?;
+    let mut id = Digest::default();
+    id.add(uuid.as_bytes());
+    id.add(region.as_bytes());
+    let member = TableMember {
+        id: id.0.max(1),
+        region: region.to_owned(),
+        state: MemberState::Joining as i32,
+    };
+    let indexes = table.indexes.iter();
+    let indexes = indexes.filter(|index| index.state() != TableState::Deleting);
+    let definition = CreateTable {
+        table: TableName {
+            account: table.account.clone(),
+            name: table.name.clone(),
+        },
+        uuid,
+        hash: table.hash.clone(),
+        range: table.range.clone(),
+        read_units: table.read_units,
+        write_units: table.write_units,
+        indexes: indexes.map(Index::portable).collect(),
+        stream: table.stream().cloned(),
+        ttl: table.ttl.clone(),
+        ..Default::default()
+    };
+    Ok(PendingChange {
+        checks: global.peers().count(),
+        merge: MergeMember {
+            table: table.id,
+            member: member.clone(),
+            registers: global.registers.clone(),
+        },
+        request: Some(Request::CreateReplica(CreateReplica {
+            table: definition,
+            id: global.id,
+            member,
+            members: global.members,
+            registers: global.registers,
+        })),
+    })
+}
+
+fn plan_removal(table: &Table, region: &str, deletes: bool) -> Result<PendingChange, Failure> {
+    let global = table.live_global();
+    let Some((global, member)) = global.and_then(|g| Some((g, g.peer_in(region)?))) else {
+        return invalid(format!(
+            "The table {} has no replica in the region {region}.",
+            table.name
+        ));
+    };
+    let address = Address::new(table, global, member.id);
+    let mut member = member.clone();
+    member.set_state(match deletes {
+        true => MemberState::Deleting,
+        false => MemberState::Disassociating,
+    });
+    Ok(PendingChange {
+        checks: 0,
+        request: Some(Request::RemoveReplica(RemoveReplica { address, deletes })),
+        merge: MergeMember {
+            table: table.id,
+            member,
+            registers: Vec::new(),
+        },
+    })
+}

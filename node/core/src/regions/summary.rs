@@ -1,0 +1,117 @@
+//! Combines the reports of partition leaders by table and by peer. The metadata leader keeps them
+//! only in memory.
+
+use std::collections::BTreeMap;
+
+use crate::meta::MetaState;
+use crate::meta::records::GroupRecord;
+use crate::meta::regions::{GlobalTable, PartitionReport, RegionReport};
+
+/// A peer is suspended when its backlog takes this share of a volume, in percent.
+const BACKLOG_PERCENT: u64 = 5;
+/// A silent peer is removed when the tombstones of its outage take this share, in percent.
+const TOMBSTONE_PERCENT: u64 = 10;
+
+/// The latest report of each partition and node.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    partitions: BTreeMap<u64, PartitionReport>,
+    /// By node: the size of its volume in bytes, and whether it is low on space.
+    volumes: BTreeMap<u64, (u64, bool)>,
+}
+
+/// What one peer costs this region.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PeerLoad {
+    pub lag_ms: u64,
+    pub backlog_bytes: u64,
+    /// The backlog on the most affected node, as a fraction of the limit.
+    pub backlog_ratio: f64,
+    /// The same for the tombstones of the tables that the peer shares.
+    pub tombstone_ratio: f64,
+    /// Whether a node that retains changes for the peer is low on space.
+    pub lacks_space: bool,
+    /// By node: the bytes of backlog and of tombstones.
+    nodes: BTreeMap<u64, (u64, u64)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Summary {
+    /// By table: the resolved timestamp of its current epoch, or 0 if a partition has none.
+    pub resolved: BTreeMap<u64, u64>,
+    pub peers: BTreeMap<String, PeerLoad>,
+}
+
+impl Reports {
+    pub fn record(&mut self, state: &MetaState, report: RegionReport) {
+        if state.nodes.contains_key(&report.node) {
+            let volume = (report.volume_bytes, report.low_space);
+            self.volumes.insert(report.node, volume);
+        }
+        let partitions = report.partitions.into_iter();
+        for mut report in partitions.filter(|report| state.groups.contains_key(&report.group)) {
+            // Reports can be reordered, and a deposed leader may still send some.
+            let version = |report: &PartitionReport| (report.epoch, report.range_version);
+            match self.partitions.get(&report.group) {
+                Some(known) if version(known) > version(&report) => continue,
+                Some(known) if version(known) == version(&report) => {
+                    report.resolved = report.resolved.max(known.resolved);
+                }
+                _ => {}
+            }
+            self.partitions.insert(report.group, report);
+        }
+    }
+
+    pub fn summarize(&mut self, state: &MetaState) -> Summary {
+        self.partitions
+            .retain(|id, _| state.groups.contains_key(id));
+        let mut summary = Summary::default();
+        for group in state.groups.values() {
+            let table = state.tables.get(&group.table);
+            let Some(global) = table.and_then(|table| table.live_global()) else {
+                continue;
+            };
+            let report = self.partitions.get(&group.id);
+            // After a split that the metadata lacks, the report does not cover the child.
+            let current = report
+                .filter(|r| r.epoch == global.epoch && r.range_version == group.range_version);
+            let resolved = summary.resolved.entry(group.table).or_insert(u64::MAX);
+            *resolved = current.map_or(0, |report| report.resolved).min(*resolved);
+            if let Some(report) = report {
+                summary.add(group, global, report);
+            }
+        }
+        for load in summary.peers.values_mut() {
+            for (node, (backlog, tombstones)) in &load.nodes {
+                let (volume, low_space) = self.volumes.get(node).copied().unwrap_or_default();
+                load.lacks_space |= low_space && *backlog > 0;
+                let ratio = |bytes: u64, percent: u64| match volume {
+                    0 => 0.0,
+                    _ => bytes as f64 * 100.0 / (volume as f64 * percent as f64),
+                };
+                load.backlog_ratio = ratio(*backlog, BACKLOG_PERCENT).max(load.backlog_ratio);
+                load.tombstone_ratio =
+                    ratio(*tombstones, TOMBSTONE_PERCENT).max(load.tombstone_ratio);
+            }
+        }
+        summary
+    }
+}
+
+impl Summary {
+    fn add(&mut self, group: &GroupRecord, global: &GlobalTable, report: &PartitionReport) {
+        for peer in global.peers() {
+            let load = self.peers.entry(peer.region.clone()).or_default();
+            let feed = report.feeds.iter().find(|feed| feed.member == peer.id);
+            let feed = feed.copied().unwrap_or_default();
+            load.lag_ms = load.lag_ms.max(feed.lag_ms);
+            load.backlog_bytes += feed.backlog_bytes;
+            for member in &group.members {
+                let (backlog, tombstones) = load.nodes.entry(member.node).or_default();
+                *backlog += feed.backlog_bytes;
+                *tombstones += report.tombstone_bytes;
+            }
+        }
+    }
+}
