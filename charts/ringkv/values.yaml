@@ -106,6 +106,9 @@ networkPolicy:
   # Clients that may read the metrics and health endpoints of the operator and the nodes. If empty,
   # all clients may. Kubelets always may.
   metricsFrom: []
+  # Sources that may connect to port 7002, on which nodes with spec.regions listen for other
+  # regions. If empty, all sources may.
+  regionsFrom: []
 
 test:
   # `helm test` creates a KvCluster in the first of watchNamespaces, or else in the release's

@@ -20,6 +20,7 @@ TUTORIALS = [
     "README.md",
     "docs/getting-started/laptop.md",
     "docs/getting-started/testing.md",
+    "docs/getting-started/regions.md",
     "docs/data-modelling.md",
 ]
 #: In namespaces of their own, pages can use fixed ports, and no process outlives the shell.
@@ -53,10 +54,11 @@ class Terminal:
         bash = ("bash", "-e", "-o", "pipefail", "input")
         self.shell = Process(bash, home / "log", env=env, cwd=home, prefix=ISOLATED)
         self.start = 0
-        recipe = re.search(r"^run:.*\n\t(.*)", (REPOSITORY / "Makefile").read_text(), re.M)[1]
-        run = recipe.replace("$(BIN)", str(release))
+        recipes = re.findall(r"^(run\S*):.*\n\t(.*)", (REPOSITORY / "Makefile").read_text(), re.M)
+        cases = "".join(f"{target}) {recipe} ;; " for target, recipe in recipes)
+        cases = cases.replace("$(BIN)", str(release))
         self.run("ip link set lo up\n")
-        self.run(f"make() {{ case $1 in build) ;; run) {run} ;; *) false ;; esac; }}\n")
+        self.run(f"make() {{ case $1 in build) ;; {cases}*) false ;; esac; }}\n")
 
     def run(self, commands):
         self.start = len(self.shell.output())

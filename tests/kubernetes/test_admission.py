@@ -13,6 +13,11 @@ def window(**fields):
     return {"nodes": 3, "maintenance": {"windows": [{"start": "02:00", "duration": "2h"} | fields]}}
 
 
+def peer(**fields):
+    """Returns a spec with one peer region."""
+    return {"nodes": 3, "regions": {"name": "east", "peers": [{"name": "west"} | fields]}}
+
+
 #: (spec, invalid field, expected message)
 INVALID_SPECS = [
     ({"nodes": 0}, "spec.nodes", "must be at least 1, got 0"),
@@ -38,6 +43,10 @@ INVALID_SPECS = [
     (window(days=["Monday"]), "spec.maintenance", "Unsupported value"),
     (window(days=[]), "spec.maintenance", "days must list 1 to 7 days"),
     ({"nodes": 3, "partitions": {"maxBytes": 5}}, "spec.partitions", "maxBytes must be at least 100k"),
+    (peer(), "spec.regions", "either clusterRef, or both endpoint and secretName"),
+    (peer(name="east", clusterRef={"name": "far"}), "spec.regions", "differ from the name of this region"),
+    (peer(endpoint="west.example.com", secretName="west"), "spec.regions", "endpoint must be a host and a port"),
+    (peer(clusterRef={"name": "far", "namespace": "a/b"}), "spec.regions", "valid names of Kubernetes objects"),
 ]
 #: (spec, updated spec, invalid field, expected message)
 INVALID_UPDATES = [
@@ -45,6 +54,7 @@ INVALID_UPDATES = [
     ({"nodes": 3, "storage": {"size": "2Gi"}}, {"nodes": 3, "storage": {"size": "1500Mi"}}, "spec.storage", "volumes can only grow"),
     ({"nodes": 3, "storage": {"size": "20Gi"}}, {"nodes": 3}, "spec.storage", "which defaults to 10Gi"),
     ({"nodes": 3}, {"nodes": 3, "storage": {"className": "fast"}}, "spec.storage", "className cannot be changed"),
+    (peer(endpoint="[fd00::1]:7002", secretName="west"), {"nodes": 3, "regions": {"name": "north"}}, "spec.regions", "name cannot be changed"),
 ]
 KEYS = {"partition": {"name": "id", "type": "String"}}
 #: (spec, updated spec or None, invalid field, expected message)
@@ -54,6 +64,7 @@ INVALID_TABLES = [
     ({"clusterName": "rides", "keys": {"partition": {"name": "", "type": "String"}}}, None, "spec.keys", "attribute names must be 1 to 255"),
     ({"clusterName": "rides", "keys": {"partition": {"name": "id", "type": "T"}}}, None, "spec.keys", "Unsupported value"),
     ({"clusterName": "rides", "keys": KEYS, "billing": {"mode": "Provisioned"}}, None, "spec.billing", "readUnits and writeUnits are required"),
+    ({"clusterName": "rides", "keys": KEYS, "replicas": ["west", "west"]}, None, "spec.replicas", "different names of regions"),
     ({"clusterName": "rides", "keys": KEYS, "timetolive": "x"}, None, "timetolive", "timetolive"),
     ({"clusterName": "rides", "keys": KEYS}, {"clusterName": "shops", "keys": KEYS}, "spec.clusterName", "is immutable"),
     ({"clusterName": "rides", "keys": KEYS}, {"clusterName": "rides", "keys": KEYS, "tableName": "orders"}, "spec.tableName", "is immutable"),
@@ -85,7 +96,7 @@ def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
     assert status != 0
     status, text = dry_run(api_server, namespace, {"nodes": 3}, name="r" * 41)
     assert status != 0 and "at most 40 characters" in text, text
-    for name in ("cluster.yaml", "table.yaml"):
+    for name in ("cluster.yaml", "regions.yaml", "table.yaml"):
         output = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
         assert "serverside-applied" in output
 

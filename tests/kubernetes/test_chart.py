@@ -18,7 +18,7 @@ VALUES = ROOT / "tests/kubernetes/values"
 #: The labels that the PodMonitor and the ServiceMonitor add to every scraped series.
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
-METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget"}
+METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
@@ -253,7 +253,9 @@ def test_names_and_ports_match_the_operator():
     assert [one["metadata"]["namespace"] for one in policies] == ["there", "rides", "shops"]
     operator, *nodes = policies
     for policy in nodes:
-        peers, clients, metrics = policy["spec"]["ingress"]
+        peers, clients, metrics, regions = policy["spec"]["ingress"]
+        assert [one["port"] for one in regions["ports"]] == [ports["REGIONS"]]
+        assert regions["from"] == [{"ipBlock": {"cidr": "10.20.0.0/16"}}]
         assert [one["port"] for one in peers["ports"]] == [ports["PEER"]]
         assert [one["port"] for one in clients["ports"]] == [ports["DYNAMO"], ports["KV"]]
         assert [one["port"] for one in metrics["ports"]] == [ports["METRICS"]]
@@ -274,8 +276,8 @@ def test_names_and_ports_match_the_operator():
 def test_network_policies_allow_all_clients_by_default():
     policies = [one for one in objects("networkPolicy.enabled=true", "watchNamespaces={rides}") if one["kind"] == "NetworkPolicy"]
     assert [one["metadata"]["namespace"] for one in policies] == ["there", "rides"]
-    peers, clients, metrics = policies[1]["spec"]["ingress"]
-    assert "from" in peers and "from" not in clients and "from" not in metrics
+    peers, clients, metrics, regions = policies[1]["spec"]["ingress"]
+    assert "from" in peers and "from" not in clients and "from" not in metrics and "from" not in regions
     assert [one["kind"] for one in objects("networkPolicy.enabled=true")].count("NetworkPolicy") == 1, "no namespaces of nodes are configured"
 
 

@@ -25,10 +25,11 @@ TEST_SEEDS = {
     "BACKFILL_SEEDS": "24",
     "CONTENTION_SEEDS": "6",
     "SCALE_OUT_SEEDS": "8",
+    "REGIONS_SEEDS": "12",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }
-FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000"}
+FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000", "REGIONS_SEEDS": "240"}
 
 #: The names of the simulator tests contain this string.
 SIMULATION = "simulation_"
@@ -146,10 +147,12 @@ PARTS = {
         ),
     ],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
+    "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
+    "kubernetes-regions": on_kind("kubernetes-regions"),
     "thousand-clusters": [
         BUILD_PROGRAMS,
         pytest("thousand-clusters", "api-server", "thousand-clusters"),

@@ -46,5 +46,10 @@ spec:
     {{- with $policy.metricsFrom }}
     from: {{- toYaml . | nindent 4 }}
     {{- end }}
+  # Other regions. Only nodes with spec.regions listen, and mutual TLS rejects all but their peers.
+  - ports: [{port: 7002, protocol: TCP}]
+    {{- with $policy.regionsFrom }}
+    from: {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}
 {{- end }}

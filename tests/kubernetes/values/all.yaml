@@ -19,4 +19,5 @@ networkPolicy:
   enabled: true
   nodeNamespaces: [rides, shops]
   clientsFrom: [{podSelector: {matchLabels: {app: shop}}}]
+  regionsFrom: [{ipBlock: {cidr: 10.20.0.0/16}}]
   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
