@@ -37,6 +37,9 @@ pub struct Listen {
     pub kv: SocketAddr,
     pub peer: SocketAddr,
     pub metrics: SocketAddr,
+    /// The address for other regions. Without it, the node accepts no connections from them.
+    #[serde(default)]
+    pub regions: Option<SocketAddr>,
 }
 
 /// The addresses (`host:port`) at which others reach the node.

@@ -9,6 +9,7 @@
 //! - [`runtime`]: the tasks and threads that drive the reactors.
 //! - [`storage`]: the data directory, the Raft log and the storage engine.
 //! - [`transport`]: messages between nodes, and gossip.
+//! - [`regions`] and [`region_transport`]: the work with other regions, and the connections to them.
 //!
 //! Operation:
 //! - [`server`]: assembles, starts and stops a node.
@@ -21,6 +22,8 @@ pub mod admin;
 pub mod config;
 pub mod exit;
 pub mod machine;
+pub mod region_transport;
+pub mod regions;
 pub mod router;
 pub mod runtime;
 pub mod server;

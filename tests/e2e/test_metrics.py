@@ -9,6 +9,8 @@ from harness.metrics import expressions, family, parse_openmetrics, scrape, sele
 EXPORTED_ON_FAILURE = {"ringkv_peer_dropped_messages", "ringkv_peer_rejections", "ringkv_peer_rejected_by_peers", "ringkv_kv_errors"}
 #: Exported only during an index build. `test_background.py` checks them.
 BUILDS = {"ringkv_index_build_done_ratio", "ringkv_index_build_remaining_seconds"}
+#: The prefix of the metrics that need a peer region. `test_regions.py` checks them.
+REGIONS = "ringkv_region_"
 #: Labels that Prometheus adds from the scrape target.
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The suffixes of sample names, by metric type.
@@ -29,7 +31,7 @@ def test_alerts_and_dashboards_use_exported_metrics(cluster):
     for where, expression in expressions():
         for metric, by in selectors(expression):
             name = family(metric)
-            if not metric.startswith("ringkv_") or metric.startswith("ringkv_operator_") or name in EXPORTED_ON_FAILURE | BUILDS:
+            if not metric.startswith("ringkv_") or metric.startswith(("ringkv_operator_", REGIONS)) or name in EXPORTED_ON_FAILURE | BUILDS:
                 continue
             assert name in kinds, f"{where}: no node exports {metric}"
             assert metric in {name + suffix for suffix in SUFFIXES[kinds[name]]}, f"{where}: {metric} is a {kinds[name]}"

@@ -1,9 +1,10 @@
 """Real processes, clients and file systems for the Python tests.
 
-- Programs: `binaries`, `process`, `dev` (one node) and `cluster` (a local cluster).
+- Programs: `binaries`, `process`, `dev` (one node), `cluster` (a local cluster) and `regions`
+  (paired clusters).
 - Clients: `client` (boto3 and raw HTTP) and `suites` (SDK tests in other languages).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
-- Fault injection: `disk`, `netns`, `cgroup` and `shim`.
+- Fault injection: `disk`, `netns`, `cgroup`, `shim` and `proxy` (a slow link that can be cut).
 - Inspection: `metrics`, `certificates` and `markdown` (the commands in the documentation).
 - Test support: `fixtures`, `wait` (polling) and `parts` (test selection).
 """

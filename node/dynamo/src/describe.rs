@@ -1,5 +1,6 @@
 //! Writes table descriptions (`TableDescription`) for responses.
 
+use kv_api::regions::ReplicaStatus;
 use kv_api::tables::{
     Billing, Index, OnDemandThroughput, StreamView, Table, TableStatus, ThroughputChanges,
     WarmThroughput,
@@ -104,7 +105,7 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
             });
         },
     );
-    o.string("TableStatus", status(table.status));
+    o.string("TableStatus", status(status_with_replicas(table)));
     o.float("CreationDateTime", seconds(table.created_ms));
     billing(o, table, view);
     o.number("TableSizeBytes", table.size_bytes);
@@ -113,6 +114,7 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     o.string("TableId", &table.uuid);
     indexes(o, table, view);
     stream(o, table, region);
+    replicas(o, table);
     o.bool("DeletionProtectionEnabled", table.deletion_protection);
     write_settings(o, table, view);
 }
@@ -141,6 +143,32 @@ pub fn status(status: TableStatus) -> &'static str {
         TableStatus::Updating => "UPDATING",
         TableStatus::Deleting => "DELETING",
     }
+}
+
+/// Returns the status that clients see. As in DynamoDB, a table is `UPDATING` while a replica is
+/// added or removed. It still accepts other changes, so that a lost region cannot block them.
+fn status_with_replicas(table: &Table) -> TableStatus {
+    let mut replicas = table.replicas.iter();
+    let is_changing = replicas.any(|replica| replica.status != ReplicaStatus::Active);
+    match table.status {
+        TableStatus::Active if is_changing => TableStatus::Updating,
+        status => status,
+    }
+}
+
+/// Writes the members of a global table. `Replicas` lists only the other regions.
+fn replicas(o: &mut Object<'_>, table: &Table) {
+    if table.replicas.is_empty() {
+        return;
+    }
+    o.string("GlobalTableVersion", "2019.11.21");
+    o.array("Replicas", &table.replicas, |replica, out| {
+        output::object(out, |o| {
+            o.string("RegionName", &replica.region);
+            o.string("ReplicaStatus", replica.status.name());
+        });
+    });
+    o.string("MultiRegionConsistency", "EVENTUAL");
 }
 
 fn write_settings(o: &mut Object<'_>, table: &Table, view: &View<'_>) {

@@ -64,6 +64,9 @@ pub enum Error {
     /// The outcome is unknown.
     #[error("{0}")]
     Internal(String),
+    /// The error response of another region to a forwarded call, as its status and its body.
+    #[error("{}", String::from_utf8_lossy(.1))]
+    Forwarded(http::StatusCode, Bytes),
 }
 
 /// The cancellation reason for one item of a transaction.
@@ -176,6 +179,7 @@ impl Error {
         match self {
             Error::Unavailable(_) => http::StatusCode::SERVICE_UNAVAILABLE,
             Error::Internal(_) => http::StatusCode::INTERNAL_SERVER_ERROR,
+            Error::Forwarded(status, _) => *status,
             _ => http::StatusCode::BAD_REQUEST,
         }
     }
@@ -209,12 +213,16 @@ impl Error {
             }
             Error::Unavailable(_) => (AVAILABILITY, "ServiceUnavailableException"),
             Error::Internal(_) => (DYNAMODB, "InternalServerError"),
+            Error::Forwarded(..) => (DYNAMODB, "ForwardedError"),
         }
     }
 
     /// Writes the response body. The member is spelled `Message` for `SerializationException`,
     /// `AccessDeniedException` and errors of a whole transaction, and `message` otherwise.
     pub fn write(&self, out: &mut Vec<u8>) {
+        if let Error::Forwarded(_, body) = self {
+            return out.extend_from_slice(body);
+        }
         let (namespace, name) = self.kind();
         output::object(out, |o| {
             o.value("__type", |out| {

@@ -18,7 +18,7 @@ use hyper::body::Incoming;
 use kv_api::{Caller, RequestClass};
 
 use super::error::Error;
-use super::operations::{Context, Operation};
+use super::operations::{Context, Operation, forwarding};
 use super::{Metrics, Server, cors, gzip, input, request_id};
 use kv_frontend::Client;
 use kv_frontend::body::{self, Body};
@@ -271,6 +271,10 @@ async fn serve(
     }
     context.admit(body).await?;
     drop(upload);
+    // Boxed, because the future of every request would otherwise be larger.
+    if operation.may_be_forwarded() && Box::pin(forwarding::forward(&context, body, out)).await? {
+        return Ok(());
+    }
     let ran = operation.run(&context, body, out).await;
     // A serialization error has no side effects, so the request can be retried after a repair.
     if ran != Err(Error::Serialization(None)) {

@@ -68,6 +68,7 @@ pub use operations::{
     BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
 };
+pub use operations::{ListConflicts, run_forwarded};
 pub use request_id::{Ids, RequestId};
 
 /// The account ID of requests and access keys that do not specify one.

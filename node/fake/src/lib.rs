@@ -1,6 +1,8 @@
 //! An in-memory, single-node database that uses the same pure code as the real one. Each table has
 //! two partitions, split at the middle of the ring, so that pages end at a boundary.
 
+mod global_tables;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,6 +13,7 @@ use bytes::Bytes;
 use kv_api::Database;
 use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::key_at;
+use kv_api::global_tables::GlobalTables;
 use kv_api::ids::{GroupId, TableId};
 use kv_api::tables::{
     Billing, Index, IndexChange, NewIndex, NewTable, PolicyMismatch, Stream, Table, TableChange,
@@ -32,6 +35,8 @@ use kv_model::index::{IndexSchema, Place, first_violation};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Barrier;
+
+pub use self::global_tables::Regions;
 
 /// The writes of a committed transaction, and the billed size of each item.
 type Done = (Vec<Write>, Vec<u64>);
@@ -66,6 +71,7 @@ pub struct Memory {
     pub log_read_barrier: Mutex<Option<Arc<Barrier>>>,
     /// How far the wall clock is advanced, in milliseconds.
     pub ahead_ms: AtomicU64,
+    pub regions: Mutex<Regions>,
 }
 
 /// The change log state of each partition, by group. `known` lists the (group, range version) pairs
@@ -191,6 +197,7 @@ fn record(version: u64, item: &[u8]) -> Bytes {
         intent: false,
         siblings: false,
         expiry_s: None,
+        vector: &[],
         payload: item,
     };
     record.encode_into(&mut row);
@@ -277,6 +284,8 @@ impl Database for Memory {
                 .into_iter()
                 .collect(),
             ttl: None,
+            replicas: Vec::new(),
+            replica_status: None,
             settings: {
                 let (mut settings, mut change) = (TableSettings::default(), new.settings);
                 if let Some(class) = &mut change.class {
@@ -355,6 +364,10 @@ impl Database for Memory {
             .lock()
             .remove(&(caller.account.clone(), name.to_owned()));
         Ok(deleted)
+    }
+
+    fn global_tables(&self) -> &dyn GlobalTables {
+        self
     }
 
     async fn transact(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use kv_api::global_tables::Conflicts;
 use kv_dynamo::{
     BatchGetOutput, BatchWriteOutput, Change, Error, GetOutput, ItemWriter, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput,
@@ -13,7 +14,8 @@ use kv_model::encoding::item;
 use kv_model::value;
 use kv_proto::kv::batch_write::Write;
 use kv_proto::kv::server::{
-    BatchResponse, GetResponse, Items, Page, TransactGetResponse, TransactGetResult, WriteResponse,
+    BatchResponse, Conflict, GetResponse, Items, ListConflictsResponse, Page, TransactGetResponse,
+    TransactGetResult, WriteResponse,
 };
 use kv_proto::kv::{BatchWrite, Consumed, Item, Reads, TransactWriteResponse, Writes};
 use prost::Message as _;
@@ -134,6 +136,28 @@ pub(super) fn transact_get(
     })
 }
 
+pub(super) fn conflicts(
+    output: Conflicts,
+    memory: &Reservation,
+) -> Result<ListConflictsResponse, Error> {
+    let items = output.latest.iter();
+    let items = items.flat_map(|one| std::iter::once(&one.key).chain(&one.loser_item));
+    let mut items = serialize_all(items, memory)?.into_iter();
+    let conflicts = output.latest.into_iter().map(|one| Conflict {
+        key: items.next(),
+        detected_ms: one.detected_ms,
+        loser_region: one.loser_region,
+        loser_written_ms: one.loser_written_ms,
+        loser_item: one.loser_item.and_then(|_| items.next()),
+        winner_region: one.winner_region,
+        winner_written_ms: one.winner_written_ms,
+    });
+    Ok(ListConflictsResponse {
+        conflicts: conflicts.collect(),
+        truncated: output.is_truncated,
+    })
+}
+
 /// Serializes encoded items as `Item` messages, and reserves their memory.
 fn serialize_all<'i>(
     items: impl Iterator<Item = &'i Bytes>,
@@ -171,5 +195,40 @@ fn consumed(capacity: kv_dynamo::Consumed) -> Consumed {
     Consumed {
         units: capacity.total(),
         table: capacity.table,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_api::regions;
+    use kv_frontend::Limits;
+    use kv_model::value::AttributeValue;
+    use kv_proto::kv;
+
+    use super::*;
+
+    #[test]
+    fn each_conflict_keeps_its_own_key_and_item() {
+        let named = |name: &str| value::Item::from([(name.into(), AttributeValue::Bool(true))]);
+        let encoded = |name| item::encode(&named(name));
+        let lost = |key, loser: Option<&'static str>| regions::Conflict {
+            key: encoded(key),
+            loser_item: loser.map(encoded),
+            ..Default::default()
+        };
+        let output = Conflicts {
+            latest: vec![lost("a", None), lost("b", Some("c"))],
+            is_truncated: true,
+        };
+        let reply = conflicts(output, &Limits::default().reserve()).unwrap();
+        let reply = kv::ListConflictsResponse::decode(&*reply.encode_to_vec()).unwrap();
+        let found = reply
+            .conflicts
+            .into_iter()
+            .map(|one| (one.key, one.loser_item));
+        let sent = |name| message(&named(name)).ok();
+        let expected = [(sent("a"), None), (sent("b"), sent("c"))];
+        assert_eq!(found.collect::<Vec<_>>(), expected);
+        assert!(reply.truncated);
     }
 }

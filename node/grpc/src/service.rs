@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use kv_api::{Caller, RequestClass};
+use kv_proto::kv::ListConflictsRequest;
+use kv_proto::kv::server::ListConflictsResponse;
 use kv_proto::kv::server::kv_server::Kv;
 use kv_proto::kv::server::{BatchResponse, GetResponse, Page, TransactGetResponse, WriteResponse};
 use kv_proto::kv::{
@@ -22,7 +24,7 @@ use super::auth::Principal;
 use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
 use kv_api::Database;
-use kv_dynamo::{Context, Error, Execute, Ids, Metrics, Operation, RequestId};
+use kv_dynamo::{Context, Error, Execute, Ids, ListConflicts, Metrics, Operation, RequestId};
 use kv_frontend::trace;
 use kv_frontend::{Charge, Client, Reservation};
 
@@ -329,6 +331,19 @@ impl Kv for Service {
         let call = self.begin(operation, &request)?;
         let request = request::transact_get(request.into_inner());
         call.unary(Ok(request), reply::transact_get).await
+    }
+
+    async fn list_conflicts(
+        &self,
+        request: Request<ListConflictsRequest>,
+    ) -> Result<Response<ListConflictsResponse>, Status> {
+        let call = self.begin(Operation::Scan, &request)?;
+        let ListConflictsRequest { table, limit } = request.into_inner();
+        let request = ListConflicts {
+            table_name: table.into(),
+            limit,
+        };
+        call.unary(Ok(request), reply::conflicts).await
     }
 }
 

@@ -182,7 +182,7 @@ fn code(error: &Error, late: bool) -> Code {
             Code::ResourceExhausted
         }
         Error::Unavailable(_) => Code::Unavailable,
-        Error::Internal(_) => Code::Unknown,
+        Error::Internal(_) | Error::Forwarded(..) => Code::Unknown,
     }
 }
 

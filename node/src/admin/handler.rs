@@ -12,6 +12,10 @@ use kv_proto::admin::{
     RaiseVersionResponse, ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest,
     RemoveNodeResponse, ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    ConfigureRegionsRequest, ConfigureRegionsResponse, GetRegionsResponse, ListConflictsRequest,
+    ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
+};
 use tonic::Status;
 
 /// The admin operations of a node, one method per RPC. All are idempotent, because the operator
@@ -106,6 +110,27 @@ pub trait Control: Send + Sync + 'static {
         &self,
         request: ControlTableRequest,
     ) -> impl Future<Output = Result<ControlTableResponse, ControlError>> + Send;
+
+    /// Replaces the name of this region and the list of its peers.
+    fn configure_regions(
+        &self,
+        request: ConfigureRegionsRequest,
+    ) -> impl Future<Output = Result<ConfigureRegionsResponse, ControlError>> + Send;
+
+    /// Returns the regions and the state of each peer. Only the metadata leader knows the state.
+    fn regions(&self) -> impl Future<Output = Result<GetRegionsResponse, ControlError>> + Send;
+
+    /// Starts to remove a peer from all global tables.
+    fn remove_region(
+        &self,
+        request: RemoveRegionRequest,
+    ) -> impl Future<Output = Result<RemoveRegionResponse, ControlError>> + Send;
+
+    /// Returns the latest conflicts of a global table.
+    fn list_conflicts(
+        &self,
+        request: ListConflictsRequest,
+    ) -> impl Future<Output = Result<ListConflictsResponse, ControlError>> + Send;
 
     /// Returns the pending moves and index builds, as far as this node knows them.
     fn progress(&self) -> impl Future<Output = Result<GetProgressResponse, ControlError>> + Send;

@@ -25,6 +25,10 @@ use kv_proto::admin::{
     ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest, RemoveNodeResponse,
     ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    ConfigureRegionsRequest, ConfigureRegionsResponse, GetRegionsRequest, GetRegionsResponse,
+    ListConflictsRequest, ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
+};
 use kv_proto::identity::Role;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
@@ -178,6 +182,34 @@ impl<C: Control> Admin for Service<C> {
         request: Request<RaiseVersionRequest>,
     ) -> Result<Response<RaiseVersionResponse>, Status> {
         respond(self.control.raise_version(request.into_inner()).await)
+    }
+
+    async fn configure_regions(
+        &self,
+        request: Request<ConfigureRegionsRequest>,
+    ) -> Result<Response<ConfigureRegionsResponse>, Status> {
+        respond(self.control.configure_regions(request.into_inner()).await)
+    }
+
+    async fn get_regions(
+        &self,
+        _: Request<GetRegionsRequest>,
+    ) -> Result<Response<GetRegionsResponse>, Status> {
+        respond(self.control.regions().await)
+    }
+
+    async fn remove_region(
+        &self,
+        request: Request<RemoveRegionRequest>,
+    ) -> Result<Response<RemoveRegionResponse>, Status> {
+        respond(self.control.remove_region(request.into_inner()).await)
+    }
+
+    async fn list_conflicts(
+        &self,
+        request: Request<ListConflictsRequest>,
+    ) -> Result<Response<ListConflictsResponse>, Status> {
+        respond(self.control.list_conflicts(request.into_inner()).await)
     }
 
     async fn split(

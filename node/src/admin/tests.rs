@@ -13,6 +13,10 @@ use kv_proto::admin::{
     ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest, RemoveNodeResponse,
     ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    ConfigureRegionsRequest, ConfigureRegionsResponse, GetRegionsResponse, ListConflictsRequest,
+    ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
+};
 use kv_proto::client::{ClientTls, connect_admin};
 use kv_proto::identity::Identity;
 use tonic::Code;
@@ -104,6 +108,31 @@ impl Control for StubControl {
         &self,
         _: RaiseVersionRequest,
     ) -> Result<RaiseVersionResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn configure_regions(
+        &self,
+        _: ConfigureRegionsRequest,
+    ) -> Result<ConfigureRegionsResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn regions(&self) -> Result<GetRegionsResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn remove_region(
+        &self,
+        _: RemoveRegionRequest,
+    ) -> Result<RemoveRegionResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn list_conflicts(
+        &self,
+        _: ListConflictsRequest,
+    ) -> Result<ListConflictsResponse, ControlError> {
         Err(ControlError::NotJoined)
     }
 

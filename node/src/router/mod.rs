@@ -1,9 +1,11 @@
 //! The [`Database`] of a running node. It serves reads from the local engine when that is safe, and
 //! sends all other requests to the reactors.
 //!
+//! - `global_tables`: replicas in other regions, forwarded calls and conflicts.
 //! - `tables`: converts between the API's table types and metadata records.
 //! - `transactions`: submits transactions to a coordinator.
 
+mod global_tables;
 mod tables;
 mod transactions;
 
@@ -20,6 +22,7 @@ use kv_core::ids::GroupId;
 use kv_core::meta::records::TableState;
 use kv_core::meta::view::Route;
 use kv_core::meta::wire::{Change, MetaRejection, Outcome};
+use kv_core::reactor::MetaError;
 use kv_core::read;
 use kv_core::store::{self, Store};
 use kv_core::tables::{Index, NewTable, Table, TableChange, TableStatus};
@@ -32,6 +35,7 @@ use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;
 use kv_api::Database;
+use kv_api::global_tables::GlobalTables;
 use kv_dynamo::WallClock;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
@@ -171,13 +175,22 @@ impl Client {
     }
 
     async fn change(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
-        let (reply, response) = oneshot::channel();
-        let event = Event::Meta {
+        let event = |reply| Event::Meta {
             change,
             deadline_us: self.deadline_us(deadline),
             reply,
         };
-        if self.mailboxes.to_reactor(0, event).is_err() {
+        self.ask_metadata(event, deadline).await
+    }
+
+    /// Sends the event that `event` builds to reactor 0, and waits for its outcome.
+    async fn ask_metadata(
+        &self,
+        event: impl FnOnce(oneshot::Sender<Result<Outcome, MetaError>>) -> Event,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
+        let (reply, response) = oneshot::channel();
+        if self.mailboxes.to_reactor(0, event(reply)).is_err() {
             return Err(self.throttled(Throttle::NodeQueue));
         }
         match tokio::time::timeout_at((deadline + RESPONSE_GRACE).into(), response).await {
@@ -190,7 +203,11 @@ impl Client {
     }
 
     /// Applies a metadata change and waits until it is visible on this node.
-    async fn change_and_wait(&self, change: Change, deadline: Instant) -> Result<Outcome, Error> {
+    pub(crate) async fn change_and_wait(
+        &self,
+        change: Change,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
         let outcome = check_outcome(self.change(change, deadline).await?)?;
         self.mailboxes.wait_for(outcome.revision, deadline).await;
         Ok(outcome)
@@ -426,6 +443,10 @@ impl Database for Client {
         let mut table = (*table).clone();
         table.status = TableStatus::Deleting;
         Ok(Arc::new(table))
+    }
+
+    fn global_tables(&self) -> &dyn GlobalTables {
+        self
     }
 
     async fn write(

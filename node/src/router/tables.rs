@@ -1,6 +1,7 @@
 //! Converts between the API's table types and metadata records.
 
 use kv_core::api::Caller;
+use kv_core::api::regions::ReplicaStatus;
 use kv_core::ids::TableId;
 use kv_core::meta::records;
 use kv_core::meta::wire::{
@@ -223,6 +224,18 @@ fn status_of(state: records::TableState) -> TableStatus {
     }
 }
 
+/// Returns the status of a table. A replica that is joining or leaving a global table is not active.
+fn table_status(record: &records::Table) -> TableStatus {
+    match (status_of(record.state()), record.replica_status()) {
+        (status @ TableStatus::Deleting, _) | (status, None | Some(ReplicaStatus::Active)) => {
+            status
+        }
+        (_, Some(ReplicaStatus::Creating)) => TableStatus::Creating,
+        _ if record.is_leaving_for_deletion() => TableStatus::Deleting,
+        _ => TableStatus::Updating,
+    }
+}
+
 fn billing_of(read: u64, write: u64) -> Billing {
     match (read, write) {
         (0, 0) => Billing::PayPerRequest,
@@ -237,7 +250,7 @@ pub fn table_of(record: &records::Table) -> Table {
         account: record.account.clone(),
         name: record.name.clone(),
         schema: record.schema(),
-        status: status_of(record.state()),
+        status: table_status(record),
         billing: billing_of(record.read_units, record.write_units),
         deletion_protection: record.deletion_protection,
         created_ms: record.created_ms,
@@ -252,6 +265,8 @@ pub fn table_of(record: &records::Table) -> Table {
             changed_ms: expiry.changed_ms,
         }),
         settings: record.settings.clone().unwrap_or_default(),
+        replicas: record.replicas(),
+        replica_status: record.replica_status(),
     }
 }
 

@@ -1,17 +1,19 @@
 //! The channels through which other threads reach the reactors.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use flume::{Sender, TrySendError};
 use kv_core::admission::{Charge, Controller, MemoryKind, Throttle};
+use kv_core::api::regions::ReplicaChange;
 use kv_core::api::{Caller, Error, Operation, Response};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
-use kv_core::meta::wire::{Change, Outcome};
+use kv_core::meta::wire::{Change, Outcome, TableName};
 use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
 use kv_core::reactor::{Input, MetaError, Reactor};
@@ -25,6 +27,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::clock::Clock;
 use super::reads::{self, PageMemory};
+use crate::region_transport;
 use crate::telemetry::{DropLog, EventLog};
 
 /// How long [`Mailboxes::inspect`] waits. A reactor that is blocked on the disk does not respond.
@@ -44,6 +47,18 @@ pub enum Event {
         deadline_us: u64,
         reply: oneshot::Sender<Result<Outcome, MetaError>>,
     },
+    /// Adds or removes a replica of a global table. Send it to reactor 0.
+    ChangeReplicas {
+        table: TableName,
+        change: ReplicaChange,
+        reply: oneshot::Sender<Result<Outcome, MetaError>>,
+    },
+    /// A request of the authenticated peer `region`.
+    RegionRequest {
+        region: String,
+        payload: Bytes,
+        reply: oneshot::Sender<Bytes>,
+    },
     /// The reactor's task assigns the `token` field.
     Transact(TransactWrite, oneshot::Sender<TransactResponse>),
     TransactRead(TransactRead, oneshot::Sender<TransactResponse>),
@@ -61,6 +76,7 @@ impl Event {
     fn bytes(&self) -> usize {
         match self {
             Event::Input(Input::Frame(_, frame)) => frame.len(),
+            Event::RegionRequest { payload, .. } => payload.len(),
             Event::Request { operation, .. } => operation.encoded_len(),
             Event::Transact(transact, _) => transact
                 .writes
@@ -102,6 +118,8 @@ pub struct Mailboxes {
     pub(super) drop_log: DropLog,
     pub events: EventLog,
     pub(super) reject_entries: AtomicBool,
+    /// The connections to other regions. A single-node cluster has none.
+    pub region_network: OnceLock<Arc<region_transport::Network>>,
 }
 
 impl std::fmt::Debug for Mailboxes {
@@ -230,6 +248,11 @@ impl Mailboxes {
     /// Tells all reactors that the volume was expanded.
     pub fn disk_grew(&self) {
         (0..self.reactors()).for_each(|reactor| self.notify(reactor, Input::DiskGrew));
+    }
+
+    /// Tells all reactors the size of the volume, in bytes.
+    pub fn set_volume_bytes(&self, bytes: u64) {
+        (0..self.reactors()).for_each(|reactor| self.notify(reactor, Input::VolumeBytes(bytes)));
     }
 
     fn broadcast_flag(&self, flag: &AtomicBool, reject: bool, input: fn(bool) -> Input) {

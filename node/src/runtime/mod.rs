@@ -239,6 +239,7 @@ impl Prepared {
             drop_log: Default::default(),
             events: Default::default(),
             reject_entries: AtomicBool::new(false),
+            region_network: Default::default(),
         });
         Prepared {
             mailboxes,

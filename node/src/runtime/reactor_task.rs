@@ -22,6 +22,7 @@ use kv_core::meta::wire::Outcome;
 use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactRead, TransactWrite};
 use kv_core::reactor::{Fatal, Input, MetaError, Output, Reactor, Request};
+use kv_core::regions::REQUEST_TIMEOUT_US;
 use kv_core::store::{self, ColumnFamily, KeyRange, Reader, Snapshot, Store};
 use kv_core::time::TICK_US;
 use tokio::sync::oneshot;
@@ -33,6 +34,7 @@ use super::large_responses;
 use super::mailbox::{ChargedResponse, Event, Mailboxes, TransactResponse};
 use super::reads::{self, InlineReader};
 use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
+use crate::region_transport::{self, Method};
 
 /// The maximum number of events in one step.
 const EVENTS_PER_STEP: usize = 1024;
@@ -58,6 +60,7 @@ pub enum Responder {
     Request(oneshot::Sender<ChargedResponse>),
     Meta(oneshot::Sender<Result<Outcome, MetaError>>),
     Transaction(oneshot::Sender<TransactResponse>),
+    Region(oneshot::Sender<Bytes>),
 }
 
 /// An engine snapshot that is being sent, with a cursor into its ranges.
@@ -214,6 +217,32 @@ impl ReactorTask {
                     deadline_us,
                 });
             }
+            Event::ChangeReplicas {
+                table,
+                change,
+                reply,
+            } => {
+                let token = self.register(Responder::Meta(reply));
+                let uuid = uuid::Uuid::new_v4().to_string();
+                inputs.push(Input::ChangeReplicas {
+                    token,
+                    table,
+                    change,
+                    uuid,
+                });
+            }
+            Event::RegionRequest {
+                region,
+                payload,
+                reply,
+            } => {
+                let token = self.register(Responder::Region(reply));
+                inputs.push(Input::RegionRequest {
+                    token,
+                    region,
+                    payload,
+                });
+            }
             Event::Transact(transact, reply) => {
                 let token = self.register(Responder::Transaction(reply));
                 inputs.push(Input::TransactWrite(TransactWrite { token, ..transact }));
@@ -351,6 +380,16 @@ impl ReactorTask {
                     let _ = reply.send(result);
                 }
             }
+            Output::RegionRequest {
+                token,
+                region,
+                payload,
+            } => self.call_region(token, region, payload),
+            Output::RegionResponse { token, payload } => {
+                if let Some(Responder::Region(reply)) = self.responders.remove(&token) {
+                    let _ = reply.send(payload);
+                }
+            }
             Output::Flush(number) => {
                 let reactor = self.number;
                 submit(&self.engine, engine_thread::Job::Flush { reactor, number });
@@ -424,6 +463,24 @@ impl ReactorTask {
                 other => other.into(),
             }),
         }
+    }
+
+    /// Sends a request to another region. Its result always comes back as an input.
+    fn call_region(&self, token: u64, region: String, payload: Bytes) {
+        let (mailboxes, reactor) = (self.mailboxes.clone(), self.number);
+        tokio::spawn(async move {
+            let limit = Duration::from_micros(REQUEST_TIMEOUT_US);
+            let result = match mailboxes.region_network.get() {
+                Some(network) => {
+                    network
+                        .call(&region, Method::Replicate, payload, limit)
+                        .await
+                }
+                None => Err(region_transport::Error::UnknownRegion),
+            };
+            let result = result.map_err(|error| error.to_string());
+            mailboxes.notify(reactor, Input::RegionResponse { token, result });
+        });
     }
 
     fn write_blocking(&self, what: &str, attempt: impl FnMut() -> store::Result<()>) {

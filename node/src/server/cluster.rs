@@ -18,6 +18,7 @@ use super::serve::{Listeners, Parts, keys_of, listen};
 use crate::admin::control::NodeControl;
 use crate::config::NodeConfig;
 use crate::exit::ExitStatus;
+use crate::region_transport::Network;
 use crate::runtime::{self, Hooks, Prepared};
 use crate::transport::{self, TlsFiles, Transport};
 
@@ -45,6 +46,10 @@ impl Node {
         let listener = listen(config.listen.dynamo).await?;
         let kv_listener = listen(config.listen.kv).await?;
         let metrics_listener = listen(config.listen.metrics).await?;
+        let regions_listener = match config.listen.regions {
+            Some(address) => Some(listen(address).await?),
+            None => None,
+        };
         let node = NodeId(config.node_id);
         let seeds = config.seeds.iter().map(|s| NodeId(s.id)).collect();
         let runtime_config = runtime::Config {
@@ -78,6 +83,7 @@ impl Node {
             gossip: OnceLock::new(),
             database: OnceLock::new(),
             scheduler_status: Default::default(),
+            trust_reports: Arc::default(),
         });
         let tls = TlsFiles {
             ca: config.tls.ca.clone(),
@@ -131,6 +137,9 @@ impl Node {
         // These cannot fail, because nothing else sets the cells.
         let _ = peers.transport.set(transport.clone());
         let _ = control.transport.set(transport.clone());
+        let certificates = transport.clone();
+        let network = Network::new(Box::new(move || certificates.credentials()));
+        let _ = control.mailboxes.region_network.set(Arc::new(network));
         start_gossip(&control, &transport).await;
         let hooks = Hooks {
             fatal: on_fatal(dir.path()),
@@ -152,6 +161,7 @@ impl Node {
                 dynamo: listener,
                 kv: Some(kv_listener),
                 metrics: Some(metrics_listener),
+                regions: regions_listener,
             },
             keys: keys_of(&config.auth.access_keys),
             cors_origins,

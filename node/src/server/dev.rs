@@ -147,6 +147,7 @@ impl Node {
             gossip: OnceLock::new(),
             database: OnceLock::new(),
             scheduler_status: Default::default(),
+            trust_reports: Arc::default(),
         });
         let parts = Parts {
             runtime,
@@ -159,6 +160,7 @@ impl Node {
                 dynamo: listener,
                 kv: kv_listener,
                 metrics: metrics_listener,
+                regions: None,
             },
             keys: keys_of(&config.keys),
             cors_origins: config.cors_origins.clone(),

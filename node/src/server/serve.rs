@@ -19,6 +19,7 @@ use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
+use crate::regions::{self, Regions};
 use crate::router::Client;
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
@@ -54,6 +55,7 @@ pub(super) struct Listeners {
     pub(super) dynamo: TcpListener,
     pub(super) kv: Option<TcpListener>,
     pub(super) metrics: Option<TcpListener>,
+    pub(super) regions: Option<TcpListener>,
 }
 
 /// The components that both cluster nodes and dev nodes have before they start serving.
@@ -133,6 +135,20 @@ impl Parts {
         bounds.warn_if_low();
         let limits = Arc::new(Limits::new(bounds.clients));
         metrics.register(|registry| limits.register(registry));
+        let mut frontend_tasks = Vec::new();
+        if let Some(network) = runtime.mailboxes.region_network.get() {
+            let regions = Regions {
+                network: network.clone(),
+                mailboxes: runtime.mailboxes.clone(),
+                client: client.clone(),
+                limits: limits.clone(),
+                trust_reports: control.trust_reports.clone(),
+                metrics: regions::Metrics::default(),
+            };
+            metrics.register(|registry| regions.metrics.register(registry));
+            let running = regions.run(listeners.regions, bounds.peers, frontend_shutdown.clone());
+            frontend_tasks.push(tokio::spawn(running));
+        }
         let kv_config = kv_grpc::Config {
             keys: keys.clone(),
             deadline,
@@ -152,7 +168,6 @@ impl Parts {
             clock: clock.clone(),
             ..kv_dynamo::Config::default()
         };
-        let mut frontend_tasks = Vec::new();
         let serving = kv_dynamo::serve(
             listeners.dynamo,
             client.clone(),
@@ -257,8 +272,17 @@ async fn monitor(
 ) {
     let mut counts = Vec::new();
     let mut size = VolumeSize::default();
+    let mut volume_bytes = 0;
     loop {
         let space = control.space.space();
+        if let Some(space) = space
+            .as_ref()
+            .ok()
+            .filter(|space| space.total != volume_bytes)
+        {
+            volume_bytes = space.total;
+            mailboxes.set_volume_bytes(volume_bytes);
+        }
         if space.is_ok_and(|space| size.has_grown(space.total)) {
             mailboxes.disk_grew();
         }

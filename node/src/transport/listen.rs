@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
 use super::Shared;
@@ -24,7 +25,7 @@ use super::connections::Registration;
 use super::tls::{IdentityError, identity_of};
 
 /// A client that has not finished its handshake by this time is disconnected.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of concurrent handshakes. Anyone can begin one and make it buffer 64 KiB, so
 /// a new one replaces the oldest.
 const HANDSHAKES_MAX: usize = 128;
@@ -56,35 +57,45 @@ pub(super) fn accept(
     limit: usize,
 ) -> ReceiverStream<io::Result<Accepted>> {
     let (ready, connections) = mpsc::channel(READY_MAX);
-    tokio::spawn(async move {
-        let slots = Arc::new(Semaphore::new(limit));
-        let mut handshakes = VecDeque::<AbortHandle>::new();
-        loop {
-            let accepted = tokio::select! {
-                () = shared.stop.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
-            let (tcp, address) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a peer's connection");
-                    sleep(ACCEPT_PAUSE).await;
-                    continue;
-                }
-            };
-            handshakes.retain(|task| !task.is_finished());
-            if handshakes.len() >= HANDSHAKES_MAX.min(limit)
-                && let Some(oldest) = handshakes.pop_front()
-            {
-                oldest.abort();
-            }
-            let task = handshake(tcp, address, slots.clone(), shared.clone(), ready.clone());
-            handshakes.push_back(tokio::spawn(task).abort_handle());
-            // A peer should get to finish its handshake before newer connections replace it.
-            tokio::task::yield_now().await;
-        }
-    });
+    let (slots, stop) = (Arc::new(Semaphore::new(limit)), shared.stop.clone());
+    tokio::spawn(accept_each(listener, stop, limit, move |tcp, address| {
+        handshake(tcp, address, slots.clone(), shared.clone(), ready.clone())
+    }));
     ReceiverStream::new(connections)
+}
+
+/// Runs `handshake` as a task for each new connection until `stop` is cancelled. At most `limit`
+/// of these tasks run at a time, and a new one aborts the oldest.
+pub(crate) async fn accept_each<F: Future<Output = ()> + Send + 'static>(
+    listener: TcpListener,
+    stop: CancellationToken,
+    limit: usize,
+    handshake: impl Fn(TcpStream, SocketAddr) -> F,
+) {
+    let mut handshakes = VecDeque::<AbortHandle>::new();
+    loop {
+        let accepted = tokio::select! {
+            () = stop.cancelled() => return,
+            accepted = listener.accept() => accepted,
+        };
+        let (tcp, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a peer's connection");
+                sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        handshakes.retain(|task| !task.is_finished());
+        if handshakes.len() >= HANDSHAKES_MAX.min(limit)
+            && let Some(oldest) = handshakes.pop_front()
+        {
+            oldest.abort();
+        }
+        handshakes.push_back(tokio::spawn(handshake(tcp, address)).abort_handle());
+        // A peer should get to finish its handshake before newer connections replace it.
+        tokio::task::yield_now().await;
+    }
 }
 
 async fn handshake(

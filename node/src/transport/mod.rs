@@ -66,9 +66,10 @@ use tonic::transport::Server;
 
 pub use gossip::{Gossip, GossipConfig, GossipError, Hint, PeerHints};
 pub use listen::Caller;
+pub(crate) use listen::{HANDSHAKE_TIMEOUT, accept_each};
 pub use metrics::{DropReason, Metrics};
 pub use rejection::{Reason, Rejection};
-pub use tls::{Fingerprint, IdentityError, TlsError, TlsFiles, identity_of};
+pub use tls::{Credentials, Fingerprint, IdentityError, TlsError, TlsFiles, identity_of};
 
 use crate::telemetry::DropLog;
 use connections::Connections;
@@ -522,6 +523,11 @@ impl Transport {
     /// Returns the fingerprint of the certificates in use.
     pub fn fingerprint(&self) -> Fingerprint {
         self.shared.tls.current().fingerprint.clone()
+    }
+
+    /// Returns the certificate in use. The pointer changes with each reload.
+    pub fn credentials(&self) -> Arc<Credentials> {
+        self.shared.tls.current().credentials.clone()
     }
 
     /// Reloads the certificate files now, instead of at the next poll. Returns whether they

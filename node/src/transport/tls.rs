@@ -14,12 +14,14 @@ use std::{fmt, io};
 
 use arc_swap::ArcSwap;
 use kv_proto::identity::{Identity, InvalidIdentity};
-use rustls::client::Resumption;
+use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::server::{
+    NoServerSessionStorage, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier,
+};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -137,11 +139,23 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>,
         .map_err(|_| IdentityError::Unparsable)
 }
 
+/// What a node presents to other regions. It includes no decision about whom to trust.
+#[derive(Debug)]
+pub struct Credentials {
+    /// The node's certificate and key, for accepted connections.
+    pub server: Arc<dyn ResolvesServerCert>,
+    /// The same, for connections that the node opens.
+    pub client: Arc<dyn ResolvesClientCert>,
+    /// The CAs of this cluster.
+    pub cas: Vec<CertificateDer<'static>>,
+}
+
 /// One consistent set of certificates, ready for use.
 pub(super) struct Loaded {
     pub(super) server: Arc<ServerConfig>,
     pub(super) client: Arc<ClientConfig>,
     pub(super) fingerprint: Fingerprint,
+    pub(super) credentials: Arc<Credentials>,
     verifier: Arc<dyn ClientCertVerifier>,
     /// A digest of the files' contents, used to detect changes.
     digest: [u8; 32],
@@ -274,8 +288,8 @@ impl PemFiles {
             })?;
 
         let mut roots = RootCertStore::empty();
-        for ca in cas {
-            roots.add(ca).map_err(|source| TlsError::Ca {
+        for ca in &cas {
+            roots.add(ca.clone()).map_err(|source| TlsError::Ca {
                 path: files.ca.clone(),
                 source,
             })?;
@@ -287,7 +301,13 @@ impl PemFiles {
         })?;
         let server = server_config(&provider, verifier.clone(), &chain, &key)?;
         let client = client_config(&provider, roots, chain, key)?;
+        let credentials = Arc::new(Credentials {
+            server: server.cert_resolver.clone(),
+            client: client.client_auth_cert_resolver.clone(),
+            cas,
+        });
         Ok(Loaded {
+            credentials,
             server: Arc::new(server),
             client: Arc::new(client),
             fingerprint,

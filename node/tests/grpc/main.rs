@@ -561,3 +561,18 @@ async fn health_and_reflection_are_served() {
             .any(|service| service.name == "ringkv.kv.v1.Kv")
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_regional_table_has_no_conflicts() {
+    let mut server = Server::start(&[]).await;
+    let request = |table: &str| ListConflictsRequest {
+        table: table.into(),
+        limit: u32::MAX,
+    };
+    let listed = server.kv.list_conflicts(request("hash")).await.unwrap();
+    assert_eq!(listed.into_inner(), ListConflictsResponse::default());
+    for (table, code) in [("none", Code::NotFound), ("", Code::InvalidArgument)] {
+        let status = server.kv.list_conflicts(request(table)).await.unwrap_err();
+        assert_eq!(status.code(), code, "{status}");
+    }
+}

@@ -9,6 +9,7 @@
 //! - [`cgroup`]: limits the CPU time of servers.
 //! - [`clients`]: clients for the DynamoDB API and for etcd.
 //! - [`load`]: closed and open loops, with 64 connections by default.
+//! - [`proxy`]: a slow link between regions.
 //! - [`report`]: prints the results and whether they meet the targets.
 
 mod cases;
@@ -16,6 +17,7 @@ mod cgroup;
 mod clients;
 mod load;
 mod process;
+mod proxy;
 mod report;
 
 use std::path::PathBuf;
@@ -88,6 +90,8 @@ enum Part {
     Spread,
     /// The lag of indexes and streams behind writes.
     Lag,
+    /// The lag, the write latency and the catch-up of a global table in two regions.
+    Regions,
     /// Parsing and validating an UpdateItem request.
     Parse,
 }
@@ -250,6 +254,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
     }
     if setup.wants(Part::Lag) {
         cases::lag::run(setup, &mut report).await.context("lag")?;
+    }
+    if setup.wants(Part::Regions) {
+        cases::regions::run(setup, &mut report)
+            .await
+            .context("regions")?;
     }
     if setup.wants(Part::Parse) {
         cases::parse::run(setup, &mut report).context("parse")?;

@@ -1,15 +1,20 @@
-//! Validates the global table parameters of `UpdateTable`. No ringkv table has replicas in other
-//! regions. The checks and messages were recorded from DynamoDB in October 2026 (ack-api-quirks,
-//! DDB-TABLE-223, -224, -257, -258, -265, -307, -457).
+//! The global table parameters of `UpdateTable`, which add and remove replicas. The checks that
+//! DynamoDB shares were recorded from it in October 2026 (ack-api-quirks, DDB-TABLE-223, -224,
+//! -257, -258, -265, -307, -457).
 
-use kv_api::tables::Billing;
+use std::sync::Arc;
+
+use kv_api::global_tables::RegionNames;
+use kv_api::regions::ReplicaChange;
+use kv_api::tables::{Table, TableStatus};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::Context;
 use super::update_table::Request;
+use super::{Context, table_error};
 use crate::error::Error;
 use crate::input::Text;
+use crate::{describe, output};
 
 /// DynamoDB's regions. The first twelve are in the order of its error message, whose recording is
 /// truncated there. The rest are sorted by name.
@@ -50,20 +55,6 @@ pub const REGIONS: [&str; 36] = [
     "us-east-1",
     "us-east-2",
     "us-west-2",
-];
-/// The regions that support multi-region strong consistency (CloudFormation guide,
-/// `GlobalTableWitness`).
-const STRONG_REGIONS: [&str; 10] = [
-    "us-east-1",
-    "us-east-2",
-    "us-west-2",
-    "eu-west-1",
-    "eu-west-2",
-    "eu-west-3",
-    "eu-central-1",
-    "ap-northeast-1",
-    "ap-northeast-2",
-    "ap-northeast-3",
 ];
 const STRONG: &str = "STRONG";
 
@@ -132,7 +123,39 @@ enum Action {
     Disassociate,
 }
 
-/// Validates the replica parameters. `others` is whether the request makes any other change.
+/// A valid request to change the replicas of a table.
+pub struct ReplicaUpdate {
+    table: Arc<Table>,
+    change: ReplicaChange,
+}
+
+impl ReplicaUpdate {
+    /// Starts the change, and writes the response of `UpdateTable`.
+    pub async fn run(self, context: &Context<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+        let ReplicaUpdate { table, change } = self;
+        let (global, owner) = (
+            context.database.global_tables(),
+            context.caller_as_owner(&table),
+        );
+        let changed = global.change_replicas(&owner, &table.name, change, context.deadline);
+        let changed = changed
+            .await
+            .map_err(|error| table_error(error, &table.name))?;
+        let shown = Table {
+            status: TableStatus::Updating,
+            ..Table::clone(&changed)
+        };
+        output::object(out, |o| {
+            o.object("TableDescription", |o| {
+                describe::table(o, &shown, &context.view())
+            });
+        });
+        Ok(())
+    }
+}
+
+/// Validates the replica parameters, and returns the change that they request. `others` is whether
+/// the request makes any other change.
 ///
 /// # Errors
 /// Fails if the request is invalid or the table does not exist.
@@ -140,7 +163,7 @@ pub async fn check(
     context: &Context<'_>,
     request: &Request<'_>,
     others: bool,
-) -> Result<(), Error> {
+) -> Result<Option<ReplicaUpdate>, Error> {
     let mode = request.global_table_settings_replication_mode.as_deref();
     if mode == Some("ENABLED_WITH_OVERRIDES") {
         return Err(Error::validation(
@@ -149,32 +172,42 @@ pub async fn check(
         ));
     }
     if request.replica_updates.is_none() {
-        return Ok(());
+        return Ok(None);
     }
-    let actions = request.check(context.region, others)?;
+    let actions = request.check(others)?;
+    context.catch_up().await?;
+    let mut regions = context.database.global_tables().regions();
+    if regions.own.is_empty() {
+        regions.own = context.region.to_owned();
+    }
+    check_regions(&actions, &regions)?;
     let table = context.table(&request.table_name).await?;
-    let unknown: Vec<&str> = actions
-        .iter()
-        .filter(|(action, _)| *action != Action::Create)
-        .map(|(_, region)| *region)
-        .collect();
-    match unknown.is_empty() {
-        false => Err(Error::validation(format!(
-            "Update global table operation failed because one or more replicas were not part of the global table. Please retry the \
-             request without these replicas: [{}].",
-            unknown.join(", ")
-        ))),
-        // No table has auto scaling (DDB-TABLE-188).
-        true if table.billing != Billing::PayPerRequest => Err(Error::validation(
-            "Table write capacity should either be Pay-Per-Request or AutoScaled.",
-        )),
-        true => Ok(()),
-    }
+    check_members(&actions, &table, &regions.own)?;
+    let change = match actions[..] {
+        _ if request.has_replica_settings() => {
+            return Err(Error::validation(
+                "Replica settings are not supported in ReplicaUpdates. Create the replica without them, and then call \
+                 UpdateTable in the replica's region.",
+            ));
+        }
+        [(Action::Create, region)] if !regions.peers.iter().any(|peer| peer == region) => {
+            return Err(not_a_peer(region, &regions));
+        }
+        [(Action::Create, region)] => ReplicaChange::Create(region.to_owned()),
+        [(Action::Delete, region)] => ReplicaChange::Delete(region.to_owned()),
+        [(Action::Disassociate, region)] => ReplicaChange::Disassociate(region.to_owned()),
+        _ => {
+            return Err(Error::validation(
+                "ReplicaUpdates must contain exactly one action.",
+            ));
+        }
+    };
+    Ok(Some(ReplicaUpdate { table, change }))
 }
 
 impl Request<'_> {
-    /// Runs the checks that do not need the table. Returns the actions with their regions.
-    fn check(&self, local_region: &str, others: bool) -> Result<Vec<(Action, &str)>, Error> {
+    /// Runs the checks that need no metadata. Returns the actions with their regions.
+    fn check(&self, others: bool) -> Result<Vec<(Action, &str)>, Error> {
         let consistency = self.multi_region_consistency.as_deref();
         let witnesses = self.witnesses();
         if others {
@@ -188,15 +221,17 @@ impl Request<'_> {
             ));
         }
         let actions = self.actions()?;
-        check_together(&actions, consistency)?;
         if consistency == Some(STRONG) {
-            check_strong(&actions, &witnesses, local_region)?;
-        } else if !witnesses.is_empty() {
+            return Err(Error::validation(
+                "MultiRegionConsistency STRONG is not supported. Use EVENTUAL, with which the last writer wins.",
+            ));
+        }
+        check_together(&actions, consistency)?;
+        if !witnesses.is_empty() {
             return Err(Error::validation(
                 "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
             ));
         }
-        check_regions(&actions, local_region)?;
         Ok(actions)
     }
 
@@ -233,6 +268,13 @@ impl Request<'_> {
         Ok(actions)
     }
 
+    /// Returns whether a replica that is created or updated has settings of its own.
+    fn has_replica_settings(&self) -> bool {
+        let updates = self.replica_updates.iter().flatten();
+        let mut replicas = updates.flat_map(|update| update.create.iter().chain(&update.update));
+        replicas.any(Replica::has_settings)
+    }
+
     /// Returns the regions of the witnesses, ignoring those without a region name.
     fn witnesses(&self) -> Vec<&str> {
         let updates = self.global_table_witness_updates.iter().flatten();
@@ -242,8 +284,7 @@ impl Request<'_> {
     }
 }
 
-/// Checks that only one replica is created or deleted, unless the table becomes strongly
-/// consistent.
+/// Checks that only one replica is created or deleted.
 fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Result<(), Error> {
     let first = actions.first().map(|(action, _)| *action);
     let is_one = matches!(first, Some(Action::Create | Action::Delete));
@@ -255,7 +296,7 @@ fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Resu
             "Only Replica Create actions are supported when MultiRegionConsistency parameter is provided."
         }
         // DynamoDB's message has no full stop.
-        () if is_one && actions.len() > 1 && consistency != Some(STRONG) => {
+        () if is_one && actions.len() > 1 => {
             "Update table operation with more than one create or delete replica actions not allowed"
         }
         () => return Ok(()),
@@ -263,45 +304,46 @@ fn check_together(actions: &[(Action, &str)], consistency: Option<&str>) -> Resu
     Err(Error::validation(message))
 }
 
-/// Checks that a strongly consistent table adds exactly two regions (DDB-TABLE-257).
-fn check_strong(
-    actions: &[(Action, &str)],
-    witnesses: &[&str],
-    local_region: &str,
-) -> Result<(), Error> {
-    let replicas = actions.iter().map(|(_, region)| *region);
-    let regions: Vec<&str> = replicas.chain(witnesses.iter().copied()).collect();
-    let [first, second] = regions[..] else {
-        return Err(Error::validation(
-            "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
-        ));
+/// Checks that the replicas to change or remove exist.
+fn check_members(actions: &[(Action, &str)], table: &Table, local: &str) -> Result<(), Error> {
+    let is_member = |region: &str| {
+        let mut replicas = table.replicas.iter();
+        replicas.any(|replica| replica.region == region || local == region)
     };
-    let mut unsupported = regions;
-    unsupported.retain(|region| *region != local_region && !STRONG_REGIONS.contains(region));
-    unsupported.dedup();
-    let message = match () {
-        () if !unsupported.is_empty() => {
-            return Err(Error::validation(format!(
-                "Unsupported Region(s) specified for global tables with MultiRegionConsistency set to STRONG: [{}].",
-                unsupported.join(", ")
-            )));
-        }
-        () if first == second => "Cannot target multiple regions with the same action",
-        () if witnesses.contains(&local_region) => {
-            "Cannot add a witness in the same region as an existing replica when creating a global table with \
-             MultiRegionConsistency set to STRONG."
-        }
-        () => return Ok(()),
-    };
-    Err(Error::validation(message))
+    let unknown: Vec<&str> = actions
+        .iter()
+        .filter(|(action, region)| *action != Action::Create && !is_member(region))
+        .map(|(_, region)| *region)
+        .collect();
+    match unknown.is_empty() {
+        true => Ok(()),
+        false => Err(Error::validation(format!(
+            "Update global table operation failed because one or more replicas were not part of the global table. Please retry the \
+             request without these replicas: [{}].",
+            unknown.join(", ")
+        ))),
+    }
+}
+
+fn not_a_peer(region: &str, regions: &RegionNames) -> Error {
+    Error::validation(format!(
+        "Region {region} is not a peer of this cluster. Its peers are: [{}]. Add the region to spec.regions.peers of the KvCluster.",
+        regions.peers.join(", ")
+    ))
 }
 
 /// Checks that the replicas are in existing regions other than the local one.
-fn check_regions(actions: &[(Action, &str)], local_region: &str) -> Result<(), Error> {
-    let mut regions = actions.iter().map(|(_, region)| *region);
-    if let Some(region) =
-        regions.find(|region| *region != local_region && !REGIONS.contains(region))
-    {
+fn check_regions(actions: &[(Action, &str)], regions: &RegionNames) -> Result<(), Error> {
+    let local_region = regions.own.as_str();
+    let exists = |region: &str| {
+        region == local_region
+            || REGIONS.contains(&region)
+            || regions.peers.iter().any(|peer| peer == region)
+    };
+    if let Some((_, region)) = actions.iter().find(|(_, region)| !exists(region)) {
+        if !regions.peers.is_empty() {
+            return Err(not_a_peer(region, regions));
+        }
         return Err(Error::validation(format!(
             "Region {region} is not supported. The latest version of global tables are only supported in the following regions: [{}]",
             REGIONS.join(", ")

@@ -11,16 +11,17 @@
 //!   They use `indexes`, `vectors`, `table_checks`, `throughput_history`, `encryption` and
 //!   `counts`.
 //! - Table settings: `ttl`, `tags`, `policies` and `insights`.
+//! - Global tables: `global_tables`, `forwarding` and `conflicts`.
 //! - DynamoDB Streams: `streams`.
 //! - Account limits and endpoints: `account`.
-//! - Unsupported features: `unsupported`, with `recovery`, `export_import`, `global_tables` and
-//!   `arns`.
+//! - Unsupported features: `unsupported`, with `recovery`, `export_import` and `arns`.
 
 mod account;
 mod arns;
 mod batch;
 mod batch_get_item;
 mod batch_write_item;
+mod conflicts;
 mod counts;
 mod create_table;
 mod delete_item;
@@ -28,6 +29,7 @@ mod delete_table;
 mod describe_table;
 mod encryption;
 mod export_import;
+pub(crate) mod forwarding;
 mod get_item;
 mod global_tables;
 mod indexes;
@@ -68,6 +70,8 @@ use serde::{Deserialize, Serialize};
 
 pub use batch_get_item::BatchGetOutput;
 pub use batch_write_item::{BatchWriteOutput, Change};
+pub use conflicts::ListConflicts;
+pub use forwarding::run_forwarded;
 pub use get_item::GetOutput;
 pub use pages::PageOutput;
 pub use transactions::{TransactGetOutput, TransactWriteOutput};

@@ -82,8 +82,11 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         .as_ref()
         .map(|stream| stream.view(&STREAM_ERRORS))
         .transpose()?;
-    global_tables::check(context, &request, changes_something(&request)).await?;
-    reject_unsupported(&request)?;
+    let replicas = global_tables::check(context, &request, changes_something(&request)).await?;
+    reject_unsupported(&request, replicas.is_some())?;
+    if let Some(update) = replicas {
+        return update.run(context, out).await;
+    }
     check_together(&request)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
@@ -341,7 +344,7 @@ fn check_stream(table: &Table, view: Option<StreamView>) -> Result<(), Error> {
     }
 }
 
-/// Returns whether the request contains a supported change.
+/// Returns whether the request changes anything other than the replicas.
 fn changes_something(request: &Request<'_>) -> bool {
     request.provisioned_throughput.is_some()
         || request.billing_mode.is_some()
@@ -365,7 +368,7 @@ fn changes_something(request: &Request<'_>) -> bool {
 /// (ack-api-quirks, DDB-TABLE-257, -449).
 fn check_not_empty(request: &Request<'_>) -> Result<(), Error> {
     let consistency = "MultiRegionConsistency";
-    let mut later = unsupported_parameters(request)
+    let mut later = global_table_parameters(request)
         .into_iter()
         .filter(|(_, given)| *given);
     let alone = [consistency, "GlobalTableWitnessUpdates"];
@@ -455,8 +458,8 @@ fn check_together(request: &Request<'_>) -> Result<(), Error> {
     }
 }
 
-/// Returns the unsupported parameters, and whether the request contains each.
-fn unsupported_parameters(request: &Request<'_>) -> [(&'static str, bool); 5] {
+/// Returns the parameters of global tables, and whether the request contains each.
+fn global_table_parameters(request: &Request<'_>) -> [(&'static str, bool); 5] {
     [
         ("ReplicaUpdates", request.replica_updates.is_some()),
         (
@@ -478,9 +481,12 @@ fn unsupported_parameters(request: &Request<'_>) -> [(&'static str, bool); 5] {
     ]
 }
 
-fn reject_unsupported(request: &Request<'_>) -> Result<(), Error> {
-    let mut given = unsupported_parameters(request).into_iter();
-    match given.find(|(_, given)| *given) {
+/// `changes_replicas` is whether the request is a valid change of the replicas.
+fn reject_unsupported(request: &Request<'_>, changes_replicas: bool) -> Result<(), Error> {
+    let is_served =
+        |name| changes_replicas && ["ReplicaUpdates", "MultiRegionConsistency"].contains(&name);
+    let mut given = global_table_parameters(request).into_iter();
+    match given.find(|(name, given)| *given && !is_served(*name)) {
         Some((name, _)) => Err(Error::unsupported_parameter(name)),
         None => Ok(()),
     }

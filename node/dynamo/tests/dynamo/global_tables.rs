@@ -1,8 +1,28 @@
-//! DynamoDB's errors for the global table parameters of `UpdateTable`.
+//! The global table parameters of `UpdateTable`, and calls that are signed for another region.
 
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use kv_api::Database;
+use kv_api::global_tables::{ForwardedCall, ForwardedResponse, RegionNames};
+use kv_frontend::Limits;
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
+
+/// The region that the test client signs for.
+const SIGNED: &str = "eu-test-1";
+
+/// Starts a server in the region `own` with one peer, and creates the table `hash`.
+async fn region(own: &str, peer: &str) -> Server {
+    let server = Server::start().await;
+    server.database.regions.lock().names = RegionNames {
+        own: own.into(),
+        peers: vec![peer.into()],
+    };
+    server.hash_table().await;
+    server
+}
 
 fn create_in(region: &str) -> Value {
     json!({"Create": {"RegionName": region}})
@@ -25,8 +45,7 @@ fn strong(updates: &[Value], witness: Option<&str>) -> Value {
     body
 }
 
-const NOT_OFFERED: &str =
-    "One or more parameter values were invalid: ReplicaUpdates is not supported yet";
+const NOT_A_PEER: &str = "Region us-east-1 is not a peer of this cluster. Its peers are: []. Add the region to spec.regions.peers of the KvCluster.";
 
 #[tokio::test]
 async fn validates_replica_updates() {
@@ -75,11 +94,11 @@ async fn validates_replica_updates() {
             &unknown("ca-central-1"),
         ),
         (update(&[class]), &unknown("eu-west-1")),
-        (update(&[create_in("us-east-1")]), NOT_OFFERED),
+        (update(&[create_in("us-east-1")]), NOT_A_PEER),
         // Duplicate actions count as one.
         (
             update(&[create_in("us-east-1"), create_in("us-east-1")]),
-            NOT_OFFERED,
+            NOT_A_PEER,
         ),
         (
             json!({"TableName": "hash", "GlobalTableSettingsReplicationMode": "ENABLED_WITH_OVERRIDES"}),
@@ -104,58 +123,176 @@ async fn validates_replica_updates() {
 }
 
 #[tokio::test]
-async fn provisioned_replicas_require_auto_scaling() {
-    let server = Server::start().await;
-    let mut new = create("hash", &[("a", "S")]);
+async fn adds_describes_and_removes_a_replica_of_a_provisioned_table() {
+    let server = region(SIGNED, "moon").await;
+    let mut new = create("units", &[("a", "S")]);
     new["BillingMode"] = json!("PROVISIONED");
     new["ProvisionedThroughput"] = json!({"ReadCapacityUnits": 1, "WriteCapacityUnits": 1});
     server.call("CreateTable", new).await;
-    let message = "Table write capacity should either be Pay-Per-Request or AutoScaled.";
-    server
-        .assert_invalid("UpdateTable", update(&[create_in("us-east-1")]), message)
-        .await;
+    let describe = async || {
+        server
+            .call("DescribeTable", json!({"TableName": "units"}))
+            .await
+    };
+    let before = describe().await;
+    assert_eq!(before["Table"].get("Replicas"), None);
+    let disassociate = json!({"Disassociate": {"RegionName": "moon", "DisassociationMode": "WAIT_FOR_REPLICATION"}});
+    for removal in [delete_in("moon"), disassociate] {
+        let add = json!({"TableName": "units", "ReplicaUpdates": [create_in("moon")], "MultiRegionConsistency": "EVENTUAL"});
+        let added = server.call("UpdateTable", add).await;
+        for table in [&added["TableDescription"], &describe().await["Table"]] {
+            assert_eq!(
+                table["Replicas"],
+                json!([{"RegionName": "moon", "ReplicaStatus": "CREATING"}])
+            );
+            assert_eq!(table["TableStatus"], "UPDATING");
+            assert_eq!(table["GlobalTableVersion"], "2019.11.21");
+            assert_eq!(table["MultiRegionConsistency"], "EVENTUAL");
+        }
+        let remove = json!({"TableName": "units", "ReplicaUpdates": [removal]});
+        server.call("UpdateTable", remove).await;
+        assert_eq!(describe().await, before);
+    }
 }
 
 #[tokio::test]
-async fn strong_consistency_requires_three_regions() {
-    let server = Server::start().await;
-    server.hash_table().await;
-    let mut weak = strong(&[create_in("us-east-1")], Some("us-east-2"));
+async fn rejects_other_regions_strong_consistency_and_replica_settings() {
+    let server = region(SIGNED, "moon").await;
+    let mut weak = strong(&[create_in("moon")], Some("us-east-2"));
     weak["MultiRegionConsistency"] = json!("EVENTUAL");
+    let mut mode = update(&[create_in("moon")]);
+    mode["GlobalTableSettingsReplicationMode"] = json!("ENABLED");
+    let class = json!({"Create": {"RegionName": "moon", "TableClassOverride": "STANDARD"}});
+    let peers = "is not a peer of this cluster. Its peers are: [moon].";
     for (body, message) in [
+        (weak, "must be set as STRONG when GlobalTableWitnessUpdates"),
         (
-            weak,
-            "MultiRegionConsistency must be set as STRONG when GlobalTableWitnessUpdates parameter is present.",
+            strong(&[create_in("moon")], None),
+            "STRONG is not supported",
         ),
         (
-            strong(&[create_in("us-east-1")], None),
-            "Unsupported replica count for global tables with MultiRegionConsistency set to STRONG.",
+            strong(&[create_in("moon")], Some("us-east-2")),
+            "STRONG is not supported",
+        ),
+        (mode, "GlobalTableSettingsReplicationMode is not supported"),
+        (update(&[class]), "Replica settings are not supported"),
+        (update(&[create_in("us-east-1")]), peers),
+        (update(&[create_in("mars")]), peers),
+    ] {
+        let (name, found) = server.call_err("UpdateTable", body).await;
+        assert!(
+            name == "ValidationException" && found.contains(message),
+            "{name}: {found}"
+        );
+    }
+    let described = server
+        .call("DescribeTable", json!({"TableName": "hash"}))
+        .await;
+    assert_eq!(described["Table"].get("Replicas"), None);
+}
+
+#[tokio::test]
+async fn forwards_only_management_calls_about_global_tables() {
+    let server = region("moon", SIGNED).await;
+    server.range_table().await;
+    server
+        .call("UpdateTable", update(&[create_in(SIGNED)]))
+        .await;
+    server
+        .call("DescribeTable", json!({"TableName": "range"}))
+        .await;
+    server
+        .call(
+            "PutItem",
+            json!({"TableName": "hash", "Item": {"a": {"S": "x"}}}),
+        )
+        .await;
+    assert!(server.database.regions.lock().forwarded.is_empty());
+
+    let table = json!({"TableName": "hash"});
+    let (name, message) = server.call_err("DeleteTable", table.clone()).await;
+    assert_eq!(name, "ServiceUnavailableException");
+    assert!(message.contains(SIGNED), "{message}");
+    let arn = format!("arn:aws:dynamodb:{SIGNED}:000000000000:table/hash");
+    for (operation, body, status) in [
+        ("DescribeTable", table, 200),
+        ("ListTagsOfResource", json!({"ResourceArn": arn}), 400),
+    ] {
+        server.database.regions.lock().response = Some(ForwardedResponse {
+            status,
+            body: "from the peer".into(),
+        });
+        let response = server.call_text(operation, &body.to_string()).await;
+        assert_eq!(
+            (u32::from(response.status), &*response.text),
+            (status, "from the peer")
+        );
+        let (region, call) = server.database.regions.lock().forwarded.pop().unwrap();
+        assert_eq!((&*region, &*call.operation), (SIGNED, operation));
+        assert_eq!(call.body, body.to_string());
+    }
+}
+
+#[tokio::test]
+async fn a_peer_manages_only_the_tables_that_it_shares() {
+    let server = region(SIGNED, "moon").await;
+    server.range_table().await;
+    server
+        .call("UpdateTable", update(&[create_in("moon")]))
+        .await;
+    let database: Arc<dyn Database> = server.database.clone();
+    let arn = |table| format!("arn:aws:dynamodb:{SIGNED}:000000000000:table/{table}");
+    let two_tables = json!({"TableName": "hash", "ResourceArn": arn("range")}).to_string();
+    for (from, operation, body, expected) in [
+        (
+            "moon",
+            "DescribeTable",
+            r#"{"TableName": "hash"}"#,
+            &*arn("hash"),
         ),
         (
-            strong(&[delete_in("us-east-1")], None),
-            "Only Replica Create actions are supported when MultiRegionConsistency parameter is provided.",
+            "mars",
+            "DescribeTable",
+            r#"{"TableName": "hash"}"#,
+            "ResourceNotFound",
         ),
         (
-            strong(&[create_in("us-west-1")], Some("us-west-1")),
-            "Unsupported Region(s) specified for global tables with MultiRegionConsistency set to STRONG: [us-west-1].",
+            "moon",
+            "DeleteTable",
+            r#"{"TableName": "range"}"#,
+            "ResourceNotFound",
         ),
         (
-            strong(&[create_in("us-east-1")], Some("us-east-1")),
-            "Cannot target multiple regions with the same action",
+            "moon",
+            "DeleteTable",
+            r#"{"TableName": "hash", "TableName": "range"}"#,
+            "ResourceNotFound",
         ),
         (
-            strong(&[create_in("us-east-1")], Some("eu-test-1")),
-            "Cannot add a witness in the same region as an existing replica when creating a global table with MultiRegionConsistency set to STRONG.",
+            "moon",
+            "ListTagsOfResource",
+            &two_tables,
+            "ResourceNotFound",
         ),
         (
-            strong(&[create_in("us-east-1"), create_in("us-east-2")], None),
-            NOT_OFFERED,
-        ),
-        (
-            strong(&[create_in("us-east-1")], Some("us-east-2")),
-            NOT_OFFERED,
+            "moon",
+            "Scan",
+            r#"{"TableName": "hash"}"#,
+            "UnknownOperation",
         ),
     ] {
-        server.assert_invalid("UpdateTable", body, message).await;
+        let mut call = ForwardedCall {
+            operation: operation.into(),
+            body: body.to_owned().into(),
+            ..ForwardedCall::default()
+        };
+        call.caller.account = kv_dynamo::DEFAULT_ACCOUNT.into();
+        let (deadline, memory) = (
+            Instant::now() + Duration::from_secs(30),
+            Limits::default().reserve(),
+        );
+        let response = kv_dynamo::run_forwarded(&database, from, call, deadline, &memory).await;
+        let text = String::from_utf8_lossy(&response.body);
+        assert!(text.contains(expected), "{operation} {body}: {text}");
     }
 }

@@ -1,10 +1,12 @@
 //! Implements the admin operations ([`Control`]) on a running node.
 //!
 //! - `topology`: nodes, the ring, settings, the restart lock and the progress of moves.
+//! - `regions`: the peers of this region, and the conflicts of global tables.
 //! - `splits`: manual splits.
 //! - `tables`: table-level DynamoDB operations.
 //! - `top`: the busiest partitions, keys and nodes.
 
+mod regions;
 mod splits;
 mod tables;
 mod top;
@@ -28,9 +30,14 @@ use kv_proto::admin::{
     RaiseVersionResponse, ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest,
     RemoveNodeResponse, ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    ConfigureRegionsRequest, ConfigureRegionsResponse, GetRegionsResponse, ListConflictsRequest,
+    ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
+};
 use tokio::sync::{Mutex, oneshot};
 
 use crate::admin::{Control, ControlError};
+use crate::regions::TrustReports;
 use crate::router::Client;
 use crate::runtime::mailbox::{Event, Mailboxes};
 use crate::storage::SpaceMonitor;
@@ -59,6 +66,7 @@ pub struct NodeControl {
     pub database: OnceLock<Arc<Client>>,
     /// The cached status of the scheduler, and when it was computed.
     pub scheduler_status: Mutex<Option<(Instant, Arc<SchedulerStatus>)>>,
+    pub trust_reports: Arc<TrustReports>,
 }
 
 impl NodeControl {
@@ -475,6 +483,33 @@ impl Control for NodeControl {
     ) -> Result<RaiseVersionResponse, ControlError> {
         self.apply(Change::RaiseVersion(request.version)).await?;
         Ok(RaiseVersionResponse {})
+    }
+
+    async fn configure_regions(
+        &self,
+        request: ConfigureRegionsRequest,
+    ) -> Result<ConfigureRegionsResponse, ControlError> {
+        self.set_regions(request).await?;
+        Ok(ConfigureRegionsResponse {})
+    }
+
+    async fn regions(&self) -> Result<GetRegionsResponse, ControlError> {
+        self.describe_regions().await
+    }
+
+    async fn remove_region(
+        &self,
+        request: RemoveRegionRequest,
+    ) -> Result<RemoveRegionResponse, ControlError> {
+        self.remove_peer(request).await?;
+        Ok(RemoveRegionResponse {})
+    }
+
+    async fn list_conflicts(
+        &self,
+        request: ListConflictsRequest,
+    ) -> Result<ListConflictsResponse, ControlError> {
+        self.read_conflicts(request).await
     }
 
     async fn split(&self, request: SplitRequest) -> Result<SplitResponse, ControlError> {

@@ -1,8 +1,8 @@
 //! Runs table-level DynamoDB operations for the operator's `KvTable` resources, without HTTP and
 //! signatures.
 //!
-//! Only operations that create, describe, update or delete a table are allowed. The operator has no
-//! access to items.
+//! Only operations that create, describe, update or delete a table are allowed. They give no access
+//! to items.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(4);
 const BODY_LEN_MAX: usize = 256 << 10;
 const ACCOUNT_LEN_MAX: usize = 256;
 /// The principal that the operations run as.
-const PRINCIPAL: &str = "kv-operator";
+pub(super) const PRINCIPAL: &str = "kv-operator";
 
 /// The operations that the operator may call.
 const ALLOWED_OPERATIONS: &[Operation] = &[

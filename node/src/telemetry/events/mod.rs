@@ -107,6 +107,7 @@ fn log_event(level: Level, event: &Event) {
         previous_node,
         term,
         detail,
+        region,
     } = event;
     let (table, node, previous) = (table.as_ref(), node.as_ref(), previous_node.as_ref());
     log_at!(
@@ -123,6 +124,7 @@ fn log_event(level: Level, event: &Event) {
         previous_node = previous.and_then(|node| node.name.as_deref()),
         previous_node_id = previous.map(|node| node.id),
         term = *term,
+        region = region.as_deref(),
         detail = detail.as_deref(),
         "{}",
         kind.message()

@@ -93,11 +93,11 @@ impl Local {
 
     /// Runs a `kv-operator local` subcommand on this cluster, and returns its standard output.
     pub fn command(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
-        let (command, rest) = arguments.split_first().context("a command")?;
         let output = Command::new(&self.program)
-            .args(["local", command, "--dir"])
+            .arg("local")
+            .args(arguments)
+            .arg("--dir")
             .arg(&self.dir)
-            .args(rest)
             .output()?;
         ensure!(
             output.status.success(),
@@ -157,6 +157,27 @@ impl Local {
             path("ca")?,
             path("cert")?,
             path("key")?,
+        )?)
+    }
+
+    /// Returns the addresses on which the nodes accept other regions.
+    pub fn region_listeners(&self) -> anyhow::Result<Vec<SocketAddr>> {
+        let listener = |node: Node| {
+            let config = self.dir.join("nodes").join(node.name).join("node.json");
+            let config: Value = serde_json::from_slice(&std::fs::read(config)?)?;
+            let address = config["listen"]["regions"].as_str();
+            Ok(address.context("no listener for regions")?.parse()?)
+        };
+        self.nodes()?.into_iter().map(listener).collect()
+    }
+
+    /// Stores the manifest of a Secret that the cluster's spec can refer to.
+    pub fn store_secret(&self, name: &str, manifest: &[u8]) -> anyhow::Result<()> {
+        let folder = self.dir.join("secrets");
+        std::fs::create_dir_all(&folder)?;
+        Ok(std::fs::write(
+            folder.join(format!("{name}.yaml")),
+            manifest,
         )?)
     }
 

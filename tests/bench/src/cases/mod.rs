@@ -2,6 +2,7 @@
 //!
 //! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
 //! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
+//! - Global tables: [`regions`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
@@ -21,6 +22,7 @@ pub mod moves;
 pub mod parse;
 pub mod put;
 pub mod query;
+pub mod regions;
 pub mod restart;
 pub mod snapshot;
 pub mod splits;

@@ -4,7 +4,7 @@
 //!
 //! - `expressions`, `statements`, `policies`: expressions, PartiQL and resource-based policies.
 //! - `requests`, `json`: HTTP request bodies, signatures and DynamoDB JSON.
-//! - `messages`: protobuf messages from peers, Raft logs and gRPC clients.
+//! - `messages`: protobuf messages from peers, other regions, Raft logs and gRPC clients.
 //! - `encodings`, `logs`: items, keys, records and files on disk.
 //! - [`operations`]: whole DynamoDB operations, checked against their memory reservations.
 //!
@@ -93,6 +93,7 @@ pub static TARGETS: &[Target] = &[
     target("command", messages::command),
     target("metadata", messages::metadata),
     target("grpc", messages::grpc),
+    target("region", messages::region),
 ];
 
 /// Runs the target `name`.

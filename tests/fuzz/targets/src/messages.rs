@@ -5,10 +5,12 @@
 //! to the same bytes.
 
 use bytes::Bytes;
+use kv_core::api::global_tables::{ForwardedCall, ForwardedResponse};
 use kv_core::meta::MetaState;
 use kv_core::meta::records::{Key, Record};
 use kv_core::meta::wire::{MetaEvents, MetaRequest};
 use kv_core::partition::command::{ChangeRecord, Command, DedupEntry, Outcome, ReplicaState};
+use kv_core::regions;
 use kv_core::wire::{self, Frame, HeartbeatFrame, RaftFrame, Target};
 use kv_proto::{admin, kv, peer};
 use prost::Message;
@@ -117,6 +119,21 @@ pub fn metadata(bytes: &[u8]) {
     kv_core::meta::View::default().next(state, None);
 }
 
+/// The input is the body of a request from another region, or of its response.
+pub fn region(bytes: &[u8]) {
+    let bytes = Bytes::copy_from_slice(bytes);
+    if let Ok(request) = regions::wire::decode_request(bytes.clone()) {
+        let encoded = regions::wire::encode_request(request.clone());
+        assert_eq!(regions::wire::decode_request(encoded), Ok(request));
+    }
+    if let Ok(response) = regions::wire::decode_response(bytes.clone()) {
+        let encoded = regions::wire::encode_response(response.clone());
+        assert_eq!(regions::wire::decode_response(encoded), Ok(response));
+    }
+    check_stable_encoding::<ForwardedCall>(&bytes);
+    check_stable_encoding::<ForwardedResponse>(&bytes);
+}
+
 /// The first byte selects the message type, and the rest is the message.
 pub fn grpc(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else {
@@ -161,6 +178,7 @@ fn admin_messages(bytes: &Bytes) {
     check_stable_encoding::<admin::ConfigureRequest>(bytes);
     check_stable_encoding::<admin::AcquireRestartLockRequest>(bytes);
     check_stable_encoding::<admin::SplitRequest>(bytes);
+    check_stable_encoding::<admin::ConfigureRegionsRequest>(bytes);
     check_stable_encoding::<admin::GetClusterResponse>(bytes);
     check_stable_encoding::<admin::GetTopResponse>(bytes);
 }

@@ -1,0 +1,203 @@
+//! Runs table management calls in the region that they are signed for.
+//!
+//! Terraform signs its calls about a replica for the replica's region, but sends all calls to one
+//! endpoint. If they ran locally, they would change the tags and the deletion protection of the
+//! wrong replica.
+//!
+//! - A call is forwarded if it is signed for a peer, and its table is or has been global. Clients
+//!   of other tables may sign for any region, as in a cluster without peers.
+//! - A region runs a forwarded call only on a table that it shares with the forwarding region.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::StatusCode;
+use kv_api::global_tables::{ForwardedCall, ForwardedResponse};
+use kv_api::tables::Table;
+use kv_api::{self as api, Database, RequestClass};
+use kv_frontend::Reservation;
+use serde::Deserialize;
+
+use super::{Context, Operation};
+use crate::error::Error;
+use crate::input::{self, Text, table_name_of};
+
+/// The largest body that is forwarded, in bytes. This is far above any valid request.
+const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// The members that name the table of a call.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Target<'a> {
+    #[serde(borrow)]
+    table_name: Option<Text<'a>>,
+    #[serde(borrow)]
+    resource_arn: Option<Text<'a>>,
+}
+
+impl Operation {
+    /// Returns whether the operation manages the table in its member `TableName`.
+    fn manages_named_table(self) -> bool {
+        matches!(
+            self,
+            Operation::DescribeTable
+                | Operation::UpdateTable
+                | Operation::DeleteTable
+                | Operation::DescribeTimeToLive
+                | Operation::UpdateTimeToLive
+                | Operation::DescribeContinuousBackups
+                | Operation::UpdateContinuousBackups
+                | Operation::DescribeContributorInsights
+                | Operation::UpdateContributorInsights
+        )
+    }
+
+    /// Returns whether the operation manages the table or stream in its member `ResourceArn`.
+    fn manages_resource(self) -> bool {
+        matches!(
+            self,
+            Operation::ListTagsOfResource
+                | Operation::TagResource
+                | Operation::UntagResource
+                | Operation::GetResourcePolicy
+                | Operation::PutResourcePolicy
+                | Operation::DeleteResourcePolicy
+        )
+    }
+
+    pub(crate) fn may_be_forwarded(self) -> bool {
+        self.manages_named_table() || self.manages_resource()
+    }
+}
+
+/// Returns the local table that a call is about, or `None` if it names none that exists.
+async fn table_of(context: &Context<'_>, body: &[u8]) -> Result<Option<Arc<Table>>, Error> {
+    let target = serde_json::from_slice::<Target<'_>>(body).or_else(|_| input::read_last(body));
+    let name = target
+        .ok()
+        .and_then(|target| match context.operation.manages_resource() {
+            true => target.resource_arn,
+            false => target.table_name,
+        });
+    let Some(name) = name else { return Ok(None) };
+    let account = context.other_account(&name);
+    let account = account.unwrap_or(&context.caller.account);
+    let name = table_name_of(&name).split('/').next().unwrap_or_default();
+    context.refresh().await?;
+    match context
+        .database
+        .table(account, name, context.deadline)
+        .await
+    {
+        Ok(table) => Ok(Some(table)),
+        Err(api::Error::TableNotFound(_)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Forwards a call if it belongs to another region, and writes the response to `out`. Returns
+/// `false` if the call must run locally.
+///
+/// # Errors
+/// The other region's error, or the reason why that region cannot be reached.
+pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<bool, Error> {
+    let global = context.database.global_tables();
+    if !global
+        .regions()
+        .peers
+        .iter()
+        .any(|peer| peer == context.region)
+    {
+        return Ok(false);
+    }
+    let table = table_of(context, body).await?;
+    if !table.is_some_and(|table| global.has_been_global(&table)) {
+        return Ok(false);
+    }
+    if body.len() > BODY_BYTES_MAX {
+        return Err(Error::validation(format!(
+            "A request for region {} must not exceed {BODY_BYTES_MAX} bytes.",
+            context.region
+        )));
+    }
+    let call = ForwardedCall {
+        operation: context.operation.name().to_owned(),
+        caller: context.caller.clone(),
+        is_root: context.is_root,
+        body: Bytes::copy_from_slice(body),
+    };
+    let response = global.forward(context.region, call, context.deadline).await;
+    let ForwardedResponse { status, body } = response.map_err(|error| match error {
+        api::Error::Unavailable(message) => Error::Unavailable(message),
+        api::Error::OutcomeUnknown(message) => Error::Internal(message),
+        other => other.into(),
+    })?;
+    let status = u16::try_from(status).ok().map(StatusCode::from_u16);
+    match status.and_then(Result::ok) {
+        Some(StatusCode::OK) => out.extend_from_slice(&body),
+        status => {
+            let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+            return Err(Error::Forwarded(status, body));
+        }
+    }
+    Ok(true)
+}
+
+/// Runs a call that the authenticated peer `from` has forwarded. It resizes `memory` to what it
+/// needs.
+pub async fn run_forwarded(
+    database: &Arc<dyn Database>,
+    from: &str,
+    call: ForwardedCall,
+    deadline: Instant,
+    memory: &Arc<Reservation>,
+) -> ForwardedResponse {
+    let mut out = Vec::new();
+    let status = match run(database, from, call, deadline, memory, &mut out).await {
+        Ok(()) => StatusCode::OK,
+        Err(error) => {
+            out.clear();
+            error.write(&mut out);
+            error.status()
+        }
+    };
+    ForwardedResponse {
+        status: status.as_u16().into(),
+        body: out.into(),
+    }
+}
+
+async fn run(
+    database: &Arc<dyn Database>,
+    from: &str,
+    mut call: ForwardedCall,
+    deadline: Instant,
+    memory: &Arc<Reservation>,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let operation = Operation::of_name(call.operation.as_bytes());
+    let operation = operation.filter(|operation| operation.may_be_forwarded());
+    let operation = operation.ok_or(Error::UnknownOperation)?;
+    let region = database.global_tables().regions().own;
+    call.caller.class = RequestClass::Foreground.into();
+    let context = Context {
+        database,
+        operation,
+        caller: call.caller,
+        is_root: call.is_root,
+        region: &region,
+        endpoint: None,
+        deadline,
+        memory,
+    };
+    context.admit(&call.body).await?;
+    let table = table_of(&context, &call.body).await?;
+    if !table.is_some_and(|table| table.replicas.iter().any(|replica| replica.region == from)) {
+        return Err(Error::ResourceNotFound(format!(
+            "Requested resource not found: The request is signed for region {region}, which has no \
+             replica of the table. Sign it for region {from} to manage the table there."
+        )));
+    }
+    operation.run(&context, &call.body, out).await
+}

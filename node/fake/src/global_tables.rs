@@ -1,0 +1,78 @@
+//! The other regions of the in-memory database. They hold no items.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use kv_api::global_tables::{
+    Conflicts, ForwardedCall, ForwardedResponse, GlobalTables, RegionNames,
+};
+use kv_api::regions::{Replica, ReplicaChange, ReplicaStatus};
+use kv_api::tables::Table;
+use kv_api::{Caller, Error};
+
+use crate::Memory;
+
+/// What the database knows about other regions.
+#[derive(Debug, Default)]
+pub struct Regions {
+    pub names: RegionNames,
+    /// The calls that were forwarded, each with its region.
+    pub forwarded: Vec<(String, ForwardedCall)>,
+    /// The response to forwarded calls. Without one, the peers are unreachable.
+    pub response: Option<ForwardedResponse>,
+    /// The ids of the tables that have had a replica.
+    global: Vec<u64>,
+}
+
+#[async_trait::async_trait]
+impl GlobalTables for Memory {
+    fn regions(&self) -> RegionNames {
+        self.regions.lock().names.clone()
+    }
+
+    fn has_been_global(&self, table: &Table) -> bool {
+        self.regions.lock().global.contains(&table.id.0)
+    }
+
+    /// A new replica stays in the status `Creating`, and a removed one disappears at once.
+    async fn change_replicas(
+        &self,
+        caller: &Caller,
+        name: &str,
+        change: ReplicaChange,
+        _: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        self.change(&caller.account, name, |table| {
+            table.replicas.retain(|old| old.region != change.region());
+            if let ReplicaChange::Create(region) = change {
+                let status = ReplicaStatus::Creating;
+                table.replicas.push(Replica { region, status });
+                self.regions.lock().global.push(table.id.0);
+            }
+            table.replica_status = table.replicas.first().map(|_| ReplicaStatus::Active);
+            Ok(())
+        })
+    }
+
+    async fn forward(
+        &self,
+        region: &str,
+        call: ForwardedCall,
+        _: Instant,
+    ) -> Result<ForwardedResponse, Error> {
+        let mut regions = self.regions.lock();
+        regions.forwarded.push((region.to_owned(), call));
+        let unreachable = || Error::Unavailable(format!("Region {region} is unreachable"));
+        regions.response.clone().ok_or_else(unreachable)
+    }
+
+    async fn conflicts(
+        &self,
+        _: &Caller,
+        _: &Table,
+        _: u32,
+        _: Instant,
+    ) -> Result<Conflicts, Error> {
+        Ok(Conflicts::default())
+    }
+}

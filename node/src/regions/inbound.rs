@@ -1,0 +1,67 @@
+//! Executes the requests of peers.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kv_api::Database;
+use kv_api::global_tables::ForwardedCall;
+use kv_core::regions::REQUEST_TIMEOUT_US;
+use prost::Message as _;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::Regions;
+use crate::region_transport::{Handler, Method, Rejection};
+use crate::runtime::mailbox::Event;
+
+/// Shorter than a client's default deadline, so that the client receives the error.
+const FORWARDED_CALL_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Spreads replicated writes over the reactors. Any of them can route the rows.
+static NEXT_REACTOR: AtomicU32 = AtomicU32::new(0);
+
+#[async_trait::async_trait]
+impl Handler for Regions {
+    async fn handle(&self, from: &str, method: Method, body: Bytes) -> Result<Bytes, Rejection> {
+        match method {
+            Method::Greet => self.welcome(from, body).await,
+            Method::Replicate => self.replicate(from, body).await,
+            Method::Forward => self.run_forwarded(from, body).await,
+        }
+    }
+}
+
+impl Regions {
+    async fn replicate(&self, from: &str, payload: Bytes) -> Result<Bytes, Rejection> {
+        let (reply, response) = oneshot::channel();
+        let event = Event::RegionRequest {
+            region: from.to_owned(),
+            payload,
+            reply,
+        };
+        let reactor = NEXT_REACTOR.fetch_add(1, Ordering::Relaxed);
+        self.mailboxes
+            .to_reactor(reactor, event)
+            .map_err(|_| Rejection::Busy)?;
+        match timeout(Duration::from_micros(REQUEST_TIMEOUT_US), response).await {
+            Ok(Ok(payload)) => Ok(payload),
+            _ => Err(Rejection::Failed(
+                "the node is stopping or too busy to respond".into(),
+            )),
+        }
+    }
+
+    async fn run_forwarded(&self, from: &str, body: Bytes) -> Result<Bytes, Rejection> {
+        let call = ForwardedCall::decode(body);
+        let call = call.map_err(|error| Rejection::Invalid(error.to_string()))?;
+        let database: Arc<dyn Database> = self.client.clone();
+        let (deadline, memory) = (
+            Instant::now() + FORWARDED_CALL_TIMEOUT,
+            self.limits.reserve(),
+        );
+        let response = kv_dynamo::run_forwarded(&database, from, call, deadline, &memory).await;
+        Ok(response.encode_to_vec().into())
+    }
+}

@@ -1,0 +1,107 @@
+//! Changes the replicas of global tables, forwards calls to peers, and reads conflicts.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use kv_api::Database;
+use kv_api::global_tables::{
+    Conflicts, ForwardedCall, ForwardedResponse, GlobalTables, RegionNames,
+};
+use kv_api::regions::ReplicaChange;
+use kv_core::api::{Caller, Error};
+use kv_core::regions::conflicts;
+use kv_core::tables::Table;
+use prost::Message as _;
+
+use super::{Client, check_outcome, tables};
+use crate::region_transport::{self, Method};
+use crate::runtime::mailbox::Event;
+
+/// The size at which a list of conflicts ends, in bytes.
+const CONFLICT_BYTES_MAX: u64 = 1 << 20;
+
+#[async_trait::async_trait]
+impl GlobalTables for Client {
+    fn regions(&self) -> RegionNames {
+        let view = self.mailboxes.view.load();
+        let regions = &view.state.regions;
+        RegionNames {
+            own: regions.name.clone(),
+            peers: regions.peers.iter().map(|peer| peer.name.clone()).collect(),
+        }
+    }
+
+    fn has_been_global(&self, table: &Table) -> bool {
+        let view = self.mailboxes.view.load();
+        let record = view.state.tables.get(&table.id.0);
+        record.is_some_and(|record| record.global.is_some())
+    }
+
+    async fn change_replicas(
+        &self,
+        caller: &Caller,
+        name: &str,
+        change: ReplicaChange,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
+        let before = self.table(&caller.account, name, deadline).await?;
+        let event = |reply| Event::ChangeReplicas {
+            table: tables::name_of(caller, name),
+            change,
+            reply,
+        };
+        let outcome = check_outcome(self.ask_metadata(event, deadline).await?)?;
+        self.mailboxes.wait_for(outcome.revision, deadline).await;
+        Ok(self.local_table_by_id(before.id.0).unwrap_or(before))
+    }
+
+    async fn forward(
+        &self,
+        region: &str,
+        call: ForwardedCall,
+        deadline: Instant,
+    ) -> Result<ForwardedResponse, Error> {
+        let limit = deadline.saturating_duration_since(Instant::now());
+        let body = call.encode_to_vec().into();
+        let response = match self.mailboxes.region_network.get() {
+            Some(network) => network.call(region, Method::Forward, body, limit).await,
+            None => Err(region_transport::Error::UnknownRegion),
+        };
+        let message = |cause: &dyn std::fmt::Display| {
+            format!(
+                "The request is signed for region {region}, and forwarding it there failed: {cause}"
+            )
+        };
+        let body = response.map_err(|error| match error.had_no_effect() {
+            true => Error::Unavailable(message(&error)),
+            false => Error::OutcomeUnknown(message(&error)),
+        })?;
+        ForwardedResponse::decode(body).map_err(|error| Error::OutcomeUnknown(message(&error)))
+    }
+
+    async fn conflicts(
+        &self,
+        caller: &Caller,
+        table: &Table,
+        limit: u32,
+        deadline: Instant,
+    ) -> Result<Conflicts, Error> {
+        let limit = Conflicts::limit(limit);
+        let page = {
+            let view = self.mailboxes.view.load();
+            let record = view.state.tables.get(&table.id.0);
+            // One more shows whether the list is complete.
+            record.and_then(|record| conflicts::page(&view.state, record, limit + 1))
+        };
+        let Some(mut page) = page else {
+            return Ok(Conflicts::default());
+        };
+        page.max_bytes = CONFLICT_BYTES_MAX;
+        let page = self.page(caller, page, deadline).await?;
+        let items = page.items.iter().take(limit as usize);
+        Ok(Conflicts {
+            latest: items.filter_map(conflicts::decode).collect(),
+            is_truncated: page.last.is_some() || page.items.len() > limit as usize,
+        })
+    }
+}

@@ -1,0 +1,224 @@
+"""Global tables across regions with a round trip of 200 ms, through outages and restarts."""
+
+import json
+
+import pytest
+
+from harness.certificates import fingerprints
+from harness.client import create_table
+from harness.load import Load
+from harness.metrics import expressions, family, parse_openmetrics, scrape, selectors
+from harness.regions import Rivals, World, add_replica, wait_until_identical
+from harness.wait import eventually
+
+pytestmark = pytest.mark.part("regions")
+
+TABLE = "rides"
+
+
+def key(name):
+    return {"id": {"S": name}}
+
+
+def put(region, name, **attributes):
+    region.client().put_item(TableName=TABLE, Item=key(name) | {attribute: {"S": value} for attribute, value in attributes.items()})
+
+
+def delete(region, name):
+    region.client().delete_item(TableName=TABLE, Key=key(name))
+
+
+def global_table(world):
+    first, *others = world
+    create_table(first.client(), TABLE)
+    for other in others:
+        add_replica(TABLE, first, other)
+    return world.all
+
+
+def start_load(region, seed):
+    """Starts a checked load on keys that only this region writes."""
+    return Load(region.urls(), TABLE, workers=2, think=0.02, seed=seed, key_prefix=f"{region.name} ").start()
+
+
+def failed_requests(load):
+    return sum(load.counts[outcome] for outcome in ("unknown", "refused", "failed reads"))
+
+
+def finish(regions, loads, rivals=None):
+    """Stops the writers, and checks that every region has every acknowledged write."""
+    for writer in [*loads, *([rivals] if rivals else [])]:
+        writer.stop()
+    items = wait_until_identical(regions, TABLE)
+    for load in loads:
+        load.verify([region.urls()[0] for region in regions])
+    if rivals:
+        rivals.check(items)
+    for region in regions:
+        assert not any(region.metric("ringkv_region_divergent_items_total"))
+    return items
+
+
+@pytest.mark.part("test")
+def test_regions_converge_after_a_cut_link_and_report_the_conflict(tmp_path):
+    world = World(tmp_path, nodes=1)
+    east, west = world
+    create_table(east.client(), TABLE)
+    for name in ("kept", "deleted", "contested"):
+        put(east, name, by="east")
+    add_replica(TABLE, east, west)
+    assert set(west.items(TABLE)) == {"kept", "deleted", "contested"}
+
+    world.cut(east, west)
+    put(east, "contested", by="loser")
+    put(west, "contested", by="winner")
+    put(east, "deleted", by="loser")
+    delete(west, "deleted")
+    put(west, "new", by="west")
+    assert "new" not in east.items(TABLE)
+    world.heal()
+    items = wait_until_identical(world, TABLE)
+    assert {name: item["by"]["S"] for name, item in items.items()} == {"kept": "east", "contested": "winner", "new": "west"}
+
+    def losers():
+        status, out, err = west.run("conflicts", TABLE, "-o", "json")
+        assert status == 0, err
+        return sorted((one["key"]["id"]["S"], one["loser"]["region"], one["loser"]["item"]["by"]["S"]) for one in json.loads(out)["conflicts"])
+
+    expected = [(name, east.name, "loser") for name in ("contested", "deleted")]
+    eventually(lambda: f"{expected} in {losers()}", lambda: losers() == expected, 30, every=0.5)
+    eventually("both conflicts are counted", lambda: sum(west.metric("ringkv_region_conflicts_total", east.name)) >= 2, 30, every=0.5)
+    kinds, _ = parse_openmetrics(scrape(west, west.names[0]))
+    queried = {family(metric) for _, expression in expressions() for metric, _ in selectors(expression)}
+    assert not {name for name in queried if name.startswith("ringkv_region_")} - set(kinds)
+
+
+def test_concurrent_writers_survive_a_cut_a_crash_and_a_rolling_restart(tmp_path, seed, log_result):
+    world = World(tmp_path)
+    east, west = world
+    create_table(east.client(), TABLE)
+    loads = [start_load(east, seed)]
+    loads[0].wait_for_acks(100)
+    add_replica(TABLE, east, west)
+    loads.append(start_load(west, seed))
+    rivals = Rivals(world, TABLE, seed)
+
+    def progress(*regions):
+        for load in regions or loads:
+            load.wait_for_acks(100)
+
+    progress()
+    world.cut(east, west)
+    east.wait_for_peer(west.name, "Down")
+    east.wait_for_condition("Degraded", "True")
+    assert east.condition("Ready")[0] == "True"
+    progress()
+    world.heal()
+    east.wait_for_peer(west.name)
+    progress()
+    assert not any(map(failed_requests, loads)), [load.report() for load in loads]
+
+    west.kill_all()
+    east.wait_for_peer(west.name, "Down")
+    progress(loads[0])
+    assert not failed_requests(loads[0]), loads[0].report()
+    # A region starts and serves while its only peer is down.
+    east.kill_all()
+    east.start()
+    progress(loads[0])
+    west.start()
+    progress()
+
+    before = east.pids()
+    status, _, err = east.run("restart")
+    assert status == 0, err
+    eventually("all nodes are restarted", lambda: all(east.pid(name) not in (None, pid) for name, pid in before.items()), 240, every=0.5)
+    east.wait_ready()
+    progress()
+    items = finish(world.all, loads, rivals)
+    log_result(f"{len(items)} identical items; rivals {rivals.acked}; " + "; ".join(load.report() for load in loads))
+
+
+def test_splits_in_both_regions_lose_no_write(tmp_path, seed):
+    world = World(tmp_path, nodes=1)
+    regions = east, west = global_table(world)
+    loads, rivals = [start_load(region, seed) for region in regions], Rivals(regions, TABLE, seed)
+    for number in range(12):
+        # During the cut, parents split while their logs hold changes that have not been sent.
+        if number == 4:
+            world.cut(east, west)
+        if number == 8:
+            world.heal()
+        region, at = regions[number % 2], json.dumps(key(f"split-{number}"))
+        eventually(f"a split at {at}", lambda region=region, at=at: region.run("split", TABLE, "--at", at)[0] == 0, 30, every=0.2)
+        for load in loads:
+            load.wait_for_acks(20)
+    finish(regions, loads, rivals)
+
+
+def test_ca_rotation_does_not_interrupt_replication(tmp_path, seed):
+    world = World(tmp_path)
+    regions = east, west = global_table(world)
+    loads = [start_load(region, seed) for region in regions]
+
+    def cas():
+        return fingerprints((east.dir / "tls/ca.crt").read_text())
+
+    def is_rotated():
+        # A write arrives at every step of the rotation.
+        for near, far in world.pairs():
+            marker = f"marker {near.name} {loads[0].counts['acked']}"
+            put(near, marker)
+            eventually(f"{marker} arrives", lambda far=far, marker=marker: marker in far.items(TABLE), 15)
+        return len(cas()) == 1 and cas() != first and east.condition("Progressing")[0] == "False"
+
+    first = cas()
+    east.configure(tls={"rotatedAt": "first"})
+    eventually("the CA is rotated", is_rotated, 240, every=1)
+    assert not set(cas()) & set(fingerprints((west.dir / "tls/ca.crt").read_text()))
+    assert not any(map(failed_requests, loads)), [load.report() for load in loads]
+    # The Secret still has the old CA, so the peer must have stored the new one.
+    west.kill_all()
+    west.start()
+    for load in loads:
+        load.wait_for_acks(50)
+    finish(regions, loads)
+
+
+def test_survivors_share_the_last_writes_of_a_lost_region(tmp_path):
+    world = World(tmp_path, count=3, nodes=1)
+    east, west, lost = global_table(world)
+    put(lost, "deleted")
+    assert set(wait_until_identical(world, TABLE)) == {"deleted"}
+    world.cut(lost, west)
+    put(lost, "last")
+    delete(lost, "deleted")
+    eventually("one survivor has the last writes", lambda: set(east.items(TABLE)) == {"last"})
+    lost.kill_all()
+    east.regions("remove", lost.name, "--force")
+    for region, other in (east, west), (west, east):
+        eventually("the lost region is removed", lambda region=region, other=other: region.replicas(TABLE) == {other.name: "ACTIVE"})
+    assert set(wait_until_identical([east, west], TABLE)) == {"last"}
+
+    # The region returns with its data, as a regional table.
+    world.heal()
+    lost.start()
+    eventually("the region learns of its removal", lambda: east.name not in lost.replicas(TABLE) and west.name not in lost.replicas(TABLE), 90)
+    put(lost, "too late")
+    put(west, "later")
+    assert set(wait_until_identical([east, west], TABLE)) == {"last", "later"}
+    assert set(lost.items(TABLE)) == {"last", "too late"}
+
+
+def test_silent_region_is_removed_automatically(tmp_path):
+    world = World(tmp_path, nodes=1)
+    east, west = global_table(world)
+    east.configure(regions={"removePeerAfter": "1m"})
+    world.cut(east, west)
+    put(west, "unsent")
+    eventually("the alert would fire", lambda: max(east.metric("ringkv_region_removal_ratio", west.name), default=0) >= 0.5, 120, every=0.5)
+    assert set(east.replicas(TABLE)) == {west.name}
+    eventually("the region is removed", lambda: not east.replicas(TABLE), 120, every=0.5)
+    world.heal()
+    eventually("the region learns of its removal", lambda: not west.replicas(TABLE), 90, every=0.5)
+    assert (set(east.items(TABLE)), set(west.items(TABLE))) == (set(), {"unsent"})
