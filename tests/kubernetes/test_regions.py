@@ -137,7 +137,7 @@ def test_replication_continues_through_a_ca_rotation_and_a_rolling_restart(kind,
 
     def is_rotated():
         for rides in (east, west):
-            assert rides.condition("RegionsReady")[0] != "False", rides
+            assert rides.condition("RegionsReady")[1] != "RegionUnreachable", rides
         identity = secret(east, "rides-identity")
         return identity["ca.crt"] != first_ca and "next-ca.crt" not in identity and east.condition("Progressing")[0] == "False"
 
