@@ -97,6 +97,7 @@ fn v1_disk_fields_keep_their_meaning() {
         new: Some(text("b8")),
         old: Some(text("b9")),
         logged_bytes: 10,
+        tombstone: None,
     };
     assert_eq!(ChangeRecord::decode(bytes_of("change")), Ok(change));
     let request = DedupEntry {
@@ -123,7 +124,7 @@ fn v1_disk_fields_keep_their_meaning() {
         entries: vec![entry("b11", "b12"), entry("b13", "b14")],
         cause: 15,
         counts: vec![count(16, 17, 18), count(19, 20, 21)],
-        unlogged: false,
+        ..RowWrite::default()
     };
     let command = Command {
         term: 1,
@@ -179,6 +180,7 @@ fn v1_replica_state_fields_keep_their_meaning() {
         counts: state.counts.clone(),
         split_index: 69,
         parent: 70,
+        regions: None,
     };
     assert_eq!(state, expected);
     let positions = state

@@ -17,6 +17,8 @@ pub struct Clock {
     /// The monotonic µs that pass per simulated second.
     rate: u64,
     wall_offset_ms: i64,
+    /// A further error of the wall clock that the whole cluster shares, and that no fault changes.
+    pub region_offset_ms: i64,
 }
 
 impl Clock {
@@ -28,6 +30,7 @@ impl Clock {
             since_us: at_us,
             rate: MILLION,
             wall_offset_ms: 0,
+            region_offset_ms: 0,
         };
         clock.drift(at_us, drift_ppm);
         clock
@@ -56,7 +59,8 @@ impl Clock {
     }
 
     pub fn now(&self, at_us: u64) -> Now {
-        let wall_ms = WALL_START_MS + (at_us / 1000) as i64 + self.wall_offset_ms;
+        let wall_ms =
+            WALL_START_MS + (at_us / 1000) as i64 + self.wall_offset_ms + self.region_offset_ms;
         Now {
             mono_us: self.mono_us(at_us),
             wall_ms: wall_ms.unsigned_abs(),

@@ -17,7 +17,7 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
+//! - Other scenarios: `backfill`, `contention`, `growth`, `regions` and `scale_out`.
 
 mod backfill;
 mod barriers;
@@ -36,6 +36,7 @@ pub mod network;
 pub mod node;
 mod operator;
 pub mod random;
+mod regions;
 mod restart_locks;
 mod scale_out;
 pub mod schedule;
@@ -112,6 +113,11 @@ pub fn run_with_backfill(options: Options) -> Outcome {
 /// Runs one seed that measures the speed of background work while clients compete with it.
 pub fn run_with_contention(options: Options) -> Outcome {
     run_world(options, || contention::run(options))
+}
+
+/// Runs one seed in which three clusters with their own faults share a global table.
+pub fn run_with_regions(options: Options) -> Outcome {
+    run_world(options, || regions::run(options))
 }
 
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{
-    Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError,
+    Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError, RegionTuning,
     SnapshotBandwidth, Tuning,
 };
 use kv_core::store::{ColumnFamily, KeyRange, LogStore as _, RecoveredLog, Snapshot, Store as _};
@@ -45,6 +45,13 @@ const EXPIRE_US: u64 = 100_000;
 const VECTOR_PHASES: IndexPhases = IndexPhases {
     allocation_us: 200_000,
     backfill_us: 400_000,
+};
+/// Replication between regions. Scans take several pages, and comparisons occur in a run.
+const REGIONS: RegionTuning = RegionTuning {
+    interval_us: 500_000,
+    silence_us: 4_000_000,
+    compare_interval_ms: 15_000,
+    page_bytes: 600,
 };
 
 /// The state of a node's process.
@@ -212,6 +219,7 @@ impl Node {
             },
             balance_delay_us: STEADY_US,
             low_space_backoff_us: LOW_SPACE_US,
+            regions: REGIONS,
         }
     }
 

@@ -178,6 +178,8 @@ pub enum Scenario {
     Contention,
     /// Three nodes become six (`scale_out`).
     ScaleOut,
+    /// The cluster is one of three regions, and has no clients of its own (`regions`).
+    Regions,
 }
 
 /// The configuration and fault schedule of a run.
@@ -414,7 +416,7 @@ impl ScheduleBuilder<'_> {
                 80..90 => self.leader(at),
                 _ => self.graceful_restart(at),
             },
-            Scenario::Growth | Scenario::Contention | Scenario::ScaleOut => {}
+            Scenario::Growth | Scenario::Contention | Scenario::ScaleOut | Scenario::Regions => {}
         }
     }
 

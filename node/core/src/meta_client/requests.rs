@@ -23,7 +23,7 @@ const CHANGE_BYTES_MAX: usize = 8 << 20;
 /// Who gets the outcome of a change, and under which token.
 #[derive(Clone, Copy, Debug)]
 enum Recipient {
-    Nobody,
+    None,
     Runtime(u64),
     Regions(u64),
 }
@@ -48,7 +48,7 @@ impl MetadataClient {
         change: Change,
         deadline_us: u64,
     ) {
-        let recipient = token.map_or(Recipient::Nobody, Recipient::Runtime);
+        let recipient = token.map_or(Recipient::None, Recipient::Runtime);
         self.request(cx, recipient, change, deadline_us);
     }
 
@@ -65,7 +65,7 @@ impl MetadataClient {
 
     fn deliver(&mut self, cx: &mut Context, to: Recipient, result: Result<Outcome, MetaError>) {
         match to {
-            Recipient::Nobody => {}
+            Recipient::None => {}
             Recipient::Runtime(token) => cx.outbox.push(Output::MetaResponse { token, result }),
             Recipient::Regions(token) => self.region_outcomes.push_back((token, result)),
         }

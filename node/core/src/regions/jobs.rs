@@ -15,7 +15,7 @@ use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
 use prost::Message as _;
 
-use super::wire::{Address, Digest, RangeDigest, Request, RowBatch, TABLE_BYTES};
+use super::wire::{Digest, RangeDigest, Request, RowBatch, TABLE_BYTES, TableAddress};
 use crate::api::change_log::{ChangeRecord, key_after, log_end};
 use crate::api::{Row, RowSource, Rows, RowsResponse};
 use crate::context::config::RegionTuning;
@@ -140,7 +140,7 @@ impl Job {
     pub fn plan(
         self,
         state: &ReplicaState,
-        address: Address,
+        address: TableAddress,
         cursor: &Cursor,
         horizon: u64,
         read: &RowsResponse,
@@ -198,7 +198,7 @@ impl Job {
 }
 
 /// Sends the latest local write to each row.
-fn plan_feed(address: Address, cursor: &Cursor, read: &RowsResponse) -> Option<Plan> {
+fn plan_feed(address: TableAddress, cursor: &Cursor, read: &RowsResponse) -> Option<Plan> {
     let mut plan = Plan {
         next: cursor.clone(),
         ..Default::default()
@@ -226,7 +226,12 @@ fn plan_feed(address: Address, cursor: &Cursor, read: &RowsResponse) -> Option<P
     Some(plan)
 }
 
-fn batch(address: Address, rows: Vec<Row>, is_scan: bool, repair_horizon: u64) -> Option<Request> {
+fn batch(
+    address: TableAddress,
+    rows: Vec<Row>,
+    is_scan: bool,
+    repair_horizon: u64,
+) -> Option<Request> {
     (!rows.is_empty()).then_some(Request::Rows(RowBatch {
         address,
         rows,

@@ -11,7 +11,8 @@ use prost::Message as _;
 use super::plan::{Facts, Verdict, next_update};
 use super::summary::{PeerLoad, Reports, Summary};
 use super::wire::{
-    Address, Digest, Failure, Request, Response, Status, StatusRequest, TableQuery, TableStatus,
+    Digest, Failure, Request, Response, Status, StatusRequest, TableAddress, TableQuery,
+    TableStatus,
 };
 use super::{conflicts, send};
 use crate::context::Context;
@@ -31,7 +32,7 @@ const HEARTBEAT_TABLES_MAX: usize = 512;
 const COMMAND_BYTES: usize = 512 << 10;
 /// The maximum number of schema changes per round.
 const SCHEMA_CHANGES_MAX: usize = 16;
-/// The deadline of a command, in µs. The next round repeats a command that is lost.
+/// The deadline of a command, in µs. A later round repeats a command that is lost.
 const COMMAND_TIMEOUT_US: u64 = 900_000;
 /// One round counts as at most this much silence, in µs, because this process may have been paused.
 const ROUND_MAX_US: u64 = 2_000_000;
@@ -334,7 +335,7 @@ impl Contact {
                 let peers = peers.filter(|(_, peer)| peer.region == region);
                 peers.map(move |(global, peer)| {
                     let query = TableQuery {
-                        address: Address::new(table, global, peer.id),
+                        address: TableAddress::new(table, global, peer.id),
                         registers: Digest::of_registers(&global.registers),
                     };
                     ((table.id, peer.id), query)

@@ -125,7 +125,7 @@ fn update_links(next: &mut GlobalTable, global: &GlobalTable, facts: &Facts<'_>)
         }
         link.is_relayed = verdict.is_silent || link.is_relayed && !verdict.is_up;
     }
-    // A full scan must not start over for this. It passes on the silent member's writes anyway.
+    // This only reduces the lag, so it is no reason to start a full scan over.
     for link in next.links.iter_mut().filter(|link| !link.is_full) {
         if silent.iter().any(|member| *member != link.member) {
             link.scan = 0;

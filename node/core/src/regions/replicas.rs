@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::wire::{Address, Digest, Failure, RemoveReplica, Request, Response};
+use super::wire::{Digest, Failure, RemoveReplica, Request, Response, TableAddress};
 use super::{REQUEST_TIMEOUT_US, send};
 use crate::api::regions::ReplicaChange;
 use crate::context::Context;
@@ -252,7 +252,7 @@ fn plan_removal(table: &Table, region: &str, deletes: bool) -> Result<PendingCha
             table.name
         ));
     };
-    let address = Address::new(table, global, member.id);
+    let address = TableAddress::new(table, global, member.id);
     let mut member = member.clone();
     member.set_state(match deletes {
         true => MemberState::Deleting,

@@ -21,7 +21,7 @@ use crate::meta_client::MetadataClient;
 /// The maximum number of requests in progress.
 const REQUESTS_MAX: usize = 64;
 /// A status ends with the table that reaches this size, in bytes.
-const STATUS_BYTES: usize = 512 << 10;
+const STATUS_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 struct Pending {

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::jobs::{Cursor, Job, Plan};
-use super::wire::{Address, Failure, Request, Response};
+use super::wire::{Failure, Request, Response, TableAddress};
 use super::{RESPONSE_TIMEOUT_US, caller, memory_bytes_max, next_token, send};
 use crate::admission::background::Work;
 use crate::admission::{Charge, Usage};
@@ -280,7 +280,7 @@ impl Sender {
                 (Some(led), ReadResult::Response(api::Response::Rows(rows)))
                     if id.job != Job::Feed || !rows.rows.is_empty() =>
                 {
-                    let address = Address::new(led.table, led.global, id.member);
+                    let address = TableAddress::new(led.table, led.global, id.member);
                     let plan = id.job.plan(led.state, address, task.ahead(), horizon, rows);
                     plan.map(|plan| (led.table.id, plan))
                 }

@@ -9,22 +9,26 @@
 use bytes::{BufMut, Bytes};
 use kv_model::encoding::version::Version;
 use prost::Message;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 use super::PAYLOAD_BYTES_MAX;
 use crate::api::Row;
 use crate::meta::MetaState;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, Table};
-use crate::meta::regions::{CreateReplica, GlobalTable, Register, TableMember};
+use crate::meta::regions::{CreateReplica, GlobalTable, SchemaRegister, TableMember};
 use crate::meta::wire::MetaRejection;
 
 /// The version of the protocol between regions.
 const PROTOCOL: u8 = 1;
+/// The maximum number of nested messages and strings in a payload. Each takes only two bytes if it
+/// is empty, but up to a few hundred once it is decoded.
+const FIELDS_MAX: usize = 1 << 15;
 /// The length of the table id at the start of a row key.
 pub const TABLE_BYTES: usize = 8;
 
 /// Names a global table, and the members that send and receive a request.
 #[derive(Clone, PartialEq, Message)]
-pub struct Address {
+pub struct TableAddress {
     #[prost(string, tag = "1")]
     pub account: String,
     #[prost(string, tag = "2")]
@@ -38,9 +42,9 @@ pub struct Address {
     pub to: u64,
 }
 
-impl Address {
-    pub(super) fn new(table: &Table, global: &GlobalTable, to: u64) -> Address {
-        Address {
+impl TableAddress {
+    pub(super) fn new(table: &Table, global: &GlobalTable, to: u64) -> TableAddress {
+        TableAddress {
             account: table.account.clone(),
             name: table.name.clone(),
             id: global.id.clone(),
@@ -99,7 +103,7 @@ pub enum Request {
 #[derive(Clone, PartialEq, Message)]
 pub struct RowBatch {
     #[prost(message, required, tag = "1")]
-    pub address: Address,
+    pub address: TableAddress,
     /// Each value is a record with a version vector.
     #[prost(message, repeated, tag = "2")]
     pub rows: Vec<Row>,
@@ -115,7 +119,7 @@ pub struct RowBatch {
 #[derive(Clone, PartialEq, Message)]
 pub struct RangeDigest {
     #[prost(message, required, tag = "1")]
-    pub address: Address,
+    pub address: TableAddress,
     #[prost(bytes = "bytes", tag = "2")]
     pub start: Bytes,
     /// Empty at the end of the table.
@@ -136,7 +140,7 @@ pub struct StatusRequest {
 #[derive(Clone, PartialEq, Message)]
 pub struct TableQuery {
     #[prost(message, required, tag = "1")]
-    pub address: Address,
+    pub address: TableAddress,
     /// The digest of the sender's registers.
     #[prost(fixed64, tag = "2")]
     pub registers: u64,
@@ -146,7 +150,7 @@ pub struct TableQuery {
 #[derive(Clone, PartialEq, Message)]
 pub struct RemoveReplica {
     #[prost(message, required, tag = "1")]
-    pub address: Address,
+    pub address: TableAddress,
     /// Whether the receiver deletes its table afterwards.
     #[prost(bool, tag = "2")]
     pub deletes: bool,
@@ -222,7 +226,7 @@ pub struct TableStatus {
     pub horizon: u64,
     /// Empty if the sender has the same registers.
     #[prost(message, repeated, tag = "5")]
-    pub registers: Vec<Register>,
+    pub registers: Vec<SchemaRegister>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -246,11 +250,52 @@ fn encode(body: &impl Message) -> Bytes {
 
 fn decode<M: Message + Default>(payload: Bytes) -> Result<M, Failure> {
     match payload.first() {
-        _ if payload.len() > PAYLOAD_BYTES_MAX => Err(Failure::new("the message is too large")),
+        Some(&PROTOCOL) if is_too_large(&payload) => Err(Failure::new("the message is too large")),
         Some(&PROTOCOL) => M::decode(payload.slice(1..))
             .map_err(|error| Failure::new(format!("cannot decode a message: {error}"))),
         _ => Err(unsupported()),
     }
+}
+
+fn is_too_large(payload: &[u8]) -> bool {
+    // The deepest field is the name of an attribute in the search schema of a register's index.
+    const DEPTH: u32 = 8;
+    let mut fields = 0;
+    if payload.len() <= PAYLOAD_BYTES_MAX {
+        for (tag, body) in nested_fields(&payload[1..]) {
+            // The rows of a batch hold opaque bytes.
+            count_fields(body, if tag == 1 { 1 } else { DEPTH }, &mut fields);
+        }
+    }
+    payload.len() > PAYLOAD_BYTES_MAX || fields > FIELDS_MAX
+}
+
+/// Counts the length-delimited fields of a message, down to `depth` levels.
+fn count_fields(message: &[u8], depth: u32, fields: &mut usize) {
+    for (_, nested) in nested_fields(message) {
+        *fields += 1;
+        if *fields > FIELDS_MAX {
+            return;
+        }
+        if depth > 1 {
+            count_fields(nested, depth - 1, fields);
+        }
+    }
+}
+
+/// Returns the tags and the contents of the length-delimited fields before the first error.
+fn nested_fields(mut rest: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        while !rest.is_empty() {
+            let (tag, kind) = decode_key(&mut rest).ok()?;
+            if kind == WireType::LengthDelimited {
+                let length = usize::try_from(decode_varint(&mut rest).ok()?).ok()?;
+                return Some((tag, rest.split_off(..length)?));
+            }
+            skip_field(kind, tag, &mut rest, DecodeContext::default()).ok()?;
+        }
+        None
+    })
 }
 
 fn unsupported() -> Failure {
@@ -318,7 +363,7 @@ impl Digest {
         self.add(&version.member.to_be_bytes());
     }
 
-    pub fn of_registers(registers: &[Register]) -> u64 {
+    pub fn of_registers(registers: &[SchemaRegister]) -> u64 {
         let mut digest = Digest::default();
         for register in registers {
             digest.add(&register.encode_length_delimited_to_vec());
@@ -334,7 +379,7 @@ mod tests {
     #[test]
     fn requests_keep_their_encoding() {
         let request = Request::Rows(RowBatch {
-            address: Address {
+            address: TableAddress {
                 name: "t".into(),
                 to: 1,
                 ..Default::default()
@@ -352,6 +397,26 @@ mod tests {
             "010a1a0a0c12017429010000000000000012060a016b12017618012002"
         );
         assert_eq!(decode_request(payload), Ok(request));
+    }
+
+    #[test]
+    fn a_small_payload_cannot_expand_to_many_messages() {
+        let status = |registers| {
+            let table = TableStatus {
+                registers: vec![SchemaRegister::default(); registers],
+                ..Default::default()
+            };
+            let tables = vec![table];
+            decode_response(encode_response(Response::Status(Status {
+                wall_ms: 1,
+                tables,
+            })))
+        };
+        assert!(status(1000).is_ok());
+        assert_eq!(
+            status(FIELDS_MAX),
+            Err(Failure::new("the message is too large"))
+        );
     }
 
     #[test]

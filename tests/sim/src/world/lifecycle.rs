@@ -137,6 +137,12 @@ impl World {
         self.wake(node, reactor, after);
     }
 
+    /// Like [`Self::deliver`], but the input also waits while the node is suspended.
+    pub(crate) fn deliver_later(&mut self, node: u64, reactor: u32, input: Input) {
+        let input = Box::new(input);
+        self.push_at(0, node, LocalEvent::Input { reactor, input });
+    }
+
     pub(super) fn step(&mut self, id: u64, reactor: u32) {
         let at = self.at_us;
         let waits = !self.node(id).slots[reactor as usize].outputs.is_empty();

@@ -188,6 +188,8 @@ pub struct World {
     pub(super) acknowledged_revision: u64,
     /// The status has reported a complete scale-out.
     pub(super) was_balanced: bool,
+    /// Set if the cluster is one of several regions.
+    pub(super) port: Option<crate::regions::Port>,
     next_uuid: u64,
     /// The times of the last successful write and strong read, by partition.
     progress: Vec<(u64, u64)>,
@@ -267,6 +269,7 @@ impl World {
             entries_built: 0,
             acknowledged_revision: 0,
             was_balanced: false,
+            port: None,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -278,16 +281,19 @@ impl World {
         for (at, fault) in std::mem::take(&mut self.plan.faults) {
             self.push(at, Event::Fault(fault));
         }
-        for client in 0..self.workload.clients {
+        let has_clients = self.plan.scenario != Scenario::Regions;
+        for client in (0..self.workload.clients).filter(|_| has_clients) {
             let at = self.random.below(100 * MILLISECOND);
             self.push(at, Event::Client(client));
         }
         // Transactions stay in the dedup table for a long time. A small table would admit few of
         // them, and would block them from finishing.
-        if self.plan.dedup_entries_max == 0 {
+        if self.plan.dedup_entries_max == 0 && has_clients {
             self.begin_ledger();
         }
-        self.push(50 * MILLISECOND, Event::Tables);
+        if has_clients {
+            self.push(50 * MILLISECOND, Event::Tables);
+        }
         let is_disturbed = self.plan.scenario != Scenario::Contention;
         if is_disturbed {
             self.push(3_000 * MILLISECOND, Event::Nodes);

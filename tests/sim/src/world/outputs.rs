@@ -24,6 +24,9 @@ impl World {
     pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
         let at = self.at_us;
         self.trace.mix(&fingerprint(&output));
+        let Some(output) = self.divert(id, reactor, output) else {
+            return;
+        };
         match output {
             Output::Send { to, lane: _, frame } => self.send(id, to, frame),
             Output::Append {
@@ -307,6 +310,8 @@ fn fingerprint(output: &Output) -> [u64; 2] {
         Output::Measure { group, .. } => [17, group.0],
         Output::SplitInit(_) => [18, 0],
         Output::Fatal(_) => [19, 0],
+        Output::RegionRequest { payload, .. } => [41, payload.len() as u64],
+        Output::RegionResponse { payload, .. } => [42, payload.len() as u64],
         Output::Event(_) => unreachable!("events are dropped after each step"),
     }
 }

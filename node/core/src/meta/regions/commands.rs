@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::{GlobalTable, MemberState, PEERS_MAX, Regions, Register, TableMember};
+use super::{GlobalTable, MemberState, PEERS_MAX, Regions, SchemaRegister, TableMember};
 use crate::meta::indexes::prune_index_settings;
 use crate::meta::records::{Record, Table, TableState};
 use crate::meta::state::{Edit, Result, reject};
@@ -78,7 +78,7 @@ pub struct CreateReplica {
     #[prost(message, repeated, tag = "4")]
     pub members: Vec<TableMember>,
     #[prost(message, repeated, tag = "5")]
-    pub registers: Vec<Register>,
+    pub registers: Vec<SchemaRegister>,
 }
 
 /// Records that another region has created its replica, or has begun to remove it.
@@ -90,7 +90,7 @@ pub struct MergeMember {
     pub member: TableMember,
     /// The registers with which a new replica was created.
     #[prost(message, repeated, tag = "3")]
-    pub registers: Vec<Register>,
+    pub registers: Vec<SchemaRegister>,
 }
 
 /// Begins the orderly removal of this region's replica.

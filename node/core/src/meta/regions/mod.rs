@@ -25,4 +25,4 @@ pub use records::{
     TableMember,
 };
 pub use reports::{FeedReport, PartitionReport, RegionReport};
-pub use schema::Register;
+pub use schema::SchemaRegister;

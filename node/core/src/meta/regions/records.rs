@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::Register;
+use super::SchemaRegister;
 use crate::api::regions::{Replica, ReplicaStatus};
 use crate::meta::records::{Table, TableState};
 
@@ -136,7 +136,7 @@ pub struct GlobalTable {
     pub links: Vec<Link>,
     /// In ascending order of name.
     #[prost(message, repeated, tag = "5")]
-    pub registers: Vec<Register>,
+    pub registers: Vec<SchemaRegister>,
     /// Increases with each change to `members` or `links`. It is local to this region.
     #[prost(uint64, tag = "6")]
     pub epoch: u64,

@@ -18,7 +18,7 @@ const REGISTERS_MAX: usize = 128;
 
 /// The desired state of one setting. At most one of the values is set, as `name` selects.
 #[derive(Clone, PartialEq, Message)]
-pub struct Register {
+pub struct SchemaRegister {
     /// `ttl`, `stream`, or `index/` followed by the name of a global index.
     #[prost(string, tag = "1")]
     pub name: String,
@@ -35,32 +35,32 @@ pub struct Register {
     pub stream: Option<i32>,
 }
 
-impl Register {
-    fn named(name: &str) -> Register {
-        Register {
+impl SchemaRegister {
+    fn named(name: &str) -> SchemaRegister {
+        SchemaRegister {
             name: name.to_owned(),
             ..Default::default()
         }
     }
 
-    fn of_index(name: &str, index: Option<&Index>) -> Register {
-        Register {
+    fn of_index(name: &str, index: Option<&Index>) -> SchemaRegister {
+        SchemaRegister {
             index: index.map(Index::portable),
-            ..Register::named(&format!("{INDEX_PREFIX}{name}"))
+            ..SchemaRegister::named(&format!("{INDEX_PREFIX}{name}"))
         }
     }
 
-    fn of_ttl(ttl: Option<&TtlSettings>) -> Register {
-        Register {
+    fn of_ttl(ttl: Option<&TtlSettings>) -> SchemaRegister {
+        SchemaRegister {
             ttl: ttl.cloned(),
-            ..Register::named(TTL)
+            ..SchemaRegister::named(TTL)
         }
     }
 
-    fn of_stream(stream: Option<&Stream>) -> Register {
-        Register {
+    fn of_stream(stream: Option<&Stream>) -> SchemaRegister {
+        SchemaRegister {
             stream: stream.map(|stream| stream.view),
-            ..Register::named(STREAM)
+            ..SchemaRegister::named(STREAM)
         }
     }
 
@@ -93,7 +93,7 @@ impl Index {
 }
 
 impl GlobalTable {
-    pub fn merge_registers(&mut self, others: &[Register]) {
+    pub fn merge_registers(&mut self, others: &[SchemaRegister]) {
         let registers = &mut self.registers;
         for other in others {
             match registers.binary_search_by(|known| known.name.cmp(&other.name)) {
@@ -107,16 +107,16 @@ impl GlobalTable {
             }
         }
         while registers.len() > REGISTERS_MAX {
-            let is_live = |r: &Register| r.index_name().is_none() || r.index.is_some();
+            let is_live = |r: &SchemaRegister| r.index_name().is_none() || r.index.is_some();
             let oldest = (0..registers.len())
                 .min_by_key(|at| (is_live(&registers[*at]), registers[*at].clock));
             registers.remove(oldest.unwrap_or_default());
         }
     }
 
-    fn write_register(&mut self, register: Register) {
+    fn write_register(&mut self, register: SchemaRegister) {
         let latest = self.registers.iter().map(|known| known.clock).max();
-        self.merge_registers(&[Register {
+        self.merge_registers(&[SchemaRegister {
             clock: latest.unwrap_or(0).saturating_add(1),
             member: self.member,
             ..register
@@ -126,11 +126,11 @@ impl GlobalTable {
 
     /// Overrides the registers that were `sent` to the first replica, if the table has changed
     /// since. Both have the initial clock.
-    pub(super) fn supersede(&mut self, sent: &[Register]) {
+    pub(super) fn supersede(&mut self, sent: &[SchemaRegister]) {
         for sent in sent {
             let current = self.registers.iter().find(|r| r.name == sent.name);
             if current != Some(sent) {
-                let deleted = || Register::named(&sent.name);
+                let deleted = || SchemaRegister::named(&sent.name);
                 self.write_register(current.cloned().unwrap_or_else(deleted));
             }
         }
@@ -139,14 +139,14 @@ impl GlobalTable {
 
 impl Table {
     /// Returns registers that describe the table as it is.
-    pub(super) fn current_registers(&self) -> Vec<Register> {
+    pub(super) fn current_registers(&self) -> Vec<SchemaRegister> {
         let indexes = self.indexes.iter();
         let indexes = indexes.filter(|i| !i.local && i.state() != TableState::Deleting);
-        let mut registers: Vec<Register> = indexes
-            .map(|index| Register::of_index(&index.name, Some(index)))
+        let mut registers: Vec<SchemaRegister> = indexes
+            .map(|index| SchemaRegister::of_index(&index.name, Some(index)))
             .collect();
-        registers.push(Register::of_stream(self.stream()));
-        registers.push(Register::of_ttl(self.ttl.as_ref()));
+        registers.push(SchemaRegister::of_stream(self.stream()));
+        registers.push(SchemaRegister::of_ttl(self.ttl.as_ref()));
         registers.sort_by(|a, b| a.name.cmp(&b.name));
         registers
     }
@@ -157,17 +157,17 @@ impl Table {
             return;
         };
         if let Some(ttl) = &change.ttl {
-            global.write_register(Register::of_ttl(Some(ttl)));
+            global.write_register(SchemaRegister::of_ttl(Some(ttl)));
         }
         if let Some(stream) = &change.stream {
-            global.write_register(Register::of_stream(stream.begin.as_ref()));
+            global.write_register(SchemaRegister::of_stream(stream.begin.as_ref()));
         }
         if let Some(change) = &change.index {
             if let Some(index) = &change.create {
-                global.write_register(Register::of_index(&index.name, Some(index)));
+                global.write_register(SchemaRegister::of_index(&index.name, Some(index)));
             }
             if !change.delete.is_empty() {
-                global.write_register(Register::of_index(&change.delete, None));
+                global.write_register(SchemaRegister::of_index(&change.delete, None));
             }
         }
     }
@@ -206,7 +206,7 @@ impl Table {
         })
     }
 
-    fn index_deletion(&self, register: &Register) -> Option<IndexChange> {
+    fn index_deletion(&self, register: &SchemaRegister) -> Option<IndexChange> {
         let name = register.index_name()?;
         let index = self.indexes.iter().find(|i| i.name == name && !i.local)?;
         let is_wanted = (register.index.as_ref()).is_some_and(|wanted| wanted.is_equivalent(index));
@@ -219,7 +219,7 @@ impl Table {
         })
     }
 
-    fn index_creation(&self, register: &Register) -> Option<IndexChange> {
+    fn index_creation(&self, register: &SchemaRegister) -> Option<IndexChange> {
         let wanted = register.index.as_ref()?;
         let mut indexes = self.indexes.iter();
         let is_possible = indexes.all(|i| i.name != wanted.name && i.state() == TableState::Active);
