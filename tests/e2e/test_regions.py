@@ -156,6 +156,43 @@ def test_splits_in_both_regions_lose_no_write(tmp_path, seed):
     finish(regions, loads, rivals)
 
 
+def test_scaling_moves_partitions_without_losing_a_write(tmp_path, seed):
+    world = World(tmp_path)
+    regions = east, _ = global_table(world)
+    loads, rivals = [start_load(region, seed) for region in regions], Rivals(regions, TABLE, seed)
+
+    def has_settled(nodes):
+        states = [node["state"] for node in east.status().get("nodes", [])]
+        return states == ["Up"] * nodes and east.condition("Progressing")[0] == "False"
+
+    for count in 5, 3:
+        east.configure(nodes=count)
+        eventually(f"{count} nodes", lambda count=count: has_settled(count), 300, every=0.5)
+        for load in loads:
+            load.wait_for_acks(50)
+    finish(regions, loads, rivals)
+
+
+def test_cut_off_region_is_suspended_and_catches_up_by_a_scan(tmp_path, root):
+    world = World(tmp_path, nodes=1, disk_mebibytes=800)
+    east, west = global_table(world)
+    for name in "deleted", "kept":
+        put(west, name)
+    wait_until_identical(world, TABLE)
+    world.cut(east, west)
+    # The changes take more than 5% of the volume.
+    for number in range(150):
+        put(east, "large", body=f"{number:03}" * 100_000)
+    east.wait_for_peer(west.name, "Suspended")
+    eventually("no changes are retained", lambda: east.metric("ringkv_region_backlog_bytes", west.name) == [0], every=0.5)
+    delete(east, "deleted")
+    put(east, "new")
+    world.heal()
+    items = wait_until_identical(world, TABLE, 240)
+    assert set(items) == {"kept", "large", "new"} and items["large"]["body"]["S"].startswith("149")
+    east.wait_for_peer(west.name)
+
+
 def test_ca_rotation_does_not_interrupt_replication(tmp_path, seed):
     world = World(tmp_path)
     regions = east, west = global_table(world)

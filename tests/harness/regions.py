@@ -98,9 +98,11 @@ class Region(Cluster):
 class World:
     """Running regions that all trust each other. Iterating yields the regions."""
 
-    def __init__(self, root, count=2, nodes=3, pair=True):
+    def __init__(self, root, count=2, nodes=3, pair=True, disk_mebibytes=None):
         self.all = [Region(root, name, nodes) for name in NAMES[:count]]
         for region in self:
+            if disk_mebibytes:
+                region.mount_disks(disk_mebibytes)
             region.start(wait=False)
         for region in self:
             region.wait_ready(120)

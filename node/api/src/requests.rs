@@ -348,14 +348,21 @@ pub struct PageResponse {
     /// partition was split after the request was routed.
     #[prost(bytes = "bytes", optional, tag = "50")]
     pub split_boundary: Option<Bytes>,
+    /// The number of tombstones of a global table that were skipped.
+    #[prost(uint64, tag = "141")]
+    pub tombstones: u64,
 }
+
+/// The bytes that a tombstone counts toward the size limit of a page. An outage of another region
+/// can leave any number of them in a row, and a client must be able to page past them.
+const TOMBSTONE_BYTES: u64 = 16;
 
 impl PageResponse {
     /// Returns the bytes that count toward the page's size limit: the scanned items or local index
     /// entries, plus the base items fetched for them, each rounded up (DynamoDB Developer Guide,
-    /// "Local secondary indexes").
+    /// "Local secondary indexes"). Skipped tombstones also count.
     pub fn charged_bytes(&self) -> u64 {
-        self.bytes + self.fetched * FETCH_UNIT_BYTES
+        self.bytes + self.fetched * FETCH_UNIT_BYTES + self.tombstones * TOMBSTONE_BYTES
     }
 }
 

@@ -21,8 +21,6 @@ use crate::store::{self, ColumnFamily, KeyRange, Reader};
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
 /// the caller checks its deadline.
 const WORK_UNITS_MAX: usize = 8 << 20;
-/// The work of skipping a tombstone.
-const TOMBSTONE_UNITS: usize = 128;
 /// For each item, this many bytes of the page's expressions count as one unit of work.
 const EXPRESSION_BYTES_PER_UNIT: usize = 4;
 
@@ -148,9 +146,9 @@ impl<'p> Pager<'p> {
         }
         let record = Record::parse(value).map_err(|error| corrupt(key, &error))?;
         let Some(encoded) = payload(&record, key)? else {
-            // An outage of another region can leave any number of tombstones in a row.
-            self.units += TOMBSTONE_UNITS;
-            if self.units >= WORK_UNITS_MAX {
+            // The tombstones of a global index have no vector, and are purged within minutes.
+            self.paged.tombstones += u64::from(!record.vector.is_empty());
+            if self.paged.charged_bytes() >= self.page.max_bytes {
                 self.paged.last = Some(Bytes::copy_from_slice(key));
             }
             return Ok(self.paged.last.is_none());

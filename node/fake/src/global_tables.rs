@@ -9,6 +9,9 @@ use kv_api::global_tables::{
 use kv_api::regions::{Replica, ReplicaChange, ReplicaStatus};
 use kv_api::tables::Table;
 use kv_api::{Caller, Error};
+use kv_dynamo::DEFAULT_ACCOUNT;
+use kv_model::encoding::record::Record;
+use kv_model::value::Item;
 
 use crate::Memory;
 
@@ -22,6 +25,31 @@ pub struct Regions {
     pub response: Option<ForwardedResponse>,
     /// The ids of the tables that have had a replica.
     global: Vec<u64>,
+}
+
+impl Memory {
+    /// Stores the tombstones that deleting `keys` leaves in the global table `name`.
+    pub fn store_tombstones(&self, name: &str, keys: impl IntoIterator<Item = Item>) {
+        let table = self.tables.lock()[&(DEFAULT_ACCOUNT.to_owned(), name.to_owned())].clone();
+        let item = crate::record(1, &[]);
+        let mut tombstone = Vec::new();
+        Record {
+            tombstone: true,
+            // One entry, which has a member and a clock.
+            vector: &[1; 16],
+            ..Record::parse(&item).expect("a record")
+        }
+        .encode_into(&mut tombstone);
+        let mut rows = self.rows.lock();
+        for key in keys {
+            let row = table
+                .schema
+                .extract_key(&key)
+                .expect("a key")
+                .row(table.id.0);
+            rows.0.insert(row.into(), tombstone.clone().into());
+        }
+    }
 }
 
 #[async_trait::async_trait]

@@ -17,12 +17,12 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use prometheus_client::metrics::counter::Counter;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
+use super::shares::Shares;
 use super::{
     CONNECTION_AGE, FROM, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MESSAGE_BYTES_MAX, Method,
     Network, Rejection, TO, VERSION, WINDOW_BYTES,
@@ -53,16 +53,16 @@ pub trait Handler: Send + Sync + 'static {
 pub struct Server {
     network: Arc<Network>,
     handler: Arc<dyn Handler>,
-    connections: Arc<Semaphore>,
+    connections: Shares,
     /// The bytes that small and large requests may hold.
-    memory: [Semaphore; 2],
+    memory: [Shares; 2],
     failed_handshakes: Counter,
     stop: CancellationToken,
 }
 
 impl Server {
     /// Creates a server for at most `connections` connections, whose requests hold at most
-    /// `memory_bytes` or the size of two messages, whichever is greater.
+    /// `memory_bytes`. Each peer has an equal share of both, but can always send one request.
     pub fn new(
         network: Arc<Network>,
         handler: Arc<dyn Handler>,
@@ -71,12 +71,12 @@ impl Server {
         failed_handshakes: Counter,
         stop: CancellationToken,
     ) -> Server {
-        let half = (memory_bytes / 2).max(MESSAGE_BYTES_MAX + REQUEST_OVERHEAD_BYTES);
+        let half = memory_bytes / 2;
         Server {
             network,
             handler,
-            connections: Arc::new(Semaphore::new(connections)),
-            memory: [Semaphore::new(half), Semaphore::new(half)],
+            connections: Shares::new(connections),
+            memory: [Shares::new(half), Shares::new(half)],
             failed_handshakes,
             stop,
         }
@@ -85,7 +85,7 @@ impl Server {
     /// Accepts connections until the server is stopped. Open connections then finish their
     /// requests in the background.
     pub async fn serve(self, listener: TcpListener) {
-        let (stop, limit) = (self.stop.clone(), self.connections.available_permits());
+        let (stop, limit) = (self.stop.clone(), self.connections.total());
         let server = Arc::new(self);
         let admit = move |tcp, address| server.clone().admit(tcp, address);
         accept_each(listener, stop, limit, admit).await;
@@ -102,13 +102,7 @@ impl Server {
                 return tracing::debug!(%address, %error, "TLS handshake with a region failed");
             }
         };
-        let Ok(slot) = self.connections.clone().try_acquire_owned() else {
-            return tracing::warn!(%address, "too many connections from other regions; one was dropped");
-        };
-        tokio::spawn(async move {
-            self.serve_connection(stream).await;
-            drop(slot);
-        });
+        tokio::spawn(self.serve_connection(stream));
     }
 
     async fn handshake(&self, tcp: TcpStream) -> io::Result<TlsStream<TcpStream>> {
@@ -128,6 +122,13 @@ impl Server {
         let mut changes = self.network.peers.subscribe();
         let owner = || Some(self.network.peers().owner_of(&chain)?.config.name.clone());
         let Some(peer) = owner() else { return };
+        let peers = self.network.peers().all.len();
+        let Some(_slot) = self.connections.take(&peer, peers, 1) else {
+            return tracing::warn!(
+                region = peer,
+                "too many connections from a region; one was dropped"
+            );
+        };
         let (server, from) = (self.clone(), Arc::<str>::from(peer.as_str()));
         let service = service_fn(move |request| server.clone().respond(from.clone(), request));
         let connection = Builder::new(TokioExecutor::new())
@@ -173,11 +174,12 @@ impl Server {
     }
 
     async fn execute(&self, from: &str, request: Request<Incoming>) -> Result<Bytes, Rejection> {
-        let (method, length) = check(&request, from, &self.network.peers().region)?;
+        let peers = self.network.peers();
+        let (method, length) = check(&request, from, &peers.region)?;
         // A request that waited for memory would hold the flow-control window that others need.
         let budget = &self.memory[usize::from(length > SMALL_BYTES_MAX)];
-        let memory = budget.try_acquire_many((length + REQUEST_OVERHEAD_BYTES) as u32);
-        let _memory = memory.map_err(|_| Rejection::Busy)?;
+        let memory = budget.take(from, peers.all.len(), length + REQUEST_OVERHEAD_BYTES);
+        let _memory = memory.ok_or(Rejection::Busy)?;
         let body = timeout(BODY_TIMEOUT, read(request.into_body(), length)).await;
         let body = body.ok().flatten();
         let body = body.ok_or_else(|| Rejection::Failed("the request is incomplete".into()))?;

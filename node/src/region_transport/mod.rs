@@ -18,11 +18,13 @@
 //! - `trust`: the peers' CAs, and the TLS configurations.
 //! - `link`: the outbound connection to one peer.
 //! - `listen`: inbound connections and requests.
+//! - `shares`: each peer's part of the listener's limits.
 //! - `error`: the reasons why a request fails.
 
 mod error;
 mod link;
 mod listen;
+mod shares;
 mod trust;
 
 #[cfg(test)]

@@ -635,6 +635,7 @@ impl Database for Client {
             whole.count += paged.count;
             whole.scanned += paged.scanned;
             whole.fetched += paged.fetched;
+            whole.tombstones += paged.tombstones;
             whole.bytes += paged.bytes;
             whole.items.extend(paged.items);
             if paged.last.is_some() {

@@ -1,6 +1,8 @@
-//! A TCP proxy that stands in for a wide-area link. It delays all data, and can be cut.
+//! A TCP proxy that stands in for a wide-area link. It delays all data, has a limited bandwidth,
+//! and can be cut.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,6 +16,28 @@ use tokio::time::{Instant, sleep_until};
 const CHUNK_BYTES: usize = 64 << 10;
 /// The chunks that one direction of a connection may hold.
 const CHUNKS_MAX: usize = 4096;
+
+/// The bandwidth in each direction: 100 Mbit per second.
+const BYTES_PER_SECOND: f64 = 12.5e6;
+
+/// One direction of the link, which all connections share.
+#[derive(Clone, Debug)]
+struct Direction {
+    delay: Duration,
+    /// When all earlier data will have been transmitted.
+    free_at: Arc<Mutex<Instant>>,
+    is_up: watch::Receiver<bool>,
+}
+
+impl Direction {
+    /// Returns when `bytes` that are sent now arrive.
+    fn arrival(&self, bytes: usize) -> Instant {
+        let mut free_at = self.free_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let transmission = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
+        *free_at = Instant::now().max(*free_at) + transmission;
+        *free_at + self.delay
+    }
+}
 
 /// Stops listening when it is dropped.
 #[derive(Debug)]
@@ -29,12 +53,17 @@ impl Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
         let (is_up, state) = watch::channel(true);
+        let directions = [(); 2].map(|()| Direction {
+            delay,
+            free_at: Arc::new(Mutex::new(Instant::now())),
+            is_up: state.clone(),
+        });
         let task = tokio::spawn(async move {
             for target in targets.iter().cycle() {
                 let Ok((near, _)) = listener.accept().await else {
                     return;
                 };
-                tokio::spawn(connect(near, *target, delay, state.clone()));
+                tokio::spawn(connect(near, *target, directions.clone()));
             }
         });
         Ok(Proxy {
@@ -59,33 +88,25 @@ impl Drop for Proxy {
 async fn connect(
     near: TcpStream,
     target: SocketAddr,
-    delay: Duration,
-    is_up: watch::Receiver<bool>,
+    [out, back]: [Direction; 2],
 ) -> std::io::Result<()> {
     let far = TcpStream::connect(target).await?;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    tokio::join!(
-        carry(near_in, far_out, delay, is_up.clone()),
-        carry(far_in, near_out, delay, is_up),
-    );
+    tokio::join!(carry(near_in, far_out, out), carry(far_in, near_out, back),);
     Ok(())
 }
 
-async fn carry(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    delay: Duration,
-    mut is_up: watch::Receiver<bool>,
-) {
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, direction: Direction) {
+    let mut is_up = direction.is_up.clone();
     let (sender, mut receiver) = mpsc::channel(CHUNKS_MAX);
     let receive = async move {
         let mut buffer = BytesMut::new();
         loop {
             buffer.reserve(CHUNK_BYTES);
             let is_open = from.read_buf(&mut buffer).await.is_ok_and(|n| n > 0);
-            let chunk = (Instant::now() + delay, buffer.split());
+            let chunk = (direction.arrival(buffer.len()), buffer.split());
             if !is_open || sender.send(chunk).await.is_err() {
                 return;
             }

@@ -134,6 +134,7 @@ pub async fn read_page(
         whole.scanned += page.scanned;
         whole.bytes += page.bytes;
         whole.fetched += page.fetched;
+        whole.tombstones += page.tombstones;
         let Some(last) = page.last else { break };
         if limit > 0 && whole.scanned >= limit || whole.charged_bytes() >= page_request.max_bytes {
             whole.last = Some(last);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use kv_api::Database;
 use kv_api::global_tables::{ForwardedCall, ForwardedResponse, RegionNames};
 use kv_frontend::Limits;
+use kv_model::value::{AttributeValue, Item};
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
@@ -294,5 +295,46 @@ async fn a_peer_manages_only_the_tables_that_it_shares() {
         let response = kv_dynamo::run_forwarded(&database, from, call, deadline, &memory).await;
         let text = String::from_utf8_lossy(&response.body);
         assert!(text.contains(expected), "{operation} {body}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn clients_can_page_past_many_tombstones() {
+    let server = Server::start().await;
+    server.range_table().await;
+    let keys = (0..70_000).map(|n: u32| {
+        let sort = AttributeValue::N(n.to_string().parse().unwrap());
+        Item::from([
+            ("a".into(), AttributeValue::S("queue".into())),
+            ("b".into(), sort),
+        ])
+    });
+    server.database.store_tombstones("range", keys);
+    let item = json!({"a": {"S": "queue"}, "b": {"N": "70000"}});
+    server
+        .call("PutItem", json!({"TableName": "range", "Item": item}))
+        .await;
+    let query = json!({
+        "TableName": "range",
+        "KeyConditionExpression": "a = :a",
+        "ExpressionAttributeValues": {":a": {"S": "queue"}},
+        "Limit": 1,
+    });
+    let select = json!({"Statement": "SELECT * FROM \"range\" WHERE a = 'queue'"});
+    for (operation, mut request, end, start) in [
+        ("Query", query, "LastEvaluatedKey", "ExclusiveStartKey"),
+        (
+            "Scan",
+            json!({"TableName": "range"}),
+            "LastEvaluatedKey",
+            "ExclusiveStartKey",
+        ),
+        ("ExecuteStatement", select, "NextToken", "NextToken"),
+    ] {
+        let first = server.call(operation, request.clone()).await;
+        assert_eq!(first["Items"], json!([]), "{operation}");
+        request[start] = first[end].clone();
+        let second = server.call(operation, request).await;
+        assert_eq!(second["Items"], json!([item]), "{operation}");
     }
 }

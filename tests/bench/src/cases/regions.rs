@@ -1,4 +1,5 @@
-//! Measures a global table in two regions of three nodes, with a round trip of 200 ms between them.
+//! Measures a global table in two regions of three nodes, with a round trip of 200 ms and
+//! 100 Mbit per second between them.
 //!
 //! Both regions and their link share the cores of one machine, so the work of the receiving region
 //! also slows the sending one.
