@@ -6,15 +6,20 @@
 //! stop replication.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kv_proto::admin::{GetRegionsResponse, RegionPeer, RegionSettings, RegionStatus};
 
 use super::{Activity, Plan, PlanInput, Step};
 use crate::crd::condition::Reason;
 use crate::model::regions::{Regions, ResolvedPeers};
+use crate::model::tls::{Policy, Trust};
 
-/// A peer that has been silent for this long no longer delays a CA rotation: one hour.
+/// How long a silent peer delays a CA rotation in any case: one hour.
 const ROTATION_WAITS_MS: u64 = 3_600_000;
+/// How long before the old CA expires a rotation stops waiting for a silent peer that has replicas.
+/// For a short-lived CA, it is a tenth of the validity instead.
+const EXPIRY_MARGIN: Duration = Duration::from_hours(168);
 
 /// The reason why a peer's configuration differs from the spec.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,24 +117,34 @@ fn settings(
     (settings, problems)
 }
 
-/// Returns the reason why the CA with this fingerprint must not issue certificates yet: a peer
-/// would reject them. `known` is `None` if the nodes did not report their peers.
-pub(super) fn delays_rotation(known: Option<&GetRegionsResponse>, ca: &str) -> Option<String> {
+/// Returns the reason why the next CA must not issue certificates yet: a peer would reject them.
+/// `known` is `None` if the nodes did not report their peers. `now` is in Unix seconds.
+///
+/// A peer that misses a rotation cannot catch up by itself. The rotation therefore waits for a peer
+/// with replicas until it returns or is removed, unless the old CA is about to expire.
+pub(super) fn delays_rotation(
+    known: Option<&GetRegionsResponse>,
+    trust: &Trust,
+    policy: &Policy,
+    now: i64,
+) -> Option<String> {
+    let next = &trust.next.as_ref()?.fingerprint;
     let Some(known) = known else {
         return Some(
             "CA rotation is waiting for the nodes to report their peer regions".to_owned(),
         );
     };
+    let left = u64::try_from(trust.current.expires.saturating_sub(now)).unwrap_or(0);
+    let has_time = Duration::from_secs(left) > EXPIRY_MARGIN.min(policy.ca_duration / 10);
     let is_behind = |peer: &&RegionStatus| {
-        peer.silent_ms < ROTATION_WAITS_MS
-            && !peer.trusted_ca_fingerprints.iter().any(|one| one == ca)
+        let is_awaited = peer.silent_ms < ROTATION_WAITS_MS || (peer.table_count > 0 && has_time);
+        is_awaited && !peer.trusted_ca_fingerprints.contains(next)
     };
     let behind = known.peers.iter().filter(is_behind);
     let names: Vec<&str> = behind.map(|peer| peer.name.as_str()).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "CA rotation is waiting for region {} to trust the new CA, or to be unreachable for an \
-             hour",
+            "CA rotation is waiting for region {} to trust the new CA or be removed",
             names.join(", ")
         )
     })
@@ -137,10 +152,9 @@ pub(super) fn delays_rotation(known: Option<&GetRegionsResponse>, ca: &str) -> O
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::model::regions::PeerSource;
+    use crate::model::tls::Ca;
 
     fn peer(name: &str, cluster_id: &str) -> RegionPeer {
         RegionPeer {
@@ -209,20 +223,38 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_waits_for_peers_unless_they_have_long_been_silent() {
-        let waits = |trusted: &[&str], silent_ms| {
+    fn a_rotation_waits_for_a_silent_peer_with_replicas_until_the_ca_nearly_expires() {
+        const DAY: i64 = 86_400;
+        let ca = |fingerprint: &str| Ca {
+            fingerprint: fingerprint.into(),
+            expires: 100 * DAY,
+        };
+        let trust = Trust {
+            current: ca("old"),
+            next: Some(ca("new")),
+            ..Trust::default()
+        };
+        let (policy, long) = (Policy::default(), ROTATION_WAITS_MS);
+        for (trusted, silent_ms, table_count, day, waits) in [
+            ("new", 0, 1, 0, false),
+            ("old", 0, 0, 0, true),
+            ("old", long, 0, 0, false),
+            ("old", long, 1, 92, true),
+            ("old", long, 1, 93, false),
+            ("old", long - 1, 1, 93, true),
+        ] {
             let known = GetRegionsResponse {
                 settings: None,
                 peers: vec![RegionStatus {
                     silent_ms,
-                    trusted_ca_fingerprints: trusted.iter().map(|&ca| ca.to_owned()).collect(),
+                    table_count,
+                    trusted_ca_fingerprints: vec![trusted.into()],
                     ..RegionStatus::default()
                 }],
             };
-            delays_rotation(Some(&known), "new").is_some()
-        };
-        assert!(waits(&["old"], 0) && waits(&[], ROTATION_WAITS_MS - 1));
-        assert!(!waits(&["old", "new"], 0) && !waits(&["old"], ROTATION_WAITS_MS));
-        assert!(delays_rotation(None, "new").is_some());
+            let why = delays_rotation(Some(&known), &trust, &policy, day * DAY);
+            assert_eq!(why.is_some(), waits, "{known:?} on day {day}");
+        }
+        assert!(delays_rotation(None, &trust, &policy, 0).is_some());
     }
 }

@@ -10,7 +10,7 @@
 //! Invariant: a CA issues certificates only once every node trusts it, and is dropped only once no
 //! node presents a certificate from it. Both checks use what the nodes report to have loaded, so a
 //! node that does not report blocks the rotation until it returns or is replaced. The new CA also
-//! issues only once the peer regions trust it, unless they have been silent for long.
+//! issues only once the peer regions trust it (see `regions::delays_rotation`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,10 +81,10 @@ pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
         stage,
         mut waiting,
     } = decide(trust, &input.cluster.tls, &holders(input), now);
-    if let Some(next) = &trust.next
-        && input.cluster.regions.is_some()
+    if input.cluster.regions.is_some()
         && steps.contains(&RotationStep::IssueByNext)
-        && let Some(why) = regions::delays_rotation(input.view.regions.as_ref(), &next.fingerprint)
+        && let Some(why) =
+            regions::delays_rotation(input.view.regions.as_ref(), trust, &input.cluster.tls, now)
     {
         steps.retain(|step| *step != RotationStep::IssueByNext);
         waiting = Some(why);

@@ -148,6 +148,6 @@ mod tests {
         std::fs::write(Dir::create(&nested).expect("created").status(), "").expect("written");
         assert_eq!(find(root, true).as_ref(), Some(&nested));
         assert_eq!(find(&nested, false), None);
-        assert_eq!(nested_clusters(root).expect("listed"), [nested.clone()]);
+        assert_eq!(nested_clusters(root).expect("listed"), [nested]);
     }
 }

@@ -132,17 +132,14 @@ fn peer_status(
     (status, reason)
 }
 
+/// Describes why a peer is down. The errors of the nodes already include the next step.
 fn outage(peer: &RegionStatus) -> String {
-    let advice = "check its cluster, its list of peers and the network";
-    match (peer.error.as_str(), peer.state.as_str()) {
-        ("", "Suspended") => {
-            "replication is suspended to save disk space; check the disks of both \
-                              regions and the network"
-                .to_owned()
-        }
-        ("", _) => format!("it does not respond; {advice}"),
-        (error, _) => format!("it is unreachable ({error}); {advice}"),
-    }
+    let message = match (peer.error.as_str(), peer.state.as_str()) {
+        ("", "Suspended") => "replication is suspended; check the disk space in both regions",
+        ("", _) => "it does not respond; check its cluster and the network",
+        (error, _) => error,
+    };
+    message.to_owned()
 }
 
 fn list(peers: &[PeerStatus]) -> String {
