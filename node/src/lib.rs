@@ -9,7 +9,7 @@
 //! - [`runtime`]: the tasks and threads that drive the reactors.
 //! - [`storage`]: the data directory, the Raft log and the storage engine.
 //! - [`transport`]: messages between nodes, and gossip.
-//! - [`regions`] and [`region_transport`]: the work with other regions, and the connections to them.
+//! - [`regions`] and [`region_transport`]: other regions, and the connections to them.
 //!
 //! Operation:
 //! - [`server`]: assembles, starts and stops a node.

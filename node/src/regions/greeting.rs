@@ -10,7 +10,8 @@
 //! once the peers have reported it. The last announcement removes the old CA from their trust.
 //!
 //! Other nodes greet without CAs, because nodes load a new bundle at different times. A node
-//! reconnects if its greeting fails, since it may have reached a node that has lost its own cluster.
+//! reconnects if its greeting fails, since it may have reached a node that is cut off from its
+//! own cluster.
 
 use std::collections::HashMap;
 use std::sync::Arc;

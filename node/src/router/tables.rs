@@ -224,7 +224,7 @@ fn status_of(state: records::TableState) -> TableStatus {
     }
 }
 
-/// Returns the status of a table. A replica that is joining or leaving a global table is not active.
+/// Returns the status of a table. A replica that is joining or leaving is not active.
 fn table_status(record: &records::Table) -> TableStatus {
     match (status_of(record.state()), record.replica_status()) {
         (status @ TableStatus::Deleting, _) | (status, None | Some(ReplicaStatus::Active)) => {
