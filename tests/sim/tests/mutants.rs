@@ -42,6 +42,14 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::LeaseKeptOverSplit => 16,
         Mutant::RestartLockForgotten => 32,
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
+        Mutant::EchoesReplicated | Mutant::RegionFeedThrottles => 2,
+        Mutant::StampsBelowRemote | Mutant::ReplicatesPastIntent => 5,
+        Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
+        Mutant::BackfillsBeforeAllFeeds => 18,
+        Mutant::NoScanAfterRemoval => 37,
+        Mutant::TieKeepsLocal => 39,
+        Mutant::ServesBelowHorizon => 44,
+        Mutant::HorizonWithoutChild => 98,
         _ => 1,
     }
 }

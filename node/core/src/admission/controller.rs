@@ -235,6 +235,17 @@ impl Controller {
         })
     }
 
+    /// Whether a write from another region may be admitted to a leader that has `in_flight` other
+    /// requests. It gets only half of each limit, so that a catch-up throttles no client. The
+    /// receiver retries it, so a refusal does not count as throttling.
+    pub fn has_room_for_replication(&self, in_flight: usize, write: WriteLoad) -> bool {
+        let kind = MemoryKind::Writes;
+        in_flight < PARTITION_REQUESTS_MAX / 2
+            && write.row_queue < ROW_QUEUE_MAX / 2
+            && write.index_backlog <= INDEX_BACKLOG_MAX / 2
+            && self.usage(kind, kind.class_of(2 * write.bytes)).bytes() < self.limit_bytes(kind) / 4
+    }
+
     /// Admits the proposal of a write, and adjusts the memory that [`Self::admit_write`] returned.
     pub fn admit_proposal(
         &self,

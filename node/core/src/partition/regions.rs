@@ -17,9 +17,6 @@ use crate::meta::regions::{GlobalTable, Link, MemberState};
 use crate::mutants::{Mutant, active};
 use crate::time::HlcTimestamp;
 
-/// How long an item that has expired waits for the horizon at most, in seconds.
-const EXPIRY_WAIT_MAX_S: u64 = 3600;
-
 /// The replication state of a partition. A split's child inherits it.
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionState {
@@ -159,12 +156,12 @@ impl ReplicaState {
     }
 
     /// Returns the time before which items count as expired, in seconds. A global table waits for
-    /// the horizon, so that another region's extension of a TTL arrives first.
+    /// the horizon, however long that takes. Otherwise a region that returns from an outage would
+    /// delete the items whose TTL the others have extended, and its deletes would win.
     pub fn expiry_bound_s(&self, now_s: u64) -> u64 {
         match self.regions.as_ref().filter(|r| !r.peers.is_empty()) {
             None => now_s,
-            Some(regions) => (HlcTimestamp(regions.horizon).wall_ms() / 1000)
-                .clamp(now_s.saturating_sub(EXPIRY_WAIT_MAX_S), now_s),
+            Some(regions) => now_s.min(HlcTimestamp(regions.horizon).wall_ms() / 1000),
         }
     }
 
@@ -205,5 +202,26 @@ impl Partition {
         let mut consumers = self.state.consumers.iter();
         consumers.any(|consumer| consumer.kind() == ConsumerKind::Region)
             || (self.definition.as_ref()).is_some_and(|d| d.record.region_feeds().next().is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_never_expire_beyond_the_horizon() {
+        let state = |peers| ReplicaState {
+            regions: Some(Box::new(RegionState {
+                horizon: HlcTimestamp::from_wall(5_000).0,
+                peers,
+                ..Default::default()
+            })),
+            ..Default::default()
+        };
+        let global = state(vec![PeerState::default()]);
+        assert_eq!(global.expiry_bound_s(1_000_000), 5);
+        assert_eq!(global.expiry_bound_s(3), 3);
+        assert_eq!(state(Vec::new()).expiry_bound_s(1_000_000), 1_000_000);
     }
 }

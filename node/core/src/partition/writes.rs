@@ -85,6 +85,14 @@ impl Partition {
                 .is_full(time, admission_state.dedup_entries_max),
             intents: prepares.then(|| (self.intents.len(), self.intents.bytes().total())),
         };
+        if matches!(write.action, Some(Action::Replicate(_)))
+            && !self
+                .admission
+                .has_room_for_replication(self.in_flight(), load)
+        {
+            let message = "the partition keeps its remaining capacity for clients";
+            return fx.reply(to, rejection(&forward, Rejection::Throttled, message));
+        }
         let memory = match self.admission.admit_write(admission_state, load) {
             Ok(memory) => memory,
             Err(throttle) => {
@@ -106,9 +114,11 @@ impl Partition {
     }
 
     /// Returns whether a write frees disk space. A TTL delete does, unless the item is first copied
-    /// to the change log.
+    /// to the change log. So does the purge of a tombstone.
     fn frees_space(&self, forward: &Forward) -> bool {
-        expires(forward) && !self.is_logged()
+        let is_purge =
+            matches!(write_action(forward), Some(Action::Replicate(r)) if r.record.is_none());
+        is_purge || expires(forward) && !self.is_logged()
     }
 
     /// Reads the current record for a write that holds its row's latch.

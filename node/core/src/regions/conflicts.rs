@@ -170,7 +170,7 @@ fn write_of(
 }
 
 /// Returns the key attributes of a row.
-fn key_of(table: &Table, row: &[u8]) -> Option<Item> {
+pub(super) fn key_of(table: &Table, row: &[u8]) -> Option<Item> {
     let row = RowKey::parse(row).ok()?;
     let mut values = decode_tuple(row.partition_key).ok()?;
     values.extend(decode_tuple(row.sort_key).ok()?);

@@ -26,7 +26,7 @@ use crate::partition::replicated::{REPLICATED, with_explicit_version};
 use crate::time::HlcTimestamp;
 
 /// The maximum number of tombstones that one batch purges.
-const PURGES_MAX: usize = 128;
+pub(super) const PURGES_MAX: usize = 256;
 /// The length of the group id at the start of a change's key.
 const GROUP_BYTES: usize = 8;
 

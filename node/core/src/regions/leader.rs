@@ -10,6 +10,7 @@ use prost::Message as _;
 
 use super::plan::{Facts, Verdict, next_update};
 use super::summary::{PeerLoad, Reports, Summary};
+use super::validate::is_valid_state;
 use super::wire::{
     Digest, Failure, Request, Response, Status, StatusRequest, TableAddress, TableQuery,
     TableStatus,
@@ -38,6 +39,9 @@ const COMMAND_TIMEOUT_US: u64 = 900_000;
 const ROUND_MAX_US: u64 = 2_000_000;
 /// A peer counts as down after its heartbeats have failed for this long, in µs.
 const DOWN_US: u64 = 3_000_000;
+/// A peer is removed for its tombstones only after its ratio has been at least one half for this
+/// many times `RegionTuning::silence_us`, so that the alert comes first.
+const WARNING_SILENCES: u64 = 30;
 /// The silence is stored whenever it has grown by this much, in ms.
 const SILENCE_STEP_MS: u64 = 60_000;
 
@@ -108,6 +112,10 @@ struct Contact {
     silent_us: u64,
     /// The part of the silence that this leader has seen while the peer shared a table.
     shared_silent_us: u64,
+    /// The tombstone ratio from before the silence, which the peer has not caused.
+    earlier_tombstones: f64,
+    /// Since when the removal ratio has been at least one half, in monotonic µs.
+    warned_at_us: Option<u64>,
     clock_offset_ms: i64,
     /// A suspended peer is not resumed before this time, in monotonic µs.
     resume_at_us: u64,
@@ -159,9 +167,10 @@ impl Leader {
         let (state, now_us) = (cx.view.state.clone(), cx.now.mono_us);
         let elapsed_us = now_us - self.round_at_us.replace(now_us).unwrap_or(now_us);
         self.summary = self.reports.summarize(&state);
-        (self.contacts).retain(|region, _| state.regions.peer(region).is_some());
+        let peers = self.peers(&state);
+        (self.contacts).retain(|region, _| peers.iter().any(|peer| peer.name == *region));
         let mut verdicts = BTreeMap::new();
-        for peer in &state.regions.peers {
+        for peer in &peers {
             let contact = self.contacts.entry(peer.name.clone()).or_insert(Contact {
                 silent_us: peer.silent_ms * 1000,
                 ..Default::default()
@@ -187,6 +196,24 @@ impl Leader {
         }
     }
 
+    /// Returns the configured peers, and the regions that are members of a table without being one.
+    /// Concurrent additions can cause that. Such a region counts as down.
+    fn peers(&self, state: &MetaState) -> Vec<Peer> {
+        let members = self.summary.peers.keys();
+        let strangers = members.filter(|name| state.regions.peer(name).is_none());
+        let strangers = strangers.map(|name| Peer {
+            name: name.clone(),
+            ..Default::default()
+        });
+        state
+            .regions
+            .peers
+            .iter()
+            .cloned()
+            .chain(strangers)
+            .collect()
+    }
+
     fn update_tables(
         &mut self,
         cx: &mut Context,
@@ -209,6 +236,7 @@ impl Leader {
             statuses.retain(|member, _| peers().any(|peer| peer.id == *member));
             let facts = Facts {
                 resolved: *resolved,
+                is_scanning: &|member| self.summary.scanning.contains(&(*id, member)),
                 statuses,
                 verdicts,
                 is_due,
@@ -268,7 +296,15 @@ impl Leader {
         contact.next_table = 0;
         for ((table, member), status) in heartbeat.tables.into_iter().zip(tables) {
             let statuses = self.statuses.entry(table).or_default();
-            statuses.insert(member, status);
+            let is_valid = is_valid_state(&status.members, &status.registers, cx.now.wall_ms);
+            statuses.insert(
+                member,
+                if is_valid {
+                    status
+                } else {
+                    TableStatus::default()
+                },
+            );
             contact.next_table = if is_complete { 0 } else { table + 1 };
         }
         if contact.next_table > 0 {
@@ -283,7 +319,8 @@ impl Leader {
             horizon => (cx.now.wall_ms).saturating_sub(HlcTimestamp(horizon).wall_ms()),
         };
         let (no_contact, no_load) = (Contact::default(), PeerLoad::default());
-        let peers = state.regions.peers.iter().map(|peer| {
+        let peers = self.peers(state);
+        let peers = peers.iter().map(|peer| {
             let contact = self.contacts.get(&peer.name).unwrap_or(&no_contact);
             let load = self.summary.peers.get(&peer.name).unwrap_or(&no_load);
             let links = || links_to(state, &peer.name);
@@ -323,6 +360,10 @@ impl Contact {
 
     fn send_heartbeat(&mut self, cx: &mut Context, region: &str) {
         if self.heartbeat.is_some() {
+            return;
+        }
+        if cx.view.state.regions.peer(region).is_none() {
+            self.error = "the region is not a peer: add it to spec.regions.peers".to_owned();
             return;
         }
         let tables = cx.view.state.tables.values();
@@ -379,7 +420,8 @@ impl Contact {
         }
         let silent_ms = self.silent_us / 1000;
         let step_ms = SILENCE_STEP_MS.min(state.regions.silence_max_ms() / 8);
-        if silent_ms < peer.silent_ms || silent_ms > peer.silent_ms + step_ms {
+        let is_outdated = silent_ms < peer.silent_ms || silent_ms > peer.silent_ms + step_ms;
+        if is_outdated && state.regions.peer(&peer.name).is_some() {
             let region = peer.name.clone();
             let change = RegionChange::RecordSilence(PeerSilence { region, silent_ms });
             propose(cx, meta_client, change);
@@ -389,8 +431,9 @@ impl Contact {
     /// Returns how close the peer is to its automatic removal, and for which reason.
     fn removal_ratio(&self, state: &MetaState, load: &PeerLoad) -> (f64, Reason) {
         let silence = (self.silent_us / 1000) as f64 / state.regions.silence_max_ms() as f64;
-        match self.state == PeerState::Down && load.tombstone_ratio > silence {
-            true => (load.tombstone_ratio, Reason::Size),
+        let tombstones = load.tombstone_ratio - self.earlier_tombstones;
+        match self.state == PeerState::Down && tombstones > silence {
+            true => (tombstones, Reason::Size),
             false => (silence, Reason::Unreachable),
         }
     }
@@ -402,13 +445,19 @@ impl Contact {
         region: &str,
         load: &PeerLoad,
     ) {
+        if self.state == PeerState::Up || load.tombstone_ratio < self.earlier_tombstones {
+            self.earlier_tombstones = load.tombstone_ratio;
+        }
         let (ratio, reason) = self.removal_ratio(&cx.view.state, load);
+        let now_us = cx.now.mono_us;
+        self.warned_at_us = self.warned_at_us.or(Some(now_us)).filter(|_| ratio >= 0.5);
+        let warning_us = WARNING_SILENCES * cx.config.tuning.regions.silence_us;
+        let was_warned = self
+            .warned_at_us
+            .is_some_and(|at| now_us >= at + warning_us);
+        let is_overdue = self.silent_us / 1000 >= cx.view.state.regions.silence_max_ms();
         // The stored silence may be out of date, so this leader must see some of it too.
-        let seen_min_us = match reason {
-            Reason::Size => cx.config.tuning.regions.silence_us,
-            _ => DOWN_US,
-        };
-        if ratio >= 1.0 && self.shared_silent_us >= seen_min_us {
+        if (is_overdue || ratio >= 1.0 && was_warned) && self.shared_silent_us >= DOWN_US {
             self.shared_silent_us = 0;
             emit(cx, Kind::RegionRemoved, reason, region, None);
             propose(cx, meta_client, RegionChange::RemovePeer(region.to_owned()));

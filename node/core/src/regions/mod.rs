@@ -21,6 +21,7 @@
 //! | `receiver` | Writes the rows that peers send, and computes digests for their comparisons. |
 //! | `responder` | Responds to the requests of peers that concern the metadata. |
 //! | `leader`, `plan`, `summary` | The control loop of the metadata leader. |
+//! | `validate` | Checks the rows, members and definitions that peers supply. |
 //! | `replicas` | Adds and removes replicas at a client's request. |
 //! | [`conflicts`] | The table of versions that lost a conflict. |
 
@@ -34,6 +35,7 @@ mod replicas;
 mod responder;
 mod sender;
 mod summary;
+mod validate;
 pub mod wire;
 
 use std::collections::BTreeMap;
@@ -240,6 +242,11 @@ fn caller() -> api::Caller {
         class: api::RequestClass::Geo as i32,
         ..Default::default()
     }
+}
+
+/// The memory for the requests of one peer in one reactor, in bytes.
+fn peer_bytes_max(cx: &Context) -> usize {
+    memory_bytes_max(cx) / cx.view.state.regions.peers.len().max(1)
 }
 
 /// The memory for the requests of all peers in one reactor, in bytes. The requests to each peer

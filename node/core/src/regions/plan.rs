@@ -23,6 +23,8 @@ pub(super) struct Verdict {
 pub(super) struct Facts<'a> {
     /// The minimum of its partitions' resolved timestamps in the current epoch, or 0.
     pub resolved: u64,
+    /// Whether the scan for a member may not be complete.
+    pub is_scanning: &'a dyn Fn(u64) -> bool,
     /// By member: its latest status.
     pub statuses: &'a BTreeMap<u64, TableStatus>,
     pub verdicts: &'a BTreeMap<String, Verdict>,
@@ -114,7 +116,7 @@ fn update_links(next: &mut GlobalTable, global: &GlobalTable, facts: &Facts<'_>)
         let verdict = verdict.copied().unwrap_or_default();
         // Until a member knows the joining one, it may still purge tombstones that a scan misses.
         link.is_pending &= !is_known(link.member, MemberState::Joining);
-        link.is_catching_up &= facts.resolved == 0;
+        link.is_catching_up &= (facts.is_scanning)(link.member);
         if verdict.must_suspend {
             link.is_suspended = true;
         } else if link.is_suspended && verdict.may_resume {
@@ -125,8 +127,12 @@ fn update_links(next: &mut GlobalTable, global: &GlobalTable, facts: &Facts<'_>)
         }
         link.is_relayed = verdict.is_silent || link.is_relayed && !verdict.is_up;
     }
-    // This only reduces the lag, so it is no reason to start a full scan over.
-    for link in next.links.iter_mut().filter(|link| !link.is_full) {
+    // This only reduces the lag, so it is no reason to start a running scan over.
+    for link in next
+        .links
+        .iter_mut()
+        .filter(|link| !link.is_full && !(facts.is_scanning)(link.member))
+    {
         if silent.iter().any(|member| *member != link.member) {
             link.scan = 0;
         }

@@ -23,6 +23,9 @@ use crate::wire::{PeerMessage, Target};
 
 /// The maximum number of partitions in one report.
 const REPORT_PARTITIONS_MAX: usize = 1024;
+/// A table that has lost all its peers needs the horizon only to purge tombstones, and advances it
+/// once in this many intervals.
+const SOLE_INTERVALS: u64 = 12;
 
 /// The resolved timestamp of one partition in one epoch.
 #[derive(Debug, Default)]
@@ -59,8 +62,23 @@ impl Resolver {
             reports.extend(resolution.report(partition, sender, cx.now.wall_ms));
             let update = update_of(&led, sender);
             // Without writes, only an empty update advances the partition's timestamp.
-            let due_us = resolution.proposed_at_us + cx.config.tuning.regions.interval_us;
-            let is_due = update != RegionUpdate::default() || cx.now.mono_us >= due_us;
+            let intervals = if led.global.has_peers() {
+                1
+            } else {
+                SOLE_INTERVALS
+            };
+            let due_us =
+                resolution.proposed_at_us + intervals * cx.config.tuning.regions.interval_us;
+            let horizon = update.horizon;
+            // A table without peers would otherwise keep itself busy: each update advances the
+            // timestamp, and that advances the horizon.
+            let has_news = update
+                != RegionUpdate {
+                    horizon,
+                    ..Default::default()
+                }
+                || horizon > 0 && led.global.has_peers();
+            let is_due = has_news || cx.now.mono_us >= due_us;
             if is_due && !cx.admission.clock_ahead {
                 resolution.proposed_at_us = cx.now.mono_us;
                 let update = ConsumerUpdate {
@@ -128,6 +146,7 @@ impl Resolution {
             (self.resolved, self.mark) = (timestamp, None);
         }
         self.mark = self.mark.or(current);
+        let scanning = regions.peers.iter().filter(|p| p.scanned_to < state.end);
         let is_left_out = state.parent > 0 && active(Mutant::HorizonWithoutChild);
         Some(PartitionReport {
             group: state.group,
@@ -135,6 +154,7 @@ impl Resolution {
             epoch: regions.epoch,
             resolved: if is_left_out { u64::MAX } else { self.resolved },
             tombstone_bytes: regions.tombstone_bytes,
+            scanning: scanning.map(|peer| peer.link.member).collect(),
             feeds,
         })
     }

@@ -7,16 +7,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use kv_model::encoding::item;
-use kv_model::encoding::key::{ITEM_INDEX, RowKey, token};
-use kv_model::encoding::record::Record;
-use kv_model::schema::TableSchema;
+
 use prost::Message as _;
 
 use super::conflicts::ConflictLog;
 use super::jobs::{is_compared, items_of, successor};
+use super::validate::is_valid_row;
 use super::wire::{Digest, Failure, RangeDigest, Response, RowBatch, local_row};
-use super::{RESPONSE_TIMEOUT_US, caller, memory_bytes_max, next_token, respond};
+use super::{RESPONSE_TIMEOUT_US, caller, next_token, peer_bytes_max, respond};
 use crate::admission::{Charge, Usage};
 use crate::api::regions::Replicate;
 use crate::api::{
@@ -35,8 +33,6 @@ const IN_FLIGHT_BYTES_MAX: usize = 2 << 20;
 const ROW_OVERHEAD_BYTES: usize = 512;
 /// A range that takes more reads than this counts as different.
 const DIGEST_READS_MAX: u32 = 64;
-/// A greater clock would leave no room for the versions that follow it.
-const CLOCK_MAX: u64 = 1 << 63;
 
 /// What a reactor has received from one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -77,7 +73,8 @@ type Step = (u64, Operation);
 pub(super) struct Receiver {
     /// By number, and so in the order of their deadlines.
     requests: BTreeMap<u64, Incoming>,
-    memory: Usage,
+    /// The memory of the requests, by region.
+    memory: BTreeMap<String, Usage>,
     /// The steps of feeds, and then those of scans.
     queues: [VecDeque<Step>; 2],
     /// The steps that are repeated at the next tick, such as writes to rows with an intent.
@@ -116,8 +113,9 @@ impl Receiver {
         left: usize,
         bytes: usize,
     ) -> Result<u64, Failure> {
-        let (used, bytes) = (self.memory.bytes(), bytes + left * ROW_OVERHEAD_BYTES);
-        if used >= memory_bytes_max(cx) || bytes > 4 * memory_bytes_max(cx) {
+        let bytes = bytes + left * ROW_OVERHEAD_BYTES;
+        let memory = self.memory.entry(region.clone()).or_default();
+        if memory.bytes() >= peer_bytes_max(cx) {
             return Err(Failure::busy());
         }
         let number = next_token(cx);
@@ -128,7 +126,7 @@ impl Receiver {
             deadline_us: cx.now.mono_us + RESPONSE_TIMEOUT_US,
             left,
             comparison: None,
-            _memory: self.memory.charge(bytes),
+            _memory: memory.charge(bytes),
         };
         self.requests.insert(number, request);
         Ok(number)
@@ -143,15 +141,19 @@ impl Receiver {
         bytes: usize,
     ) -> Result<(), Failure> {
         let table = batch.address.authorize(&cx.view.state, &region)?;
-        let (table, schema) = (table.id, table.schema());
+
         // Scans leave half of the memory to feeds.
-        if batch.is_scan && self.memory.bytes() >= memory_bytes_max(cx) / 2 {
+        let used = self.memory.get(&region).map_or(0, Usage::bytes);
+        if batch.is_scan && used >= peer_bytes_max(cx) / 2 {
             return Err(Failure::busy());
         }
-        let is_valid = |row: &api::Row| is_valid(&schema, &local_row(0, &row.key), &row.value);
+        let is_valid = |row: &api::Row| {
+            is_valid_row(table, &local_row(0, &row.key), &row.value, cx.now.wall_ms)
+        };
         if batch.rows.is_empty() || !batch.rows.iter().all(is_valid) {
             return Err(Failure::new("a batch has a malformed row"));
         }
+        let table = table.id;
         let number = self.admit(cx, token, region, table, batch.rows.len(), bytes)?;
         let writes = batch.rows.into_iter().map(|row| Write {
             table,
@@ -322,24 +324,4 @@ impl Receiver {
             respond(cx, request.token, response);
         }
     }
-}
-
-/// Whether a peer's record is a version of the item in `row`, whose table id must be 0.
-fn is_valid(schema: &TableSchema, row: &[u8], record: &[u8]) -> bool {
-    let (Ok(key), Ok(record)) = (RowKey::parse(row), Record::parse(record)) else {
-        return false;
-    };
-    if record.vector.is_empty()
-        || record.version().clock >= CLOCK_MAX
-        || record.intent
-        || record.siblings
-    {
-        return false;
-    }
-    if record.tombstone {
-        return key.index == ITEM_INDEX && key.token == token(key.partition_key);
-    }
-    let item = item::decode(record.payload).ok();
-    let key = item.and_then(|item| schema.extract_key(&item).ok());
-    key.is_some_and(|key| key.row(0) == row)
 }

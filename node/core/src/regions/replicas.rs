@@ -232,7 +232,6 @@ fn plan_creation(
         merge: MergeMember {
             table: table.id,
             member: member.clone(),
-            registers: global.registers.clone(),
         },
         request: Some(Request::CreateReplica(CreateReplica {
             table: definition,
@@ -264,7 +263,6 @@ fn plan_removal(table: &Table, region: &str, deletes: bool) -> Result<PendingCha
         merge: MergeMember {
             table: table.id,
             member,
-            registers: Vec::new(),
         },
     })
 }

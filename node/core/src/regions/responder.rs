@@ -7,19 +7,22 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
+use super::validate::{is_valid_member, is_valid_state, replica_definition};
 use super::wire::{Digest, Failure, Request, Response, Status, TableQuery, TableStatus};
-use super::{RESPONSE_TIMEOUT_US, memory_bytes_max, next_token, respond};
-use crate::admission::{Charge, Usage};
+use super::{RESPONSE_TIMEOUT_US, next_token, peer_bytes_max, respond};
+
 use crate::context::Context;
 use crate::context::io::MetaError;
 use crate::meta::MetaState;
-use crate::meta::records::{TRANSACTIONS_ACCOUNT, TableState};
+use crate::meta::records::TableState;
 use crate::meta::regions::{CreateReplica, Leave, RegionChange};
 use crate::meta::wire::{Change, MetaRejection, Outcome};
 use crate::meta_client::MetadataClient;
 
-/// The maximum number of requests in progress.
-const REQUESTS_MAX: usize = 64;
+/// The maximum number of requests in progress per peer.
+const REQUESTS_MAX: usize = 32;
+/// The maximum length of the id of a global table, in bytes.
+const ID_BYTES_MAX: usize = 64;
 /// A status ends with the table that reaches this size, in bytes.
 const STATUS_BYTES: usize = 64 << 10;
 
@@ -33,13 +36,12 @@ struct Pending {
     barrier: Option<u64>,
     /// Whether the request's own change has been sent to the metadata leader.
     is_changing: bool,
-    _memory: Charge,
+    bytes: usize,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Responder {
     pending: BTreeMap<u64, Pending>,
-    memory: Usage,
 }
 
 impl Responder {
@@ -52,7 +54,9 @@ impl Responder {
         request: Request,
         bytes: usize,
     ) -> Result<(), Failure> {
-        if self.pending.len() >= REQUESTS_MAX || self.memory.bytes() >= memory_bytes_max(cx) / 4 {
+        let earlier = || self.pending.values().filter(|p| p.region == region);
+        let used: usize = earlier().map(|pending| pending.bytes).sum();
+        if earlier().count() >= REQUESTS_MAX || used >= peer_bytes_max(cx) / 4 {
             return Err(Failure::busy());
         }
         let change = change_of(cx, &region, &request)?;
@@ -64,7 +68,7 @@ impl Responder {
             deadline_us,
             barrier: None,
             is_changing: change.is_some(),
-            _memory: self.memory.charge(bytes),
+            bytes,
         };
         self.pending.insert(number, pending);
         let change = change.unwrap_or(Change::Barrier(true));
@@ -123,13 +127,17 @@ fn change_of(cx: &Context, region: &str, request: &Request) -> Result<Option<Cha
     let state = &cx.view.state;
     Ok(match request {
         Request::CreateReplica(replica) => {
+            let wall_ms = cx.now.wall_ms;
+            let is_valid = is_valid_state(&replica.members, &replica.registers, wall_ms)
+                && is_valid_member(&replica.member)
+                && replica.id.len() <= ID_BYTES_MAX;
+            let table = replica_definition(&replica.table, wall_ms).filter(|_| is_valid);
+            let table = table.ok_or_else(malformed)?;
             check_replica(state, region, replica)?;
-            let mut replica = replica.clone();
-            replica.table.created_ms = cx.now.wall_ms;
-            replica.table.consumers.clear();
-            if let Some(stream) = &mut replica.table.stream {
-                stream.created_ms = cx.now.wall_ms;
-            }
+            let replica = CreateReplica {
+                table,
+                ..replica.clone()
+            };
             Some(RegionChange::CreateReplica(replica).into())
         }
         Request::RemoveReplica(removal) => {
@@ -139,6 +147,10 @@ fn change_of(cx: &Context, region: &str, request: &Request) -> Result<Option<Cha
         }
         _ => None,
     })
+}
+
+fn malformed() -> Failure {
+    Failure::new("the request for a replica is malformed")
 }
 
 fn check_replica(state: &MetaState, sender: &str, replica: &CreateReplica) -> Result<(), Failure> {
@@ -152,11 +164,8 @@ fn check_replica(state: &MetaState, sender: &str, replica: &CreateReplica) -> Re
         return Err(Failure::rejected(MetaRejection::Invalid, message));
     }
     let live = || replica.members.iter().filter(|member| member.is_live());
-    if replica.table.table.account == TRANSACTIONS_ACCOUNT
-        || replica.member.id == 0
-        || !live().any(|member| member.region == sender)
-    {
-        return Err(Failure::new("the request for a replica is malformed"));
+    if replica.member.id == 0 || !live().any(|member| member.region == sender) {
+        return Err(malformed());
     }
     live().try_for_each(|member| check_peer(state, &member.region))
 }

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::jobs::{Cursor, Job, Plan};
+use super::jobs::{Cursor, Job, PURGES_MAX, Plan};
 use super::wire::{Failure, Request, Response, TableAddress};
 use super::{RESPONSE_TIMEOUT_US, caller, memory_bytes_max, next_token, send};
 use crate::admission::background::Work;
@@ -27,6 +27,8 @@ use crate::partition::command::ReplicaState;
 
 /// The minimum time between the starts of a feed's overlapping batches, in µs.
 const BATCH_INTERVAL_US: u64 = 20_000;
+/// The number of pages that may always be in flight to one region.
+const WINDOW_PAGES_MIN: usize = 4;
 /// The back-off after a failure, in µs. It doubles with each further one.
 const PAUSE_US: u64 = 50_000;
 const PAUSE_MAX_US: u64 = 800_000;
@@ -53,6 +55,8 @@ struct Batch {
     left: usize,
     next: Cursor,
     first_ms: u64,
+    /// Whether the next read follows without a pause, because more tombstones are waiting.
+    is_full: bool,
 }
 
 /// One run of a job in one term.
@@ -105,6 +109,30 @@ struct Flight {
 struct Budget {
     used: Usage,
     waiting: VecDeque<TaskId>,
+    /// The pages that may be in flight beyond `WINDOW_PAGES_MIN`. Like TCP's congestion window, it
+    /// grows with each success and halves with each failure, so that the batches on a slow link do
+    /// not all time out together.
+    extra_pages: usize,
+}
+
+impl Budget {
+    fn window_bytes(&self, cx: &Context) -> usize {
+        (WINDOW_PAGES_MIN + self.extra_pages) * cx.config.tuning.regions.page_bytes as usize
+    }
+
+    fn is_full(&self, cx: &Context) -> bool {
+        self.used.bytes() >= self.window_bytes(cx).min(memory_bytes_max(cx) / 2)
+    }
+
+    /// Adjusts the window after a request. One that is mostly unused says nothing about the link.
+    fn adapt(&mut self, cx: &Context, is_success: bool) {
+        let window_bytes = self.window_bytes(cx);
+        if !is_success {
+            self.extra_pages /= 2;
+        } else if 2 * self.used.bytes() >= window_bytes && window_bytes < memory_bytes_max(cx) / 2 {
+            self.extra_pages += 1;
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -187,7 +215,8 @@ impl Sender {
             (budget.waiting).retain(|id| tasks.get(id).is_some_and(|task| task.is_waiting));
         }
         let ids: Vec<TaskId> = self.tasks.keys().copied().collect();
-        self.paced_tasks = ids.iter().filter(|id| id.job > Job::Scan).count();
+        let is_paced = |(id, task): &(&TaskId, &Task)| id.job > Job::Scan && task.failures == 0;
+        self.paced_tasks = self.tasks.iter().filter(is_paced).count();
         self.resume_waiting(cx);
         ids.into_iter().for_each(|id| self.start(cx, id));
     }
@@ -207,9 +236,8 @@ impl Sender {
 
     /// Starts the tasks that wait for memory in the order of their arrival, as far as there is any.
     fn resume_waiting(&mut self, cx: &mut Context) {
-        let bytes_max = memory_bytes_max(cx) / 2;
         while let Some(id) = (self.budgets.values_mut())
-            .filter(|budget| budget.used.bytes() < bytes_max)
+            .filter(|budget| !budget.is_full(cx))
             .find_map(|budget| budget.waiting.pop_front())
         {
             if let Some(task) = self.tasks.get_mut(&id) {
@@ -243,7 +271,7 @@ impl Sender {
             return;
         }
         let budget = self.budgets.entry(task.region.clone()).or_default();
-        if budget.used.bytes() >= memory_bytes_max(cx) / 2 {
+        if budget.is_full(cx) {
             task.is_waiting = true;
             return budget.waiting.push_back(id);
         }
@@ -306,6 +334,7 @@ impl Sender {
             read,
             // The batch cannot complete before all its requests are sent.
             left: 1 + plan.purges.len() + usize::from(plan.request.is_some()),
+            is_full: plan.purges.len() == PURGES_MAX,
             next: plan.next,
             first_ms: plan.first_ms,
         });
@@ -360,6 +389,10 @@ impl Sender {
     }
 
     fn land(&mut self, cx: &mut Context, flight: Flight, is_success: bool) {
+        let task = self.tasks.get(&flight.task);
+        if let Some(budget) = task.and_then(|task| self.budgets.get_mut(&task.region)) {
+            budget.adapt(cx, is_success);
+        }
         drop(flight.memory);
         self.resume_waiting(cx);
         self.complete(cx, flight.task, flight.read, is_success);
@@ -382,7 +415,7 @@ impl Sender {
         {
             (task.done, task.failures) = (batch.next, 0);
             task.behind_ms = task.batches.front().map_or(0, |batch| batch.first_ms);
-            if id.job > Job::Scan {
+            if id.job > Job::Scan && !batch.is_full {
                 let slowdown = self.paced_tasks.div_ceil(FULL_PACE_TASKS) as u64;
                 task.not_before_us = task.read_at_us + PAGE_PAUSE_US * slowdown;
             }

@@ -1,7 +1,7 @@
 //! Combines the reports of partition leaders by table and by peer. The metadata leader keeps them
 //! only in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::meta::MetaState;
 use crate::meta::records::GroupRecord;
@@ -39,6 +39,8 @@ pub(super) struct PeerLoad {
 pub(super) struct Summary {
     /// By table: the resolved timestamp of its current epoch, or 0 if a partition has none.
     pub resolved: BTreeMap<u64, u64>,
+    /// The pairs of table and member whose scan may not be complete.
+    pub scanning: BTreeSet<(u64, u64)>,
     pub peers: BTreeMap<String, PeerLoad>,
 }
 
@@ -78,6 +80,12 @@ impl Reports {
                 .filter(|r| r.epoch == global.epoch && r.range_version == group.range_version);
             let resolved = summary.resolved.entry(group.table).or_insert(u64::MAX);
             *resolved = current.map_or(0, |report| report.resolved).min(*resolved);
+            let scanning = global
+                .peers()
+                .filter(|p| current.is_none_or(|r| r.scanning.contains(&p.id)));
+            summary
+                .scanning
+                .extend(scanning.map(|peer| (group.table, peer.id)));
             if let Some(report) = report {
                 summary.add(group, global, report);
             }

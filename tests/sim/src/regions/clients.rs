@@ -1,5 +1,5 @@
 //! The clients of the global table. All regions write to the same few items at a time, so conflicts
-//! are common. Each item is written for a few seconds only, so that no later write hides a lost one.
+//! are common. Each item is written for a few seconds only, so no later write hides a lost one.
 
 use bytes::Bytes;
 use kv_core::api::{Action, Operation, Write};

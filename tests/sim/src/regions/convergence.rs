@@ -129,12 +129,11 @@ impl Globe {
             }
             let horizon = sender.horizon.max(receiver.horizon);
             let id = |region: &Region| region.table().map_or(0, |table| table.id);
-            let received: BTreeMap<_, _> = self.versions.applied(b, id(to)).collect();
+
             for (key, (version, item)) in self.versions.applied(a, id(from)) {
                 // A new replica does not get the tombstones that were purged before it joined.
-                let has = received
-                    .get(key)
-                    .map_or(item.is_none(), |v| v.0 >= *version);
+                let received = self.versions.latest(b, id(to), key);
+                let has = received.map_or(item.is_none(), |received| received >= *version);
                 if version.clock <= horizon && !has {
                     let (name, item) = (NAMES[b], name_of(key));
                     return Err(format!(
@@ -206,7 +205,8 @@ impl Globe {
         let table = region.table().ok_or("the table is missing")?;
         let items = region.items(table)?;
         let expected = self.expected(index);
-        if let Some(key) = items.keys().find(|key| !expected.contains_key(key)) {
+        let unexpected = items.keys().find(|key| !expected.contains_key(key));
+        if let Some(key) = unexpected.filter(|_| region.members().len() > 1) {
             return Err(format!("{} has reached no other region", name_of(key)));
         }
         for (key, expected) in expected {

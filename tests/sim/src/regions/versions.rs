@@ -62,7 +62,13 @@ pub fn item_of(row: &Bytes, record: &Bytes) -> Option<(Bytes, u64, Value)> {
 }
 
 impl Versions {
-    /// Returns the latest value of each item that a region's table has ever applied.
+    /// Returns the latest version of an item that a region's table has ever applied.
+    pub fn latest(&self, index: usize, table: u64, key: &Bytes) -> Option<Version> {
+        Some(self.histories.get(&(index, table))?.get(key)?.latest.0)
+    }
+
+    /// Returns the latest value of each item that a region's table has ever applied, except those
+    /// that may have been deleted before the table became global.
     pub fn applied(&self, index: usize, table: u64) -> impl Iterator<Item = (&Bytes, &Value)> {
         let histories = self.histories.get(&(index, table)).into_iter().flatten();
         let histories =

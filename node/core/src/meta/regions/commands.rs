@@ -88,9 +88,6 @@ pub struct MergeMember {
     pub table: u64,
     #[prost(message, required, tag = "2")]
     pub member: TableMember,
-    /// The registers with which a new replica was created.
-    #[prost(message, repeated, tag = "3")]
-    pub registers: Vec<SchemaRegister>,
 }
 
 /// Begins the orderly removal of this region's replica.
@@ -259,6 +256,17 @@ impl Edit<'_> {
         if let Some(table) = self.state.table_named(&name.account, &name.name) {
             return existing_replica(table, replica);
         }
+        if self
+            .state
+            .tables
+            .values()
+            .any(|table| table.uuid == replica.table.uuid)
+        {
+            return reject(
+                MetaRejection::Invalid,
+                "another table has the id of the new replica",
+            );
+        }
         let id = self.create_table(&replica.table)?;
         let mut global = GlobalTable {
             id: replica.id.clone(),
@@ -277,7 +285,7 @@ impl Edit<'_> {
         let table = self.live_table(merge.table)?;
         let mut global = table.global.as_deref().cloned().unwrap_or_else(|| {
             let mut first = GlobalTable::first(&table, &self.state.regions.name);
-            first.supersede(&merge.registers);
+            first.registers.iter_mut().for_each(|r| r.clock = 1);
             first
         });
         global.merge_member(&merge.member);

@@ -34,6 +34,9 @@ pub struct PartitionReport {
     /// The feeds that are behind.
     #[prost(message, repeated, tag = "6")]
     pub feeds: Vec<FeedReport>,
+    /// The members whose scan is not complete.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub scanning: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]

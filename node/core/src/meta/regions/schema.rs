@@ -22,6 +22,8 @@ pub struct SchemaRegister {
     /// `ttl`, `stream`, or `index/` followed by the name of a global index.
     #[prost(string, tag = "1")]
     pub name: String,
+    /// 0 marks a value from the request that created the first replica. The table may have changed
+    /// between that request and its becoming global, when all its registers get the clock 1.
     #[prost(uint64, tag = "2")]
     pub clock: u64,
     /// The member that wrote the value. It breaks ties.
@@ -64,7 +66,12 @@ impl SchemaRegister {
         }
     }
 
-    fn index_name(&self) -> Option<&str> {
+    pub fn is_ttl(&self) -> bool {
+        self.name == TTL
+    }
+
+    /// Returns the name of the index that the register is about, if it is about one.
+    pub fn index_name(&self) -> Option<&str> {
         self.name.strip_prefix(INDEX_PREFIX)
     }
 }
@@ -94,6 +101,7 @@ impl Index {
 
 impl GlobalTable {
     pub fn merge_registers(&mut self, others: &[SchemaRegister]) {
+        let is_first = self.member == 0;
         let registers = &mut self.registers;
         for other in others {
             match registers.binary_search_by(|known| known.name.cmp(&other.name)) {
@@ -102,6 +110,14 @@ impl GlobalTable {
                     if (other.clock, other.member) > (known.clock, known.member) {
                         *known = other.clone();
                     }
+                }
+                // The index was deleted before the table became global.
+                Err(at) if other.clock == 0 && is_first => {
+                    let deleted = SchemaRegister {
+                        clock: 1,
+                        ..SchemaRegister::named(&other.name)
+                    };
+                    registers.insert(at, deleted);
                 }
                 Err(at) => registers.insert(at, other.clone()),
             }
@@ -122,18 +138,6 @@ impl GlobalTable {
             ..register
         }]);
         self.revision += 1;
-    }
-
-    /// Overrides the registers that were `sent` to the first replica, if the table has changed
-    /// since. Both have the initial clock.
-    pub(super) fn supersede(&mut self, sent: &[SchemaRegister]) {
-        for sent in sent {
-            let current = self.registers.iter().find(|r| r.name == sent.name);
-            if current != Some(sent) {
-                let deleted = || SchemaRegister::named(&sent.name);
-                self.write_register(current.cloned().unwrap_or_else(deleted));
-            }
-        }
     }
 }
 

@@ -65,7 +65,6 @@ fn merge(state: &mut MetaState, member: TableMember) {
     let merge = MergeMember {
         table: table(state).id,
         member,
-        registers: table(state).current_registers(),
     };
     succeed(state, RegionChange::MergeMember(merge));
 }
@@ -270,4 +269,24 @@ fn a_table_follows_the_registers_of_another_region() {
     let indexes: Vec<Index> = table(&east).indexes.iter().map(Index::portable).collect();
     assert_eq!(indexes, [index]);
     assert_eq!(global(&east).registers, global(&west).registers);
+}
+
+#[test]
+fn the_first_table_overrides_the_schema_of_an_earlier_attempt() {
+    let mut first = global(&with_replicas());
+    let stale = ["index/dropped", "stream"].map(|name| SchemaRegister {
+        name: name.into(),
+        index: Some(Index::default()),
+        stream: Some(1),
+        ..Default::default()
+    });
+    let mut replica = GlobalTable {
+        member: 5,
+        registers: stale.to_vec(),
+        ..Default::default()
+    };
+    first.merge_registers(&replica.registers);
+    replica.merge_registers(&first.registers);
+    assert_eq!(replica.registers, first.registers);
+    assert!((replica.registers.iter()).all(|r| r.index.is_none() && r.stream.is_none()));
 }

@@ -1,0 +1,122 @@
+//! Checks what a peer supplies before it enters the metadata or a partition. Whatever is accepted
+//! here must remain acceptable to the other regions when this one passes it on.
+
+use kv_model::encoding::item;
+use kv_model::encoding::record::Record;
+use kv_model::value::ITEM_SIZE_MAX;
+use prost::Message as _;
+
+use super::conflicts::key_of;
+use crate::meta::records::{Index, KeyAttribute, ProjectionKind, StreamView, Table};
+use crate::meta::regions::{MEMBERS_MAX, MemberState, SchemaRegister, TableMember};
+use crate::meta::wire::CreateTable;
+use crate::time::HlcTimestamp;
+
+/// How far a version may be ahead of the local clock, in ms. The bound moves, so the versions that
+/// follow an accepted one are accepted too.
+const CLOCK_AHEAD_MAX_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
+/// The maximum lengths of the names of tables, indexes and attributes, and of regions, in bytes.
+const NAME_BYTES_MAX: usize = 255;
+const REGION_BYTES_MAX: usize = 32;
+/// The maximum size of an index's definition, in bytes. It fits 100 projected attributes.
+const INDEX_BYTES_MAX: usize = 40 << 10;
+/// The maximum number of attributes in an index's partition key, and in its sort key.
+const KEY_PARTS_MAX: usize = 4;
+
+/// Whether a record is a version that a local write could have made in `row`, whose table id is 0.
+pub(super) fn is_valid_row(table: &Table, row: &[u8], record: &[u8], wall_ms: u64) -> bool {
+    let Ok(record) = Record::parse(record) else {
+        return false;
+    };
+    let item = match record.tombstone {
+        true => key_of(table, row).filter(|_| record.payload.is_empty()),
+        false if item::size(record.payload).is_ok_and(|size| size <= ITEM_SIZE_MAX) => {
+            item::decode(record.payload).ok()
+        }
+        false => None,
+    };
+    let key = item.and_then(|item| table.schema().extract_key(&item).ok());
+    key.is_some_and(|key| key.row(0) == row)
+        && !record.vector.is_empty()
+        && !record.intent
+        && !record.siblings
+        && HlcTimestamp(record.version().clock).wall_ms() <= wall_ms + CLOCK_AHEAD_MAX_MS
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+}
+
+fn is_key(key: &KeyAttribute) -> bool {
+    is_name(&key.name) && matches!(&key.kind[..], "S" | "N" | "B")
+}
+
+fn is_index(index: &Index) -> bool {
+    let is_tuple = |keys: &[KeyAttribute]| keys.len() <= KEY_PARTS_MAX && keys.iter().all(is_key);
+    is_name(&index.name)
+        && *index == index.portable()
+        && (!index.hash.is_empty() || index.vector.is_some())
+        && is_tuple(&index.hash)
+        && is_tuple(&index.range)
+        && ProjectionKind::try_from(index.projection).is_ok()
+        && index.encoded_len() <= INDEX_BYTES_MAX
+}
+
+pub(super) fn is_valid_member(member: &TableMember) -> bool {
+    (1..=REGION_BYTES_MAX).contains(&member.region.len())
+        && MemberState::try_from(member.state).is_ok()
+}
+
+/// Whether a peer's members and registers may be merged. A register's clock counts changes, so it
+/// is far below the wall clock.
+pub(super) fn is_valid_state(
+    members: &[TableMember],
+    registers: &[SchemaRegister],
+    wall_ms: u64,
+) -> bool {
+    let is_valid_register = |register: &SchemaRegister| {
+        let is_own_index =
+            |index: &Index| !index.local && register.index_name() == Some(&index.name[..]);
+        register.clock <= wall_ms
+            && is_name(register.index_name().unwrap_or(&register.name))
+            && (register.index.iter()).all(|index| is_index(index) && is_own_index(index))
+            && (register.ttl.iter()).all(|ttl| register.is_ttl() && is_name(&ttl.attribute))
+            && (register.stream.iter()).all(|view| StreamView::try_from(*view).is_ok())
+    };
+    members.len() <= 2 * MEMBERS_MAX
+        && members.iter().all(is_valid_member)
+        && registers.iter().all(is_valid_register)
+}
+
+/// Returns the definition of a new replica's table with only the fields that a peer may choose, or
+/// `None` if one of them is invalid.
+pub(super) fn replica_definition(table: &CreateTable, wall_ms: u64) -> Option<CreateTable> {
+    let name = &table.table;
+    // The cluster's own account has a control character in its name.
+    let is_plain = |name: &String| is_name(name) && !name.contains(char::is_control);
+    let is_valid = [&name.account, &name.name, &table.uuid]
+        .into_iter()
+        .all(is_plain)
+        && is_key(&table.hash)
+        && table.range.iter().all(is_key)
+        && table.indexes.iter().all(is_index)
+        && table.ttl.iter().all(|ttl| is_name(&ttl.attribute))
+        && (table.stream.iter()).all(|stream| StreamView::try_from(stream.view).is_ok());
+    let mut stream = table.stream.clone();
+    if let Some(stream) = &mut stream {
+        stream.created_ms = wall_ms;
+    }
+    is_valid.then(|| CreateTable {
+        table: name.clone(),
+        uuid: table.uuid.clone(),
+        hash: table.hash.clone(),
+        range: table.range.clone(),
+        read_units: table.read_units,
+        write_units: table.write_units,
+        created_ms: wall_ms,
+        indexes: table.indexes.clone(),
+        stream,
+        ttl: table.ttl.clone(),
+        ..Default::default()
+    })
+}
