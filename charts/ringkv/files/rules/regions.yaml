@@ -52,8 +52,8 @@ groups:
       summary: Global tables of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} have not purged tombstones for {{ $value | humanizeDuration }}
       description: >-
         All peers are up, but some region has not confirmed that its writes were delivered. Deleted
-        items keep using disk space. Check each region for partitions without a leader, for a
-        replica that is still being created, and for a peer that only that region cannot reach.
+        items keep using disk space, and no items expire. Check each region for partitions without a
+        leader, for a replica that is being created, and for a peer that it cannot reach.
       runbook_url: docs/runbooks/alerts.md#ringkvregionhorizonstalled
   - alert: RingkvRegionClockSkew
     expr: max by (namespace, ringkv_cluster, peer) (abs(ringkv_region_clock_offset_seconds)) > 1
