@@ -128,6 +128,9 @@ impl Globe {
                 continue;
             }
             let horizon = sender.horizon.max(receiver.horizon);
+            if horizon > to.resolved {
+                return Err(format!("region {} may write below the horizon", NAMES[b]));
+            }
             let id = |region: &Region| region.table().map_or(0, |table| table.id);
 
             for (key, (version, item)) in self.versions.applied(a, id(from)) {

@@ -115,6 +115,8 @@ struct Region {
     view: Arc<View>,
     /// When a client's write was last acknowledged, in simulated µs.
     written_at_us: u64,
+    /// The greatest resolved timestamp that the table has had. All new writes are above it.
+    resolved: u64,
 }
 
 impl Region {
@@ -136,6 +138,7 @@ impl Region {
             world,
             view: Arc::default(),
             written_at_us: 0,
+            resolved: 0,
         }
     }
 
@@ -252,6 +255,9 @@ impl Globe {
         for node in &region.world.nodes {
             if node.view.revision() > region.view.revision() {
                 region.view = node.view.clone();
+                region.resolved = region
+                    .resolved
+                    .max(region.global().map_or(0, |g| g.resolved));
             }
         }
         let port = region
