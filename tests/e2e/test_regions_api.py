@@ -114,6 +114,33 @@ def test_orderly_removal_leaves_two_regional_tables(tmp_path):
     assert "already" in error_of(lambda: east.change_replica("rides", "Create", west.name))
 
 
+def test_new_replica_has_the_indexes_and_settings_of_its_table(world):
+    east, west = world
+    units = {"ProvisionedThroughput": {"ReadCapacityUnits": 5, "WriteCapacityUnits": 5}}
+
+    def keys(*names):
+        return {"KeySchema": [{"AttributeName": name, "KeyType": kind} for name, kind in zip(names, ("HASH", "RANGE"))]}
+
+    east.client().create_table(
+        TableName="whole",
+        AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ("id", "at", "city")],
+        LocalSecondaryIndexes=[{"IndexName": "local", **keys("id", "city"), "Projection": {"ProjectionType": "KEYS_ONLY"}}],
+        GlobalSecondaryIndexes=[{"IndexName": "global", **keys("city"), "Projection": {"ProjectionType": "INCLUDE", "NonKeyAttributes": ["fare"]}, **units}],
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
+        **keys("id", "at"),
+        **units,
+    )
+    eventually("the table is active", lambda: east.describe("whole")["TableStatus"] == "ACTIVE")
+    east.client().update_time_to_live(TableName="whole", TimeToLiveSpecification={"Enabled": True, "AttributeName": "until"})
+    east.client().put_item(TableName="whole", Item=item("a", at="noon", city="Oslo", fare="9"))
+    add_replica("whole", east, west)
+    for name in "KeySchema", "AttributeDefinitions", "StreamSpecification", "ProvisionedThroughput":
+        assert west.describe("whole")[name] == east.describe("whole")[name]
+    assert west.client().describe_time_to_live(TableName="whole")["TimeToLiveDescription"]["AttributeName"] == "until"
+    for index in "local", "global":
+        assert set(wait_until_identical(world, "whole", IndexName=index)) == {"a"}
+
+
 def test_indexes_follow_the_table(world, table):
     east, west = world
     east.client().put_item(TableName=table, Item=item("before", city="Oslo"))
