@@ -18,6 +18,8 @@ const ITEMS: u64 = 120;
 const ACTIVE_ITEMS: u64 = 4;
 /// The probability of a write per region and step, per thousand.
 const WRITE_PERMILLE: u64 = 50;
+/// The share of the writes that go to items that no other region writes, per thousand.
+const PRIVATE_PERMILLE: u64 = 250;
 /// The longest timeout of a transaction, in µs. Many time out, and leave their intents behind.
 const TRANSACTION_US: u64 = 60_000;
 
@@ -40,6 +42,9 @@ impl Globe {
             return;
         };
         let first = self.at_us * ITEMS / WRITES_END_US + self.random.below(ACTIVE_ITEMS);
+        // With a slow clock, only the writes to a region's own items have that region's timestamps.
+        let is_private = self.random.chance(PRIVATE_PERMILLE);
+        let first = first + u64::from(is_private) * 2 * ITEMS * (index as u64 + 1);
         let write = self.random_write(table.id, first, now.wall_ms / 1000);
         let input = match self.random.chance(120) {
             true => Input::TransactWrite(TransactWrite {

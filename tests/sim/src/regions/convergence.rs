@@ -133,16 +133,12 @@ impl Globe {
             }
             let id = |region: &Region| region.table().map_or(0, |table| table.id);
 
-            for (key, (version, item)) in self.versions.applied(a, id(from)) {
-                // A new replica does not get the tombstones that were purged before it joined.
-                let received = self.versions.latest(b, id(to), key);
-                let has = received.map_or(item.is_none(), |received| received >= *version);
-                if version.clock <= horizon && !has {
-                    let (name, item) = (NAMES[b], name_of(key));
-                    return Err(format!(
-                        "region {name} lacks {version:?} of {item} below the horizon"
-                    ));
-                }
+            if let Some((key, version)) = self.versions.missing((a, id(from)), (b, id(to)), horizon)
+            {
+                let (name, item) = (NAMES[b], name_of(key));
+                return Err(format!(
+                    "region {name} lacks {version:?} of {item} below the horizon"
+                ));
             }
         }
         Ok(())

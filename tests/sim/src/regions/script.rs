@@ -7,6 +7,8 @@ use crate::random::Random;
 pub const SMALL_VOLUME_BYTES: u64 = 100_000;
 /// The silence after which a peer is removed in runs with [`Removal::Automatic`], in ms.
 pub const REMOVE_AFTER_MS: u64 = 12_000;
+/// A clock error that keeps the third region below the horizon for longer than its join takes.
+const SLOW_GUEST_MS: i64 = -18_000;
 
 /// How the region `Script::leaver` leaves the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +81,10 @@ impl Script {
                 .pick(&[0, 0, 40, -700, 3_000, -4_000, -9_000])
                 .unwrap_or(&0)
         };
-        let skew_ms = [0, 1, 2].map(skew);
+        let mut skew_ms = [0, 1, 2].map(skew);
+        if seed.is_multiple_of(11) {
+            skew_ms[2] = SLOW_GUEST_MS;
+        }
         let calm_permille = *random.pick(&[0, 600, 1000]).unwrap_or(&0);
         let first_join_us = random.between(SECOND, 5 * SECOND);
         Script {
@@ -87,7 +92,7 @@ impl Script {
             is_calm: [0, 1, 2].map(|_| random.chance(calm_permille)),
             joins_us: [first_join_us, first_join_us + random.below(20 * SECOND)],
             inviter: random.below(2) as usize,
-            unaware_us: random.below(2) * random.between(3 * SECOND, 7 * SECOND),
+            unaware_us: random.below(2) * random.between(5 * SECOND, 8 * SECOND),
             removal,
             leaver: random.below(3) as usize,
             removal_us: random.between(15 * SECOND, 35 * SECOND),

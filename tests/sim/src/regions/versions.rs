@@ -24,6 +24,8 @@ struct History {
     timestamps: BTreeSet<u64>,
     latest: Value,
     has_vector: bool,
+    /// The versions with a vector in ascending order, each with whether it is a tombstone.
+    versions: Vec<(Version, bool)>,
     /// Whether a replica has removed the row since. Unless the row was a tombstone, that was either
     /// a delete from before the table became global, or a replica's late copy of such a delete.
     is_removed: bool,
@@ -62,9 +64,32 @@ pub fn item_of(row: &Bytes, record: &Bytes) -> Option<(Bytes, u64, Value)> {
 }
 
 impl Versions {
-    /// Returns the latest version of an item that a region's table has ever applied.
-    pub fn latest(&self, index: usize, table: u64, key: &Bytes) -> Option<Version> {
-        Some(self.histories.get(&(index, table))?.get(key)?.latest.0)
+    /// Returns a version up to `horizon` that one region's table has applied, and that has not
+    /// reached another one. Both are given as the region and its table's id.
+    pub fn missing(
+        &self,
+        from: (usize, u64),
+        to: (usize, u64),
+        horizon: u64,
+    ) -> Option<(&Bytes, Version)> {
+        self.histories
+            .get(&from)?
+            .iter()
+            .find_map(|(key, history)| {
+                let at = history
+                    .versions
+                    .iter()
+                    .rposition(|(v, _)| v.clock <= horizon)?;
+                let (version, _) = history.versions[at];
+                let has_arrived = match self.histories.get(&to).and_then(|all| all.get(key)) {
+                    Some(received) => received.latest.0 >= version,
+                    // A new replica does not get the tombstones that were purged before it joined.
+                    None => history.versions[at..]
+                        .iter()
+                        .any(|(_, is_tombstone)| *is_tombstone),
+                };
+                (!has_arrived).then_some((key, version))
+            })
     }
 
     /// Returns the latest value of each item that a region's table has ever applied, except those
@@ -104,6 +129,9 @@ impl Versions {
             }
             history.is_removed = false;
             history.has_vector = Record::parse(&record).is_ok_and(|r| !r.vector.is_empty());
+            if history.has_vector {
+                history.versions.push((value.0, value.1.is_none()));
+            }
             let (previous, _) = std::mem::replace(&mut history.latest, value.clone());
             if value.0 <= previous {
                 return Err(format!(
