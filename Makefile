@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
+.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -20,6 +20,9 @@ build: setup ## Build kv-node and kv-operator
 run: build ## Run the three nodes of examples/cluster.yaml on this machine until Ctrl-C
 	$(BIN)/kv-operator local -f examples/cluster.yaml
 
+run-regions: build ## Run the two regions of examples/regions.yaml on this machine until Ctrl-C
+	$(BIN)/kv-operator local -f examples/regions.yaml
+
 check: ## Run format, Clippy, unit and API tests, and a few simulator seeds (P=crate for one crate)
 	@$(TIERS) check $(P)
 
@@ -29,7 +32,7 @@ test: ## Run what CI runs, including real processes and a smoke path on kind (ne
 test-full: ## Run the long tests that `make test` leaves out (PART=name for one part; needs root)
 	@$(TIERS) full $(PART)
 
-sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|contention|growth|lying-gossip|scale-out)
+sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|contention|growth|lying-gossip|regions|scale-out)
 	scripts/build sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 

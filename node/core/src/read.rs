@@ -146,7 +146,12 @@ impl<'p> Pager<'p> {
         }
         let record = Record::parse(value).map_err(|error| corrupt(key, &error))?;
         let Some(encoded) = payload(&record, key)? else {
-            return Ok(true);
+            // The tombstones of a global index have no vector, and are purged within minutes.
+            self.paged.tombstones += u64::from(!record.vector.is_empty());
+            if self.paged.charged_bytes() >= self.page.max_bytes {
+                self.paged.last = Some(Bytes::copy_from_slice(key));
+            }
+            return Ok(self.paged.last.is_none());
         };
         self.paged.scanned += 1;
         self.paged.bytes += item::size(encoded).map_err(|error| corrupt(key, &error))? as u64;
@@ -332,6 +337,7 @@ mod tests {
             intent: false,
             siblings: false,
             expiry_s: None,
+            vector: &[],
             payload: &if tombstone {
                 Bytes::new()
             } else {

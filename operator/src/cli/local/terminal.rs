@@ -36,14 +36,31 @@ pub struct Terminal {
     has_been_ready: bool,
     /// Since when partitions are under-replicated, and whether that was printed.
     under_replicated: Option<(Instant, bool)>,
+    prints_hints: bool,
+    /// The text before each line, which names the cluster if several share the terminal.
+    prefix: String,
 }
 
 impl Terminal {
     /// Creates the output, and starts measuring the time until the cluster is ready.
     #[must_use]
     pub fn new(dir: Dir) -> Self {
+        Self::with_spinner(dir, stderr().is_terminal())
+    }
+
+    /// Creates the output for one of several clusters. It has no spinner and prints no hints.
+    #[must_use]
+    pub fn shared(dir: Dir, cluster: &str) -> Self {
+        Self {
+            prints_hints: false,
+            prefix: format!("[{cluster}] "),
+            ..Self::with_spinner(dir, false)
+        }
+    }
+
+    fn with_spinner(dir: Dir, has_spinner: bool) -> Self {
         let all = MultiProgress::new();
-        let spinner = stderr().is_terminal().then(|| {
+        let spinner = has_spinner.then(|| {
             let bar = all.add(ProgressBar::new_spinner());
             if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
                 bar.set_style(style);
@@ -60,6 +77,8 @@ impl Terminal {
             since: Instant::now(),
             has_been_ready: false,
             under_replicated: None,
+            prints_hints: true,
+            prefix: String::new(),
         }
     }
 
@@ -69,7 +88,7 @@ impl Terminal {
         let _ = log::append(&self.dir, line);
         match &self.spinner {
             Some(_) => self.all.suspend(|| print(line)),
-            None => print(line),
+            None => print(&format!("{}{line}", self.prefix)),
         }
     }
 
@@ -155,6 +174,12 @@ impl Terminal {
                 | NodeState::Unknown => {}
             }
         }
+        for peer in after.regions.iter().filter(|peer| peer.state == "Up") {
+            let mut before = before.regions.iter();
+            if !before.any(|was| was.name == peer.name && was.state == peer.state) {
+                self.print_line(&format!("connected to region {}", peer.name));
+            }
+        }
         for type_ in [ConditionType::DataLost, ConditionType::Degraded] {
             let now = condition::find(&after.conditions, type_);
             let is_new = |text: &str| {
@@ -182,7 +207,9 @@ impl Terminal {
                 "leaders elected, ready in {}",
                 format_duration(self.since.elapsed())
             ));
-            self.print_line(&hints(after, dir, &program()));
+            if self.prints_hints {
+                self.print_line(&hints(after, dir, &program()));
+            }
         }
         let ready = condition::find(&after.conditions, ConditionType::Ready);
         self.wait_for(
@@ -286,7 +313,7 @@ fn new_bar() -> ProgressBar {
 }
 
 /// Ignores write errors, so that a closed terminal cannot abort the shutdown of the nodes.
-fn print(line: &str) {
+pub fn print(line: &str) {
     let _ = writeln!(stderr(), "{line}");
 }
 
