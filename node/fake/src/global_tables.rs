@@ -7,7 +7,7 @@ use kv_api::global_tables::{
     Conflicts, ForwardedCall, ForwardedResponse, GlobalTables, RegionNames,
 };
 use kv_api::regions::{Replica, ReplicaChange, ReplicaStatus};
-use kv_api::tables::Table;
+use kv_api::tables::{Table, TableStatus};
 use kv_api::{Caller, Error};
 use kv_dynamo::DEFAULT_ACCOUNT;
 use kv_model::encoding::record::Record;
@@ -28,6 +28,16 @@ pub struct Regions {
 }
 
 impl Memory {
+    /// Turns the table `name` into a replica that is still being created.
+    pub fn start_joining(&self, name: &str) {
+        let changed = self.change(DEFAULT_ACCOUNT, name, |table| {
+            table.status = TableStatus::Creating;
+            table.replica_status = Some(ReplicaStatus::Creating);
+            Ok(())
+        });
+        changed.expect("a table");
+    }
+
     /// Stores the tombstones that deleting `keys` leaves in the global table `name`.
     pub fn store_tombstones(&self, name: &str, keys: impl IntoIterator<Item = Item>) {
         let table = self.tables.lock()[&(DEFAULT_ACCOUNT.to_owned(), name.to_owned())].clone();

@@ -1,5 +1,6 @@
 //! `DeleteTable`.
 
+use kv_api::regions::ReplicaStatus;
 use kv_api::tables::{Index, TableStatus};
 
 use super::describe_table::Request;
@@ -27,6 +28,8 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         ));
     }
     match table.status {
+        // A replica stays in this status forever if the request that added it was interrupted.
+        TableStatus::Creating if table.replica_status == Some(ReplicaStatus::Creating) => {}
         TableStatus::Creating => return Err(in_use("created")),
         TableStatus::Updating => return Err(in_use("updated")),
         TableStatus::Deleting => return Err(in_use("deleted")),

@@ -338,3 +338,14 @@ async fn clients_can_page_past_many_tombstones() {
         assert_eq!(second["Items"], json!([item]), "{operation}");
     }
 }
+
+#[tokio::test]
+async fn deletes_a_replica_that_is_being_created() {
+    let server = region(SIGNED, "moon").await;
+    server.database.start_joining("hash");
+    let name = json!({"TableName": "hash"});
+    let described = server.call("DescribeTable", name.clone()).await;
+    assert_eq!(described["Table"]["TableStatus"], "CREATING");
+    let deleted = server.call("DeleteTable", name).await;
+    assert_eq!(deleted["TableDescription"]["TableStatus"], "DELETING");
+}
