@@ -146,12 +146,13 @@ pub async fn run_as_root(
     memory: &Arc<Reservation>,
     body: &[u8],
 ) -> (u16, Vec<u8>) {
+    let own = database.global_tables().regions().own;
     let context = operations::Context {
         database,
         operation,
         caller,
         is_root: true,
-        region: DEFAULT_REGION,
+        region: if own.is_empty() { DEFAULT_REGION } else { &own },
         endpoint: None,
         deadline,
         memory,

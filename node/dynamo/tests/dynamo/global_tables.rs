@@ -349,3 +349,27 @@ async fn deletes_a_replica_that_is_being_created() {
     let deleted = server.call("DeleteTable", name).await;
     assert_eq!(deleted["TableDescription"]["TableStatus"], "DELETING");
 }
+
+#[tokio::test]
+async fn the_operator_sees_arns_of_the_own_region() {
+    for (own, shown) in [("moon", "moon"), ("", kv_dynamo::DEFAULT_REGION)] {
+        let server = region(own, "mars").await;
+        let database: Arc<dyn Database> = server.database.clone();
+        let caller = kv_api::Caller {
+            account: kv_dynamo::DEFAULT_ACCOUNT.into(),
+            ..kv_api::Caller::default()
+        };
+        let (_, body) = kv_dynamo::run_as_root(
+            &database,
+            kv_dynamo::Operation::DescribeTable,
+            caller,
+            Instant::now() + Duration::from_secs(30),
+            &Limits::default().reserve(),
+            br#"{"TableName": "hash"}"#,
+        )
+        .await;
+        let described: Value = serde_json::from_slice(&body).unwrap();
+        let arn = format!("arn:aws:dynamodb:{shown}:000000000000:table/hash");
+        assert_eq!(described["Table"]["TableArn"], arn);
+    }
+}
