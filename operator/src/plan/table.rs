@@ -180,6 +180,11 @@ impl Declared {
         match (found.state, self.difference(found)) {
             (State::Active, Some(change)) => Step::Change(change),
             (State::Active | State::Updating, None) => self.replica_step(found),
+            // A replica that is stuck keeps the table updating, so its removal cannot wait.
+            (State::Updating, Some(_)) => match self.replica_step(found) {
+                removal @ Step::Change(_) => removal,
+                _ => Step::Wait,
+            },
             _ => Step::Wait,
         }
     }
@@ -381,6 +386,29 @@ mod tests {
             ..declared()
         };
         assert!(!without_uid.is_owned(&found(State::Active, Some(""))));
+    }
+
+    #[test]
+    fn a_pending_setting_does_not_block_the_removal_of_a_stuck_replica() {
+        let existing = ObservedTable {
+            replicas: vec![ReplicaStatus {
+                region: "west".into(),
+                status: "CREATING".into(),
+            }],
+            ..found(State::Updating, None)
+        };
+        let step = |replicas| {
+            let wanted = Declared {
+                replicas,
+                billing: Some(provisioned(5, 5)),
+                ..declared()
+            };
+            wanted.step(Some(&existing))
+        };
+        let removal = Step::Change(Change::DetachReplica("west".into()));
+        assert_eq!(step(Some(Vec::new())), removal);
+        assert_eq!(step(Some(vec!["west".into()])), Step::Wait);
+        assert_eq!(step(None), Step::Wait);
     }
 
     #[test]
