@@ -41,6 +41,17 @@ pub async fn status(mailboxes: &Mailboxes) -> Option<RegionStatus> {
     found.into_iter().flatten().next()
 }
 
+/// Adds the regions that have a replica but are not configured, because their automatic removal
+/// needs an alert too. A peer has supplied their names, and label values are not escaped.
+fn add_reported(peers: &mut Vec<String>, status: Option<&RegionStatus>) {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    for peer in status.iter().flat_map(|status| &status.peers) {
+        if !peers.contains(&peer.name) && peer.name.bytes().all(is_plain) {
+            peers.push(peer.name.clone());
+        }
+    }
+}
+
 fn labels(peer: &str) -> Labels {
     [("peer", peer.to_owned())]
 }
@@ -117,8 +128,10 @@ impl Metrics {
             if regions.peers.is_empty() && exported.is_empty() {
                 continue;
             }
-            let peers: Vec<String> = regions.peers.iter().map(|peer| peer.name.clone()).collect();
+            let mut peers: Vec<String> =
+                regions.peers.iter().map(|peer| peer.name.clone()).collect();
             let status = status(mailboxes).await;
+            add_reported(&mut peers, status.as_ref());
             // Clearing the families instead would let a scrape miss the series of current peers.
             for peer in exported.iter().filter(|peer| !peers.contains(peer)) {
                 for family in self.counters() {
@@ -188,5 +201,27 @@ impl Metrics {
                 counter.inc_by(total.saturating_sub(counter.get()));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::regions::PeerStatus;
+
+    use super::*;
+
+    #[test]
+    fn exports_unconfigured_regions_with_plain_names() {
+        let reported = ["west", "north", "a\"b"].map(|name| PeerStatus {
+            name: name.to_owned(),
+            ..PeerStatus::default()
+        });
+        let status = RegionStatus {
+            peers: reported.into(),
+            horizon_age_ms: 0,
+        };
+        let mut peers = vec!["west".to_owned()];
+        add_reported(&mut peers, Some(&status));
+        assert_eq!(peers, ["west", "north"]);
     }
 }
