@@ -162,6 +162,8 @@ def pytest_runtest_makereport(item, call):
         folder = FAILURES / item.name
         try:
             save_diagnostics(item.funcargs["kind"], getattr(item, "namespace", None), folder)
+            if far_namespace := item.funcargs.get("far_namespace"):
+                save_diagnostics(item.funcargs["kind"], far_namespace, folder / "far")
         except (AssertionError, OSError, ValueError, subprocess.SubprocessError) as error:
             # This error must not hide the test's own failure.
             report.sections.append(("cannot save diagnostics", str(error)))
