@@ -128,6 +128,8 @@ mutants! {
     ReplicatesPastIntent,
     /// Throttles writes for the backlog of another region, as for that of an index.
     RegionFeedThrottles,
+    /// Orders a delete by TTL by its own time, so that it beats the writes that it has not seen.
+    ExpiryWinsByTime,
 }
 
 /// Whether this build includes the mutants.

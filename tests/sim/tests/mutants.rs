@@ -75,6 +75,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::BackfillsBeforeAllFeeds
         | Mutant::ServesBelowHorizon
         | Mutant::ReplicatesPastIntent
+        | Mutant::ExpiryWinsByTime
         | Mutant::RegionFeedThrottles => run_with_regions,
         _ => run,
     }

@@ -52,7 +52,7 @@ groups:
       summary: Global tables of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} have not purged tombstones for {{ $value | humanizeDuration }}
       description: >-
         All peers are up, but some region has not confirmed that its writes were delivered. Deleted
-        items keep using disk space, and no items expire. Check each region for partitions without a
+        items keep using disk space, and TTL is delayed. Check each region for partitions without a
         leader, for a replica that is being created, and for a peer that it cannot reach.
       runbook_url: docs/runbooks/alerts.md#ringkvregionhorizonstalled
   - alert: RingkvRegionClockSkew

@@ -17,9 +17,6 @@ use crate::meta::regions::{GlobalTable, Link, MemberState};
 use crate::mutants::{Mutant, active};
 use crate::time::HlcTimestamp;
 
-/// No item expires while the horizon is older than this, in seconds.
-const EXPIRY_HORIZON_AGE_MAX_S: u64 = 300;
-
 /// The replication state of a partition. A split's child inherits it.
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionState {
@@ -159,20 +156,13 @@ impl ReplicaState {
     }
 
     /// Returns the time before which items count as expired, in seconds. A global table waits for
-    /// the horizon, however long that takes. Otherwise a region that returns from an outage would
-    /// delete the items whose TTL the others have extended, and its deletes would win.
-    ///
-    /// The bound is 0 while the horizon is old. An item that expired just before the outage may
-    /// have been written again in another region since, and a delete would win against that too.
+    /// the horizon, so that an item whose TTL another region has extended in time does not vanish
+    /// until the extension arrives.
     pub fn expiry_bound_s(&self, now_s: u64) -> u64 {
         let Some(regions) = self.regions.as_ref().filter(|r| !r.peers.is_empty()) else {
             return now_s;
         };
-        let horizon_s = HlcTimestamp(regions.horizon).wall_ms() / 1000;
-        match now_s.saturating_sub(horizon_s) > EXPIRY_HORIZON_AGE_MAX_S {
-            true => 0,
-            false => now_s.min(horizon_s),
-        }
+        now_s.min(HlcTimestamp(regions.horizon).wall_ms() / 1000)
     }
 
     /// Returns the replication state of a split's child, and leaves it half of the tombstones.
@@ -220,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_expire_only_up_to_a_recent_horizon() {
+    fn items_expire_only_up_to_the_horizon() {
         let state = |peers| ReplicaState {
             regions: Some(Box::new(RegionState {
                 horizon: HlcTimestamp::from_wall(5_000).0,
@@ -230,8 +220,7 @@ mod tests {
             ..Default::default()
         };
         let global = state(vec![PeerState::default()]);
-        assert_eq!(global.expiry_bound_s(5 + EXPIRY_HORIZON_AGE_MAX_S), 5);
-        assert_eq!(global.expiry_bound_s(6 + EXPIRY_HORIZON_AGE_MAX_S), 0);
+        assert_eq!(global.expiry_bound_s(1_000_000), 5);
         assert_eq!(global.expiry_bound_s(3), 3);
         assert_eq!(state(Vec::new()).expiry_bound_s(1_000_000), 1_000_000);
     }

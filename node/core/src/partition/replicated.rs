@@ -2,17 +2,17 @@
 //!
 //! ```text
 //!   local write ─► old vector, own entry above the old version ─┐
-//!   replicated  ─► greater than the stored version? ─► yes ─────┼─► propose ─► apply
+//!   replicated  ─► above the stored record's rank?  ─► yes ─────┼─► propose ─► apply
 //!   purge       ─► a tombstone up to the horizon?   ─► yes ─────┘
 //! ```
 //! All three hold the row's latch, and wait for its intent.
 //!
-//! Invariant: a row's version only increases until its tombstone is purged. After that, the horizon
-//! keeps older versions out.
+//! Invariant: a row's rank only increases until its tombstone is purged. After that, the horizon
+//! keeps lower ranks out.
 
 use bytes::Bytes;
 use kv_model::encoding::record::Record;
-use kv_model::encoding::version::{Version, VersionVector};
+use kv_model::encoding::version::{Rank, Version, VersionVector};
 use kv_model::encoding::{Error as EncodingError, item};
 use prost::Message;
 
@@ -50,16 +50,25 @@ pub struct Findings {
 
 /// Encodes the record of an item, or a tombstone if there is none.
 fn versioned_record(clock: u64, vector: &VersionVector, item: Option<&[u8]>) -> Bytes {
+    encode(clock, vector, item.is_none(), item.unwrap_or_default())
+}
+
+/// Encodes the tombstone that TTL leaves in place of the version `expired`.
+fn expiry_record(clock: u64, vector: &VersionVector, expired: Version) -> Bytes {
+    encode(clock, vector, true, &expired.encode())
+}
+
+fn encode(clock: u64, vector: &VersionVector, tombstone: bool, payload: &[u8]) -> Bytes {
     let mut out = Vec::new();
     Record {
         clock,
         origin: 0,
-        tombstone: item.is_none(),
+        tombstone,
         intent: false,
         siblings: false,
         expiry_s: None,
         vector: &vector.encode(),
-        payload: item.unwrap_or_default(),
+        payload,
     }
     .encode_into(&mut out);
     out.into()
@@ -81,25 +90,31 @@ pub fn with_explicit_version(encoded: &Bytes, record: &Record<'_>) -> Bytes {
 pub(super) fn tombstone_bytes(row: &[u8], record: Option<&Record<'_>>) -> u64 {
     const HEADER_BYTES: usize = 13;
     let tombstone = record.filter(|record| record.tombstone);
-    tombstone.map_or(0, |r| (row.len() + HEADER_BYTES + r.vector.len()) as u64)
+    let bytes = tombstone.map(|r| row.len() + HEADER_BYTES + r.vector.len() + r.payload.len());
+    bytes.unwrap_or(0) as u64
 }
 
-/// Whether `loser` was written without the knowledge of the writer of `winner`, and differs.
+/// Whether a client wrote `loser` without the knowledge of the writer of `winner`, and it differs.
 fn is_conflict(winner: &Record<'_>, loser: &Record<'_>, horizon: u64) -> bool {
     loser.version().clock > horizon
+        && loser.expired_version().is_none()
         && !winner.version_vector().covers(loser.version())
         && item_of(winner) != item_of(loser)
 }
 
 /// Whether an incoming record replaces the stored one.
 fn wins(incoming: &Record<'_>, stored: Option<&Record<'_>>, horizon: u64) -> bool {
-    let version = incoming.version();
-    match stored.map(Record::version) {
-        Some(stored) if active(Mutant::TieKeepsLocal) => version.clock > stored.clock,
-        Some(stored) => version > stored,
+    let rank = incoming.rank();
+    let without_member = |rank: Rank| (rank.version.clock, rank.is_expired);
+    match stored {
+        Some(stored) if active(Mutant::TieKeepsLocal) => {
+            without_member(rank) > without_member(stored.rank())
+        }
+        Some(stored) if active(Mutant::ExpiryWinsByTime) => incoming.version() > stored.version(),
+        Some(stored) => rank > stored.rank(),
         None if incoming.tombstone && active(Mutant::SkipsDeleteOfAbsent) => false,
         // The row had this version before. It was deleted, and its tombstone was purged.
-        None => version.clock > horizon || active(Mutant::AcceptsBelowHorizon),
+        None => rank.version.clock > horizon || active(Mutant::AcceptsBelowHorizon),
     }
 }
 
@@ -153,10 +168,12 @@ impl Partition {
 
     /// Returns the record that a local write leaves, or `None` if it removes the row. In a global
     /// table, the record's version exceeds the one that it replaces under any clock skew.
+    /// `is_expiry` marks a delete by TTL.
     pub(super) fn local_record(
         &self,
         old: Option<&Record<'_>>,
         item: Option<&Bytes>,
+        is_expiry: bool,
         timestamp: HlcTimestamp,
     ) -> Option<Bytes> {
         let Some(regions) = &self.state.regions else {
@@ -169,6 +186,9 @@ impl Partition {
         };
         let member = regions.member;
         vector.raise(Version { clock, member });
+        if let Some(old) = old.filter(|old| is_expiry && item.is_none() && !old.tombstone) {
+            return Some(expiry_record(timestamp.0, &vector, old.version()));
+        }
         let item = item.map(|item| &item[..]);
         Some(versioned_record(timestamp.0, &vector, item))
     }
@@ -314,9 +334,10 @@ impl Partition {
         };
         let needed = self.consumers_need(row, old, new, active(Mutant::EchoesReplicated));
         let vector = incoming.version_vector();
+        let record = encode(timestamp.0, &vector, incoming.tombstone, incoming.payload);
         let write = RowWrite {
             row: row.clone(),
-            record: Some(versioned_record(timestamp.0, &vector, item_of(&incoming))),
+            record: Some(record),
             old: old_record
                 .filter(|_| old.is_some() && needed == Needed::OldAndNew)
                 .cloned(),
@@ -344,5 +365,77 @@ fn raised(record: Option<Bytes>, version: Version) -> Bytes {
     }
     vector.raise(version);
     let clock = parsed.map_or(version.clock, |parsed| parsed.clock);
-    versioned_record(clock, &vector, parsed.as_ref().and_then(item_of))
+    match parsed {
+        Some(parsed) => encode(clock, &vector, parsed.tombstone, parsed.payload),
+        None => versioned_record(clock, &vector, None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXPIRED: Version = Version {
+        clock: 10,
+        member: 1,
+    };
+
+    fn vector(clock: u64, member: u64) -> VersionVector {
+        let mut vector = VersionVector::default();
+        vector.raise(Version { clock, member });
+        vector
+    }
+
+    fn put(clock: u64, member: u64) -> Bytes {
+        versioned_record(clock, &vector(clock, member), Some(&b"item"[..]))
+    }
+
+    fn expiry(clock: u64, member: u64) -> Bytes {
+        expiry_record(clock, &vector(clock, member), EXPIRED)
+    }
+
+    fn parse(record: &[u8]) -> Record<'_> {
+        Record::parse(record).unwrap()
+    }
+
+    fn replaces(incoming: &[u8], stored: &[u8]) -> bool {
+        wins(&parse(incoming), Some(&parse(stored)), 0)
+    }
+
+    #[test]
+    fn an_expiry_loses_to_every_write_after_the_version_that_it_deletes() {
+        let expiry = expiry(1_000, 3);
+        for older in [put(9, 2), put(10, 0), put(10, 1)] {
+            assert!(replaces(&expiry, &older) && !replaces(&older, &expiry));
+        }
+        for unseen in [put(10, 2), put(11, 0), put(999, 1)] {
+            assert!(replaces(&unseen, &expiry) && !replaces(&expiry, &unseen));
+            assert!(!is_conflict(&parse(&unseen), &parse(&expiry), 0));
+        }
+    }
+
+    #[test]
+    fn expiries_of_one_version_do_not_replace_each_other() {
+        let (first, second) = (expiry(500, 2), expiry(1_000, 3));
+        assert!(!replaces(&first, &second) && !replaces(&second, &first));
+    }
+
+    #[test]
+    fn an_expiry_of_a_version_up_to_the_horizon_is_not_stored_in_an_absent_row() {
+        // Its tombstone would admit late copies of the writes that a purged delete has replaced.
+        let expiry = expiry(1_000, 3);
+        assert!(!wins(&parse(&expiry), None, EXPIRED.clock));
+        assert!(wins(&parse(&expiry), None, EXPIRED.clock - 1));
+    }
+
+    #[test]
+    fn an_expiry_keeps_its_rank_and_waits_for_the_horizon_with_its_own_version() {
+        let version = Version {
+            clock: 2_000,
+            member: 3,
+        };
+        let record = raised(Some(expiry(1_000, 3)), version);
+        assert_eq!(parse(&record).version(), version);
+        assert_eq!(parse(&record).expired_version(), Some(EXPIRED));
+    }
 }

@@ -323,7 +323,8 @@ impl Partition {
             (_, false) => Needed::New,
         };
         let lacks_old = old_item.is_some() && !is_read;
-        let record = self.local_record(parsed.as_ref(), mutation.new.as_ref(), timestamp);
+        let (new, is_expiry) = (mutation.new.as_ref(), expires(forward));
+        let record = self.local_record(parsed.as_ref(), new, is_expiry, timestamp);
         let old_tombstone_bytes = tombstone_bytes(&write.row, parsed.as_ref());
         let what = RowWrite {
             row: write.row.clone(),
@@ -336,7 +337,7 @@ impl Partition {
             .encode_to_vec()
             .into(),
             entries,
-            cause: u32::from(expires(forward)),
+            cause: u32::from(is_expiry),
             counts,
             unlogged: needed == Needed::Nothing,
             old_tombstone_bytes,

@@ -28,8 +28,9 @@ pub(super) fn is_valid_row(table: &Table, row: &[u8], record: &[u8], wall_ms: u6
     let Ok(record) = Record::parse(record) else {
         return false;
     };
+    let is_expiry = (record.expired_version()).is_some_and(|expired| expired < record.version());
     let item = match record.tombstone {
-        true => key_of(table, row).filter(|_| record.payload.is_empty()),
+        true => key_of(table, row).filter(|_| record.payload.is_empty() || is_expiry),
         false if item::size(record.payload).is_ok_and(|size| size <= ITEM_SIZE_MAX) => {
             item::decode(record.payload).ok()
         }

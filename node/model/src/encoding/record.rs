@@ -5,11 +5,12 @@
 //! [number of entries | version vector] | payload
 //! ```
 //! Integers are big-endian. The payload is an encoded item, unless the flags mark it as an intent
-//! or a list of siblings. The payload of a tombstone may be empty.
+//! or a list of siblings. The payload of a tombstone may be empty. In a global table, that of an
+//! expiry is the version that it has deleted.
 
 use super::Error;
 use super::reader::Reader;
-use super::version::{self, ENTRY_BYTES, Version, VersionVector};
+use super::version::{self, ENTRY_BYTES, Rank, Version, VersionVector};
 
 /// The format version that [`Record::encode_into`] writes.
 const FORMAT: u8 = 1;
@@ -84,13 +85,30 @@ impl<'a> Record<'a> {
         })
     }
 
-    /// Returns the version by which regions order this record. A record without a vector was
+    /// Returns the version of the write that made this record. A record without a vector was
     /// written before its table became global, and so by the first member, whose id is 0.
     pub fn version(&self) -> Version {
         version::entries(self.vector).max().unwrap_or(Version {
             clock: self.clock,
             member: 0,
         })
+    }
+
+    /// Returns the version that TTL has deleted, if this is the tombstone of an expiry in a global
+    /// table.
+    pub fn expired_version(&self) -> Option<Version> {
+        let is_expiry =
+            self.tombstone && !self.vector.is_empty() && self.payload.len() == ENTRY_BYTES;
+        version::entries(self.payload).next().filter(|_| is_expiry)
+    }
+
+    /// Returns the rank by which regions order this record.
+    pub fn rank(&self) -> Rank {
+        let expired = self.expired_version();
+        Rank {
+            version: expired.unwrap_or_else(|| self.version()),
+            is_expired: expired.is_some(),
+        }
     }
 
     /// Returns the version vector. A record without one has only its [version](Self::version).

@@ -2,8 +2,8 @@
 //!
 //! A version vector has the clock of each region's latest write that an item has seen (Parker et
 //! al., "Detection of Mutual Inconsistency in Distributed Systems", 1983). Its greatest entry is
-//! the item's version, which decides conflicts. The other entries only tell a concurrent write from
-//! an earlier one.
+//! the item's version, which decides conflicts (see [`Rank`]). The other entries only tell a
+//! concurrent write from an earlier one.
 //!
 //! ```text
 //! vector = 1 to 16 entries in ascending order of member
@@ -15,7 +15,8 @@ use super::Error;
 /// The maximum number of entries in a vector. It exceeds the number of a table's regions, so only
 /// the entries of former members are ever dropped.
 pub const ENTRIES_MAX: usize = 16;
-pub(super) const ENTRY_BYTES: usize = 16;
+/// The size of an encoded [`Version`].
+pub const ENTRY_BYTES: usize = 16;
 
 /// One write of an item. Versions are ordered by clock, and then by member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -24,6 +25,25 @@ pub struct Version {
     pub clock: u64,
     /// The id of the writing region among the members of the table.
     pub member: u64,
+}
+
+impl Version {
+    /// Returns the encoding of one entry.
+    pub fn encode(self) -> [u8; ENTRY_BYTES] {
+        ((u128::from(self.member) << 64) | u128::from(self.clock)).to_be_bytes()
+    }
+}
+
+/// The position of a record in the order that decides conflicts.
+///
+/// An expiry directly follows the version that it deletes, so it loses to every write that would
+/// have replaced that version. All expiries of one version have the same rank.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Rank {
+    /// The version of a client's write.
+    pub version: Version,
+    /// Whether TTL has deleted that version.
+    pub is_expired: bool,
 }
 
 /// A decoded version vector. It is empty only for a row that has never been written.

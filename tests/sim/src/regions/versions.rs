@@ -1,6 +1,7 @@
 //! Checks each version of an item when a region first applies it (`docs/architecture/regions.md`):
 //!
-//! - In each region, an item's version only increases, also after its tombstone is purged.
+//! - In each region, an item's rank only increases, also after its tombstone is purged.
+//! - An expiry has the rank just above the item that its region has deleted.
 //! - A version has the same contents everywhere.
 //! - A new version is above the horizon of every member.
 
@@ -10,12 +11,12 @@ use bytes::Bytes;
 use kv_core::regions::wire::TABLE_BYTES;
 use kv_model::encoding::key::{ITEM_INDEX, RowKey, decode_tuple};
 use kv_model::encoding::record::Record;
-use kv_model::encoding::version::Version;
+use kv_model::encoding::version::Rank;
 
 use super::{NAMES, Region};
 
-/// A version, and its item unless it is a tombstone.
-pub type Value = (Version, Option<Bytes>);
+/// A rank, and its item unless it is a tombstone.
+pub type Value = (Rank, Option<Bytes>);
 
 /// What one region's table has applied to one item.
 #[derive(Debug, Default)]
@@ -24,8 +25,9 @@ struct History {
     timestamps: BTreeSet<u64>,
     latest: Value,
     has_vector: bool,
-    /// The versions with a vector in ascending order, each with whether it is a tombstone.
-    versions: Vec<(Version, bool)>,
+    /// The records with a vector by ascending rank, each with the clock of its version and with
+    /// whether it is a tombstone.
+    versions: Vec<(Rank, u64, bool)>,
     /// Whether a replica has removed the row since. Unless the row was a tombstone, that was either
     /// a delete from before the table became global, or a replica's late copy of such a delete.
     is_removed: bool,
@@ -37,7 +39,7 @@ pub struct Versions {
     tables: [BTreeSet<u64>; 3],
     /// By region, table id, and row key without the table id.
     histories: BTreeMap<(usize, u64), BTreeMap<Bytes, History>>,
-    contents: BTreeMap<(Bytes, Version), Option<Bytes>>,
+    contents: BTreeMap<(Bytes, Rank), Option<Bytes>>,
     /// By region: the greatest version of each item that it has written while it had peers.
     pub shared: [BTreeMap<Bytes, Value>; 3],
 }
@@ -58,7 +60,7 @@ pub fn item_of(row: &Bytes, record: &Bytes) -> Option<(Bytes, u64, Value)> {
         (
             row.slice(TABLE_BYTES..),
             parsed.clock,
-            (parsed.version(), item),
+            (parsed.rank(), item),
         )
     })
 }
@@ -71,7 +73,7 @@ impl Versions {
         from: (usize, u64),
         to: (usize, u64),
         horizon: u64,
-    ) -> Option<(&Bytes, Version)> {
+    ) -> Option<(&Bytes, Rank)> {
         self.histories
             .get(&from)?
             .iter()
@@ -79,14 +81,14 @@ impl Versions {
                 let at = history
                     .versions
                     .iter()
-                    .rposition(|(v, _)| v.clock <= horizon)?;
-                let (version, _) = history.versions[at];
+                    .rposition(|(_, clock, _)| *clock <= horizon)?;
+                let (version, ..) = history.versions[at];
                 let has_arrived = match self.histories.get(&to).and_then(|all| all.get(key)) {
                     Some(received) => received.latest.0 >= version,
                     // A new replica does not get the tombstones that were purged before it joined.
                     None => history.versions[at..]
                         .iter()
-                        .any(|(_, is_tombstone)| *is_tombstone),
+                        .any(|(_, _, is_tombstone)| *is_tombstone),
                 };
                 (!has_arrived).then_some((key, version))
             })
@@ -128,9 +130,11 @@ impl Versions {
                 continue;
             }
             history.is_removed = false;
-            history.has_vector = Record::parse(&record).is_ok_and(|r| !r.vector.is_empty());
+            let parsed = Record::parse(&record).expect("a record");
+            let clock = parsed.version().clock;
+            history.has_vector = !parsed.vector.is_empty();
             if history.has_vector {
-                history.versions.push((value.0, value.1.is_none()));
+                history.versions.push((value.0, clock, value.1.is_none()));
             }
             let (previous, _) = std::mem::replace(&mut history.latest, value.clone());
             if value.0 <= previous {
@@ -148,7 +152,11 @@ impl Versions {
                 Some(_) => {
                     return Err(format!("{} has two contents in one version", name_of(&key)));
                 }
-                None => self.on_new_version(regions, index, key, value)?,
+                None if value.0.is_expired && value.0.version != previous.version => {
+                    let (name, rank) = (name_of(&key), value.0);
+                    return Err(format!("{name} expired as {rank:?}, but was {previous:?}"));
+                }
+                None => self.on_new_version(regions, index, key, clock, value)?,
             }
         }
         Ok(())
@@ -159,6 +167,7 @@ impl Versions {
         regions: &[Region],
         index: usize,
         key: Bytes,
+        clock: u64,
         value: Value,
     ) -> Result<(), String> {
         let Some(own) = regions[index].global() else {
@@ -167,7 +176,7 @@ impl Versions {
         for (name, other) in NAMES.iter().zip(regions) {
             if let Some(other) = other.global()
                 && own.find(other.member).is_some_and(|m| m.is_live())
-                && value.0.clock <= other.horizon
+                && clock <= other.horizon
             {
                 return Err(format!(
                     "{} got {:?}, but the horizon of {name} is {}",
