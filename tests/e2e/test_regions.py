@@ -1,6 +1,7 @@
 """Global tables across regions with a round trip of 200 ms, through outages and restarts."""
 
 import json
+import time
 
 import pytest
 
@@ -255,7 +256,9 @@ def test_silent_region_is_removed_automatically(tmp_path):
     put(west, "unsent")
     eventually("the alert would fire", lambda: max(east.metric("ringkv_region_removal_ratio", west.name), default=0) >= 0.5, 120, every=0.5)
     assert set(east.replicas(TABLE)) == {west.name}
-    eventually("the region is removed", lambda: not east.replicas(TABLE), 120, every=0.5)
+    warned_at = time.monotonic()
+    eventually("the region is removed", lambda: not east.replicas(TABLE), 300, every=0.5)
+    assert time.monotonic() - warned_at > 60, "the alert needs a minute to fire"
     world.heal()
     eventually("the region learns of its removal", lambda: not west.replicas(TABLE), 90, every=0.5)
     assert (set(east.items(TABLE)), set(west.items(TABLE))) == (set(), {"unsent"})

@@ -42,6 +42,9 @@ const DOWN_US: u64 = 3_000_000;
 /// A peer is removed for its tombstones only after its ratio has been at least one half for this
 /// many times `RegionTuning::silence_us`, so that the alert comes first.
 const WARNING_SILENCES: u64 = 30;
+/// The same for a removal after `removePeerAfter`, which may be short or may have been lowered.
+/// It is shorter, because each new leader starts the wait again.
+const OVERDUE_WARNING_SILENCES: u64 = 3;
 /// The silence is stored whenever it has grown by this much, in ms.
 const SILENCE_STEP_MS: u64 = 60_000;
 
@@ -438,6 +441,16 @@ impl Contact {
         }
     }
 
+    /// Notes the removal ratio, and returns whether its alert has had the time to fire.
+    fn warn(&mut self, ratio: f64, is_overdue: bool, now_us: u64, silence_us: u64) -> bool {
+        self.warned_at_us = self.warned_at_us.or(Some(now_us)).filter(|_| ratio >= 0.5);
+        let silences = match is_overdue {
+            true => OVERDUE_WARNING_SILENCES,
+            false => WARNING_SILENCES,
+        };
+        (self.warned_at_us).is_some_and(|at| now_us >= at + silences * silence_us)
+    }
+
     fn remove_if_lost(
         &mut self,
         cx: &mut Context,
@@ -449,15 +462,14 @@ impl Contact {
             self.earlier_tombstones = load.tombstone_ratio;
         }
         let (ratio, reason) = self.removal_ratio(&cx.view.state, load);
-        let now_us = cx.now.mono_us;
-        self.warned_at_us = self.warned_at_us.or(Some(now_us)).filter(|_| ratio >= 0.5);
-        let warning_us = WARNING_SILENCES * cx.config.tuning.regions.silence_us;
-        let was_warned = self
-            .warned_at_us
-            .is_some_and(|at| now_us >= at + warning_us);
+        // A peer without tables reports the ratio 0, so no alert fires for it.
+        let is_member = links_to(&cx.view.state, region).next().is_some();
+        let ratio = if is_member { ratio } else { 0.0 };
         let is_overdue = self.silent_us / 1000 >= cx.view.state.regions.silence_max_ms();
+        let silence_us = cx.config.tuning.regions.silence_us;
+        let was_warned = self.warn(ratio, is_overdue, cx.now.mono_us, silence_us);
         // The stored silence may be out of date, so this leader must see some of it too.
-        if (is_overdue || ratio >= 1.0 && was_warned) && self.shared_silent_us >= DOWN_US {
+        if ratio >= 1.0 && was_warned && self.shared_silent_us >= DOWN_US {
             self.shared_silent_us = 0;
             emit(cx, Kind::RegionRemoved, reason, region, None);
             propose(cx, meta_client, RegionChange::RemovePeer(region.to_owned()));
@@ -486,6 +498,26 @@ impl Contact {
             is_silent: self.state == PeerState::Down && self.silent_us >= silence_us,
             must_suspend,
             may_resume: is_up && now_us >= self.resume_at_us,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_automatic_removal_waits_for_its_alert() {
+        for (is_overdue, wait_us) in [(true, OVERDUE_WARNING_SILENCES), (false, WARNING_SILENCES)] {
+            let mut contact = Contact::default();
+            let mut was_warned = |ratio, now_us| contact.warn(ratio, is_overdue, now_us, 1);
+            assert!(!was_warned(0.4, 0));
+            // The ratio jumps when the limit is lowered during an outage.
+            assert!(!was_warned(9.0, 100));
+            assert!(!was_warned(9.0, 99 + wait_us));
+            assert!(was_warned(9.0, 100 + wait_us));
+            assert!(!was_warned(0.4, 200));
+            assert!(!was_warned(9.0, 201));
         }
     }
 }
