@@ -63,8 +63,11 @@ fn is_index(index: &Index) -> bool {
         && index.encoded_len() <= INDEX_BYTES_MAX
 }
 
+/// The region's name must be one that could be configured, because it is shown to users.
 pub(super) fn is_valid_member(member: &TableMember) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     (1..=REGION_BYTES_MAX).contains(&member.region.len())
+        && member.region.bytes().all(is_plain)
         && MemberState::try_from(member.state).is_ok()
 }
 
@@ -120,4 +123,37 @@ pub(super) fn replica_definition(table: &CreateTable, wall_ms: u64) -> Option<Cr
         ttl: table.ttl.clone(),
         ..Default::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::regions::wire::{Failure, Response, decode_response, encode_response};
+
+    #[test]
+    fn a_member_needs_the_name_of_a_region() {
+        let is_valid = |region: &str| {
+            is_valid_member(&TableMember {
+                id: 1,
+                region: region.to_owned(),
+                state: MemberState::Active as i32,
+            })
+        };
+        assert!(is_valid("eu-west-1"));
+        for name in ["", "West", "a b", "a\u{1b}[2J", "a\n"] {
+            assert!(!is_valid(name), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn the_error_of_a_peer_is_short_and_has_no_control_characters() {
+        let failure = Failure {
+            rejection: 0,
+            message: format!("a\u{1b}[2J\n{}", "x".repeat(100_000)),
+        };
+        let decoded = decode_response(encode_response(Response::Failure(failure)));
+        let message = decoded.err().map(|failure| failure.message).unwrap();
+        assert!(message.starts_with("a [2J x"), "{message:?}");
+        assert_eq!(message.len(), 1024);
+    }
 }

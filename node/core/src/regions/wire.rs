@@ -185,10 +185,15 @@ impl Failure {
         Failure::rejected(MetaRejection::None, message)
     }
 
+    /// The message may hold a peer's text, and reaches the cluster's status and terminals. It is
+    /// therefore shortened, and its control characters become spaces.
     pub(super) fn rejected(rejection: MetaRejection, message: impl Into<String>) -> Failure {
+        const MESSAGE_CHARS_MAX: usize = 1024;
+        let message: String = message.into();
+        let plain = |c: char| if c.is_control() { ' ' } else { c };
         Failure {
             rejection: rejection as i32,
-            message: message.into(),
+            message: message.chars().take(MESSAGE_CHARS_MAX).map(plain).collect(),
         }
     }
 
@@ -328,7 +333,9 @@ pub fn decode_request(payload: Bytes) -> Result<Request, Failure> {
 /// Fails like [`decode_request`], and returns the failure that the response reports.
 pub fn decode_response(payload: Bytes) -> Result<Response, Failure> {
     match decode::<ResponseBody>(payload)?.kind {
-        Some(Response::Failure(failure)) => Err(failure),
+        Some(Response::Failure(failure)) => {
+            Err(Failure::rejected(failure.rejection(), failure.message))
+        }
         Some(response) => Ok(response),
         None => Err(unsupported()),
     }
