@@ -35,8 +35,8 @@ const TABLES_LISTED_MAX: usize = 100;
 const CONFLICT_JSON_BYTES_MAX: usize = 4 << 20;
 /// The number of tables whose removal from a peer is requested at the same time.
 const REMOVALS_MAX: usize = 16;
-/// Shorter than the timeout of the caller, so that it receives the error.
-const DEADLINE: Duration = Duration::from_secs(8);
+/// Shorter than the operator's timeout of five seconds, so that it receives the error.
+const DEADLINE: Duration = Duration::from_secs(4);
 
 impl NodeControl {
     pub(super) async fn set_regions(
