@@ -149,10 +149,11 @@ spec:
                 type: object
               replicas:
                 description: |-
-                  Other regions that hold a replica of the table, at most 9. Each must be a peer in
-                  `spec.regions` of the cluster; the cluster's own region is ignored. A region that you remove
-                  from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete` and
-                  the operator created the table. Default: unset, which leaves the replicas unchanged.
+                  Regions that hold a replica of the table, at most 9. Each must be the cluster's own region
+                  or a peer in its `spec.regions`. To apply the same `KvTable` in several regions, list all of
+                  them: the first creates the table, and changes its replicas and its TTL. A region that you
+                  remove from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete`
+                  and the operator created the table. Default: unset, which leaves the replicas unchanged.
                 items:
                   maxLength: 32
                   type: string
@@ -252,6 +253,19 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              declaredRegions:
+                description: |-
+                  Regions that `spec.replicas` lists, or has listed and that still hold the table. The
+                  operator removes no other replicas. Omitted if there are none.
+                items:
+                  type: string
+                type: array
+              global:
+                description: |-
+                  Whether the table had replicas when it last served. If so, the operator does not create it
+                  again after it is deleted. Omitted if it had none.
+                nullable: true
+                type: boolean
               indexBuilds:
                 description: Global indexes that are being built on the table. Omitted while there are none.
                 items:

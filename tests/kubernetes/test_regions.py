@@ -208,3 +208,25 @@ def test_cluster_refs_need_consent_and_a_region_leaves_in_order(kind, operator, 
     wait_for(east, "Degraded", "AsExpected")
     eventually("the peer to be dropped", lambda: "regions" not in east.status(), every=0.5)
     assert (east.uids(), west.uids()) == pods, "no node was restarted"
+
+
+@longer
+def test_the_same_manifest_in_both_regions_gives_one_global_table(kind, operator, namespace, far_namespace, plugin):
+    east, west = pair(kind, plugin, namespace, far_namespace)
+    second = KvTable(west, TABLE).apply(replicas=[EAST, WEST])
+    assert EAST in second.wait("Ready", "TableCreating")
+    assert TABLE not in west.client().list_tables()["TableNames"]
+    first = KvTable(east, TABLE).apply(replicas=[EAST, WEST], deletionPolicy="Delete")
+    for table in first, second:
+        table.wait_ready(120).wait("Drifted", "AsDeclared", 120)
+    assert (first.status()["origin"], second.status()["origin"]) == ("Created", "Adopted")
+    put(west, "shared")
+    wait_for_item(east, "shared")
+
+    # The new list reaches the second region first, which changes nothing.
+    second.apply(replicas=[EAST]).wait_ready()
+    assert second.status()["replicas"] == [{"region": EAST, "status": "ACTIVE"}]
+    first.apply(replicas=[EAST])
+    assert "no longer lists" in second.wait("Ready", "TableCreating", 120)
+    assert "tableId" not in second.status(), "no regional table replaces the deleted replica"
+    assert set(items(east)) == {"shared"}

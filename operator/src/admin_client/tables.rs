@@ -576,6 +576,8 @@ mod tests {
             deletion_protection: None,
             replicas: None,
             region: None,
+            listed_before: Vec::new(),
+            was_global: false,
             deletes_data: false,
             owner: "uid-1".into(),
         };

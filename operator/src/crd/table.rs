@@ -63,10 +63,11 @@ pub struct KvTableSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_protection: Option<bool>,
 
-    /// Other regions that hold a replica of the table, at most 9. Each must be a peer in
-    /// `spec.regions` of the cluster; the cluster's own region is ignored. A region that you remove
-    /// from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete` and
-    /// the operator created the table. Default: unset, which leaves the replicas unchanged.
+    /// Regions that hold a replica of the table, at most 9. Each must be the cluster's own region
+    /// or a peer in its `spec.regions`. To apply the same `KvTable` in several regions, list all of
+    /// them: the first creates the table, and changes its replicas and its TTL. A region that you
+    /// remove from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete`
+    /// and the operator created the table. Default: unset, which leaves the replicas unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 9), inner(length(max = 32)))]
     pub replicas: Option<Vec<String>>,
@@ -193,6 +194,14 @@ pub struct KvTableStatus {
     /// Replicas of the table in other regions. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaStatus>,
+    /// Regions that `spec.replicas` lists, or has listed and that still hold the table. The
+    /// operator removes no other replicas. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub declared_regions: Vec<String>,
+    /// Whether the table had replicas when it last served. If so, the operator does not create it
+    /// again after it is deleted. Omitted if it had none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub global: Option<bool>,
     /// Conditions of the table: Ready and Drifted.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -12,6 +12,10 @@
 //! with the same keys is *adopted*: its declared settings are applied, but it is never deleted.
 //! Undeclared settings are ignored. Replicas in other regions are changed last, and a region that
 //! is no longer declared loses its data only if the `KvTable` may delete the table itself.
+//!
+//! The same manifest can be applied in all regions of a global table. If its list of replicas names
+//! the cluster's own region, only the first region of the list *manages* the table: it creates it,
+//! and changes its replicas and its TTL. The others wait for their replica, and adopt it.
 
 use crate::crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
@@ -33,8 +37,12 @@ pub struct Declared {
     pub deletion_protection: Option<bool>,
     /// The regions that hold a replica, if declared.
     pub replicas: Option<Vec<String>>,
-    /// The cluster's own region, which is ignored among the replicas.
+    /// The cluster's own region.
     pub region: Option<String>,
+    /// The regions that the `KvTable` has listed before. Only their replicas may be removed.
+    pub listed_before: Vec<String>,
+    /// Whether the table had replicas when it last served.
+    pub was_global: bool,
     /// Whether the deletion policy is `Delete`.
     pub deletes_data: bool,
     /// The UID of the `KvTable`, which is the value of the owner tag.
@@ -106,6 +114,10 @@ pub enum Step {
     Wait,
     /// Leave the table unchanged, for the given reason.
     Drifted(String),
+    /// Do not create the missing table, for the given reason.
+    AwaitReplica(String),
+    /// The replicas differ as described, but this `KvTable` may not change them.
+    ReplicasDiffer(String),
     /// Change a setting.
     Change(Change),
     /// The table matches its declaration.
@@ -129,7 +141,7 @@ impl Declared {
     /// Reads the declaration from a `KvTable`.
     #[must_use]
     pub fn of(object: &KvTable) -> Self {
-        let spec = &object.spec;
+        let (spec, status) = (&object.spec, object.status.as_ref());
         Self {
             name: object.table_name(),
             keys: spec.keys.clone(),
@@ -138,6 +150,8 @@ impl Declared {
             deletion_protection: spec.deletion_protection,
             replicas: spec.replicas.clone(),
             region: None,
+            listed_before: status.map_or_else(Vec::new, |it| it.declared_regions.clone()),
+            was_global: status.is_some_and(|it| it.global == Some(true)),
             deletes_data: object.is_deleting_table(),
             owner: object.uid().unwrap_or_default(),
         }
@@ -163,7 +177,9 @@ impl Declared {
     #[must_use]
     pub fn step(&self, found: Option<&ObservedTable>) -> Step {
         let Some(found) = found else {
-            return Step::Create;
+            return self
+                .why_not_create()
+                .map_or(Step::Create, Step::AwaitReplica);
         };
         if found.state == State::Deleting {
             return Step::Wait;
@@ -189,21 +205,56 @@ impl Declared {
         }
     }
 
+    /// Returns the reason why the table is left to another region, if it is.
+    fn why_not_manage(&self) -> Option<String> {
+        let (wanted, own) = (self.replicas.as_ref()?, self.region.as_ref()?);
+        if wanted.contains(own) {
+            let first = wanted.first().filter(|first| *first != own)?;
+            return Some(format!(
+                "the KvTable in {first}, the first region of spec.replicas, creates the table and \
+                 changes its replicas; check it there"
+            ));
+        }
+        self.listed_before.contains(own).then(|| {
+            format!(
+                "spec.replicas no longer lists this cluster's region {own}; list it again, or \
+                 delete this KvTable"
+            )
+        })
+    }
+
+    /// Returns the reason for not creating a missing table, if there is one. A regional table would
+    /// accept writes that reach no other region, and would keep a replica from being added.
+    fn why_not_create(&self) -> Option<String> {
+        let wants_replicas = self.replicas.as_ref().is_some_and(|all| !all.is_empty());
+        if wants_replicas && self.region.is_none() {
+            return Some("spec.replicas needs spec.regions in the KvCluster; add it".to_owned());
+        }
+        self.why_not_manage().or_else(|| {
+            let why = "its replica in this region was deleted; add the replica from another \
+                       region, or recreate this KvTable to get an empty table";
+            self.was_global.then(|| why.to_owned())
+        })
+    }
+
     /// Returns the next step for the replicas. A removal does not wait for other replicas, because
     /// the removed region may be the one that keeps them from becoming active.
     fn replica_step(&self, found: &ObservedTable) -> Step {
         let Some(wanted) = &self.replicas else {
             return Step::Done;
         };
-        let is_surplus = |replica: &&ReplicaStatus| {
-            !wanted.contains(&replica.region) && replica.status != "DELETING"
-        };
-        if let Some(surplus) = found.replicas.iter().find(is_surplus) {
-            let region = surplus.region.clone();
+        let why_not_manage = self.why_not_manage();
+        let surplus: Vec<&String> = (found.replicas.iter())
+            .filter(|replica| !wanted.contains(&replica.region) && replica.status != "DELETING")
+            .map(|replica| &replica.region)
+            .collect();
+        let mut candidates = surplus.iter().copied();
+        let dropped = candidates.find(|region| self.listed_before.contains(region));
+        if let (Some(region), None) = (dropped, &why_not_manage) {
             return Step::Change(if self.deletes_data && self.is_owned(found) {
-                Change::DeleteReplica(region)
+                Change::DeleteReplica(region.clone())
             } else {
-                Change::DetachReplica(region)
+                Change::DetachReplica(region.clone())
             });
         }
         let is_changing =
@@ -212,11 +263,20 @@ impl Declared {
             Some(*region) != self.region.as_ref()
                 && found.replicas.iter().all(|it| it.region != **region)
         };
-        match wanted.iter().find(is_missing) {
+        let missing = wanted.iter().find(is_missing);
+        match (missing, surplus.first(), why_not_manage) {
             _ if found.replicas.iter().any(is_changing) => Step::Wait,
-            Some(_) if found.state != State::Active => Step::Wait,
-            Some(region) => Step::Change(Change::AddReplica(region.clone())),
-            None => Step::Done,
+            (Some(_), _, _) if found.state != State::Active => Step::Wait,
+            (Some(region), _, None) => Step::Change(Change::AddReplica(region.clone())),
+            (Some(region), _, Some(why)) => {
+                Step::ReplicasDiffer(format!("the table has no replica in {region}: {why}"))
+            }
+            (None, Some(region), why) => Step::ReplicasDiffer(format!(
+                "the table has a replica in {region}, which spec.replicas does not list: {}",
+                why.as_deref()
+                    .unwrap_or("list it, or remove it with UpdateTable")
+            )),
+            (None, None, _) => Step::Done,
         }
     }
 
@@ -233,6 +293,8 @@ impl Declared {
             return Some(Change::Billing(wanted));
         }
         match (&self.time_to_live, &found.time_to_live) {
+            // TTL follows the table to all regions, whose specs differ during a rollout.
+            _ if self.why_not_manage().is_some() => None,
             (Some(wanted), Some(existing)) if wanted != existing => {
                 Some(Change::StopExpiry(existing.clone()))
             }
@@ -248,6 +310,8 @@ impl Declared {
             return Finalization::Release;
         };
         match found.state {
+            // Another region has created this table as a replica, and may never finish it.
+            State::Creating if !found.replicas.is_empty() => Finalization::Release,
             // The owner tag is visible only once the table has been created.
             State::Creating => Finalization::Wait,
             // Wait for the deletion, so that a new `KvTable` of the same name finds no table.
@@ -348,6 +412,8 @@ mod tests {
             deletion_protection: None,
             replicas: None,
             region: Some("east".into()),
+            listed_before: vec!["west".into()],
+            was_global: false,
             deletes_data: false,
             owner: "uid-1".into(),
         }
@@ -514,6 +580,94 @@ mod tests {
             step(&[], &active, true, "uid-0"),
             west(Change::DetachReplica)
         );
+    }
+
+    /// Returns the declaration in `region` of a manifest that has had the list `before`.
+    fn shared(region: &str, before: &[&str], now: &[&str]) -> Declared {
+        let names = |all: &[&str]| -> Vec<String> { all.iter().map(|&it| it.to_owned()).collect() };
+        Declared {
+            region: Some(region.into()),
+            listed_before: names(before),
+            replicas: Some(names(now)),
+            ..declared()
+        }
+    }
+
+    fn with_replicas(regions: &[&str]) -> ObservedTable {
+        let replica = |&region: &&str| ReplicaStatus {
+            region: region.into(),
+            status: "ACTIVE".into(),
+        };
+        ObservedTable {
+            replicas: regions.iter().map(replica).collect(),
+            ..found(State::Active, None)
+        }
+    }
+
+    #[test]
+    fn only_the_first_region_of_a_shared_manifest_creates_the_table_and_sets_its_ttl() {
+        let of = |region: &str| Declared {
+            time_to_live: Some("until".into()),
+            ..shared(region, &[], &["east", "west"])
+        };
+        assert_eq!(of("east").step(None), Step::Create);
+        let step = of("west").step(None);
+        assert!(matches!(&step, Step::AwaitReplica(why) if why.contains("east")));
+        assert_eq!(
+            of("east").step(Some(&with_replicas(&["west"]))),
+            Step::Change(Change::StartExpiry("until".into()))
+        );
+        assert_eq!(of("west").step(Some(&with_replicas(&["east"]))), Step::Done);
+        let without_region = Declared {
+            region: None,
+            ..of("west")
+        };
+        assert!(matches!(without_region.step(None), Step::AwaitReplica(_)));
+    }
+
+    #[test]
+    fn lists_that_differ_during_a_rollout_remove_no_replica_by_accident() {
+        let (two, three) = (&["east", "west"][..], &["east", "west", "north"][..]);
+        for (wanted, existing) in [
+            // Another region's newer list has added north.
+            (shared("east", two, two), &["west", "north"][..]),
+            (shared("west", two, two), &["east", "north"][..]),
+            // Only the first region removes and adds replicas.
+            (shared("west", three, two), &["east", "north"][..]),
+            (shared("west", three, three), &["east"][..]),
+            // A region that has left the list does not take over.
+            (shared("west", two, &["east", "north"]), &[][..]),
+            (shared("west", two, &[]), &["east"][..]),
+        ] {
+            let step = wanted.step(Some(&with_replicas(existing)));
+            assert!(matches!(step, Step::ReplicasDiffer(_)), "{wanted:?}");
+        }
+        assert_eq!(
+            shared("east", three, two).step(Some(&with_replicas(&["west", "north"]))),
+            Step::Change(Change::DetachReplica("north".into()))
+        );
+        assert_eq!(
+            shared("west", two, &["west"]).step(Some(&with_replicas(&["east"]))),
+            Step::Change(Change::DetachReplica("east".into()))
+        );
+    }
+
+    #[test]
+    fn a_deleted_replica_is_not_replaced_by_a_regional_table() {
+        let wanted = Declared {
+            was_global: true,
+            ..declared()
+        };
+        assert!(matches!(wanted.step(None), Step::AwaitReplica(_)));
+    }
+
+    #[test]
+    fn a_joining_replica_does_not_hold_the_finalizer() {
+        let joining = ObservedTable {
+            state: State::Creating,
+            ..with_replicas(&["west"])
+        };
+        assert_eq!(declared().finalize(Some(&joining)), Finalization::Release);
     }
 
     #[test]

@@ -265,7 +265,7 @@ impl TableReconciler {
                     }
                     Finalization::Wait | Finalization::Release => {}
                 }
-                let why = format!("table {table} is being deleted");
+                let why = status::deletion(object, cluster.as_ref());
                 let seen = Seen::Nothing(Reason::TableDeleting, why);
                 self.write(context, object, seen).await?;
                 self.failures = 0;
@@ -293,6 +293,7 @@ impl TableReconciler {
         let mut after = status::status(object, &before, seen, now);
         let cluster = context.clusters.get(&cluster_of(object));
         after.index_builds = status::index_builds(object, cluster.as_deref());
+        after.declared_regions = status::declared_regions(object, &after, cluster.as_deref());
         self.written
             .write(&context.client, &context.metrics, object, &after)
             .await?;
@@ -415,6 +416,7 @@ async fn converge(
                 tables.create(&declared).await?;
                 return Ok(Some((Seen::Absent, BUSY)));
             }
+            (Step::AwaitReplica(why), _) => return Ok(Some((Seen::Awaited(why), WAITING))),
             (Step::Change(change), Some(found)) if changes.len() < CHANGES_MAX => {
                 match tables.change(&declared.name, &change).await {
                     Ok(()) => changes.push(change),
@@ -435,12 +437,13 @@ async fn converge(
 fn settled(step: Step, found: ObservedTable) -> (Seen, Duration) {
     match step {
         Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
+        Step::ReplicasDiffer(why) => (Seen::Table(found, Some(Difference::Setting(why))), STEADY),
         Step::Done => (Seen::Table(found, None), STEADY),
         // Filling a replica can take hours.
         Step::Wait if !found.replicas.is_empty() => {
             (Seen::Table(found, Some(Difference::Pending)), WAITING)
         }
-        Step::Create | Step::Change(_) | Step::Wait => {
+        Step::Create | Step::AwaitReplica(_) | Step::Change(_) | Step::Wait => {
             (Seen::Table(found, Some(Difference::Pending)), BUSY)
         }
     }

@@ -19,6 +19,8 @@ pub enum Seen {
     Table(ObservedTable, Option<Difference>),
     /// The table does not exist, or its creation has only just been requested.
     Absent,
+    /// The table does not exist, and is not created for the given reason.
+    Awaited(String),
 }
 
 /// A difference from the declaration that the reconcile did not remove.
@@ -26,7 +28,7 @@ pub enum Seen {
 pub enum Difference {
     /// The key schema differs, as described.
     Keys(String),
-    /// The API rejected the change of a setting with this error message.
+    /// A setting differs and cannot be changed, for this reason.
     Setting(String),
     /// The table is still changing, so it cannot be compared yet.
     Pending,
@@ -51,10 +53,13 @@ pub fn status(
     let updates = match seen {
         // The fields that describe the table keep their last known values.
         Seen::Nothing(reason, why) => vec![ready(reason, why)],
+        Seen::Awaited(why) => {
+            forget_table(&mut status);
+            let why = format!("table {} waits to be created: {why}", declared.name);
+            vec![ready(Reason::TableCreating, why)]
+        }
         Seen::Absent => {
-            (status.table_status, status.table_id) = (None, None);
-            (status.table_arn, status.origin) = (None, None);
-            status.replicas.clear();
+            forget_table(&mut status);
             let why = format!("table {} is being created", declared.name);
             vec![ready(Reason::TableCreating, why)]
         }
@@ -67,6 +72,10 @@ pub fn status(
             }
             status.table_status = Some(found.state.name().to_owned());
             status.replicas.clone_from(&found.replicas);
+            // A replica loses its peers while it is deleted.
+            if found.state != State::Deleting {
+                status.global = (!found.replicas.is_empty()).then_some(true);
+            }
             let updates = of_table(&declared, &found, difference);
             (status.table_id, status.table_arn) = (Some(found.id), Some(found.arn));
             updates
@@ -76,6 +85,61 @@ pub fn status(
         replace(&mut status.conditions, update, object, now);
     }
     status
+}
+
+fn forget_table(status: &mut KvTableStatus) {
+    (status.table_status, status.table_id) = (None, None);
+    (status.table_arn, status.origin) = (None, None);
+    status.replicas.clear();
+}
+
+/// Returns the next value of `status.declared_regions`. A region that the spec has dropped stays
+/// while it has a replica, or if it is the cluster's own.
+#[must_use]
+pub fn declared_regions(
+    object: &KvTable,
+    status: &KvTableStatus,
+    cluster: Option<&KvCluster>,
+) -> Vec<String> {
+    let Some(listed) = &object.spec.replicas else {
+        return Vec::new();
+    };
+    let Some(cluster) = cluster else {
+        return status.declared_regions.clone();
+    };
+    let own = cluster.spec.regions.as_ref().map(|regions| &regions.name);
+    let holds_table = |region: &&String| {
+        Some(*region) == own || status.replicas.iter().any(|it| it.region == **region)
+    };
+    let kept = status.declared_regions.iter().filter(holds_table);
+    let mut regions: Vec<String> = kept.chain(listed).cloned().collect();
+    regions.sort();
+    regions.dedup();
+    regions
+}
+
+/// Describes the deletion of a table, and names the regions that it waits for.
+#[must_use]
+pub fn deletion(object: &KvTable, cluster: Option<&KvCluster>) -> String {
+    let status = cluster.and_then(|cluster| cluster.status.as_ref());
+    let has_replica = |region: &str| {
+        let mut replicas = object.status.iter().flat_map(|status| &status.replicas);
+        replicas.any(|replica| replica.region == region)
+    };
+    let peers = status.into_iter().flat_map(|status| &status.regions);
+    let awaited: Vec<String> = peers
+        .filter(|peer| peer.state != "Up" && has_replica(&peer.name))
+        .map(|peer| format!("{} ({})", peer.name, peer.state))
+        .collect();
+    let why = format!("table {} is being deleted", object.table_name());
+    if awaited.is_empty() {
+        return why;
+    }
+    format!(
+        "{why}, but must first deliver its writes to {}; restore the connection, or remove a lost \
+         region with `kubectl ringkv regions remove --force`",
+        awaited.join(" and ")
+    )
 }
 
 /// The index builds of a table, taken from the status of its cluster.
@@ -233,7 +297,9 @@ fn event(type_: EventType, reason: &str, note: String) -> Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crd::{KvTableSpec, TableBilling, TableKeys};
+    use crate::crd::{
+        KvClusterSpec, KvTableSpec, PeerStatus, ReplicaStatus, TableBilling, TableKeys,
+    };
 
     fn object() -> KvTable {
         let mut object = KvTable::new("orders", KvTableSpec::default());
@@ -329,6 +395,71 @@ mod tests {
         assert_eq!((gone.table_id, gone.origin), (None, None));
     }
 
+    fn replica(region: &str) -> ReplicaStatus {
+        ReplicaStatus {
+            region: region.into(),
+            status: "ACTIVE".into(),
+        }
+    }
+
+    #[test]
+    fn remembers_that_a_deleted_table_had_replicas() {
+        let global = ObservedTable {
+            replicas: vec![replica("west")],
+            ..found(State::Active, None)
+        };
+        let (there, _) = after(&KvTableStatus::default(), Seen::Table(global, None));
+        let (leaving, _) = after(&there, Seen::Table(found(State::Deleting, None), None));
+        let (gone, _) = after(&leaving, Seen::Awaited("why".into()));
+        assert_eq!((gone.global, gone.table_id), (Some(true), None));
+        let (regional, _) = after(&there, Seen::Table(found(State::Active, None), None));
+        assert_eq!(regional.global, None);
+    }
+
+    #[test]
+    fn remembers_a_dropped_region_while_it_holds_the_table() {
+        let spec = serde_json::json!({"nodes": 1, "regions": {"name": "east"}});
+        let cluster = KvCluster::new("cluster", serde_json::from_value(spec).unwrap());
+        let mut table = object();
+        table.spec.replicas = Some(vec!["new".into()]);
+        let status = KvTableStatus {
+            declared_regions: vec!["east".into(), "gone".into(), "west".into()],
+            replicas: vec![replica("west"), replica("unlisted")],
+            ..KvTableStatus::default()
+        };
+        assert_eq!(
+            declared_regions(&table, &status, Some(&cluster)),
+            ["east", "new", "west"]
+        );
+        assert!(declared_regions(&object(), &status, Some(&cluster)).is_empty());
+    }
+
+    #[test]
+    fn a_deletion_names_the_regions_that_it_waits_for() {
+        let peer = |name: &str, state: &str| PeerStatus {
+            name: name.into(),
+            state: state.into(),
+            tables: 1,
+            lag_seconds: 0,
+            silent_seconds: None,
+            message: None,
+        };
+        let mut cluster = KvCluster::new("cluster", KvClusterSpec::default());
+        cluster.status.get_or_insert_default().regions = vec![
+            peer("west", "Down"),
+            peer("north", "Up"),
+            peer("south", "Down"),
+        ];
+        let mut table = object();
+        assert_eq!(
+            deletion(&table, Some(&cluster)),
+            "table orders is being deleted"
+        );
+        table.status.get_or_insert_default().replicas = vec![replica("west"), replica("north")];
+        let why = deletion(&table, Some(&cluster));
+        assert!(why.contains("its writes to west (Down);"), "{why}");
+    }
+
     #[test]
     fn a_table_shows_only_its_own_index_builds() {
         let table = KvTable::new("rides", crate::crd::KvTableSpec::default());
@@ -339,7 +470,7 @@ mod tests {
             ..IndexBuildStatus::default()
         };
         let own = build(ACCOUNT, "rides");
-        let mut cluster = KvCluster::new("cluster", crate::crd::KvClusterSpec::default());
+        let mut cluster = KvCluster::new("cluster", KvClusterSpec::default());
         cluster.status.get_or_insert_default().index_builds = vec![
             build(ACCOUNT, "other"),
             own.clone(),
