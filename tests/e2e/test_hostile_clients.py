@@ -5,7 +5,6 @@ import json
 import re
 import resource
 import socket
-import struct
 import threading
 import time
 import urllib.request
@@ -16,16 +15,11 @@ from botocore.exceptions import ClientError
 
 from harness.cgroup import memory_limit
 from harness.client import RawClient, create_table
+from harness.grpc import PREFACE, frame
 
 KEY, SECRET = "AKIDEXAMPLE", "secret"
 MIB = 1 << 20
 SECONDS = 12
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-
-
-def frame(kind, flags, stream, payload=b""):
-    """Encodes an HTTP/2 frame (RFC 9113, section 4.1)."""
-    return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream) + payload
 
 
 def open_streams(path):

@@ -7,6 +7,7 @@ import pytest
 
 from harness.certificates import fingerprints
 from harness.client import create_table
+from harness.grpc import call, fields
 from harness.load import Load
 from harness.metrics import expressions, family, parse_openmetrics, scrape, selectors
 from harness.regions import Rivals, World, add_replica, wait_until_identical
@@ -27,6 +28,19 @@ def put(region, name, **attributes):
 
 def delete(region, name):
     region.client().delete_item(TableName=TABLE, Key=key(name))
+
+
+def grpc_conflicts(region):
+    """Returns the key, the losing region, its `by` and the winning region of each conflict."""
+
+    def strings(item):
+        entries = map(fields, fields(item)[1])
+        return {entry[1][0].decode(): fields(entry[2][0])[1][0].decode() for entry in entries}
+
+    request = bytes([0x0A, len(TABLE)]) + TABLE.encode()
+    response = call(region.config(region.names[0])["listen"]["kv"], "/ringkv.kv.v1.Kv/ListConflicts", request)
+    conflicts = map(fields, fields(response).get(1, []))
+    return sorted((strings(one[1][0])["id"], one[3][0].decode(), strings(one[5][0])["by"], one[6][0].decode()) for one in conflicts)
 
 
 def global_table(world):
@@ -88,6 +102,8 @@ def test_regions_converge_after_a_cut_link_and_report_the_conflict(tmp_path):
 
     expected = [(name, east.name, "loser") for name in ("contested", "deleted")]
     eventually(lambda: f"{expected} in {losers()}", lambda: losers() == expected, 30, every=0.5)
+    over_grpc = [(*loser, west.name) for loser in expected]
+    eventually(lambda: f"{over_grpc} in {grpc_conflicts(west)}", lambda: grpc_conflicts(west) == over_grpc, 30, every=0.5)
     eventually("both conflicts are counted", lambda: sum(west.metric("ringkv_region_conflicts_total", east.name)) >= 2, 30, every=0.5)
     kinds, _ = parse_openmetrics(scrape(west, west.names[0]))
     queried = {family(metric) for _, expression in expressions() for metric, _ in selectors(expression)}
