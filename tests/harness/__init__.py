@@ -2,7 +2,7 @@
 
 - Programs: `binaries`, `process`, `dev` (one node), `cluster` (a local cluster) and `regions`
   (paired clusters).
-- Clients: `client` (boto3 and raw HTTP) and `suites` (SDK tests in other languages).
+- Clients: `client` (boto3 and raw HTTP), `grpc` and `suites` (SDK tests in other languages).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
 - Fault injection: `disk`, `netns`, `cgroup`, `shim` and `proxy` (a slow link that can be cut).
 - Inspection: `metrics`, `certificates` and `markdown` (the commands in the documentation).
