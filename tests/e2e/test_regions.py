@@ -1,11 +1,13 @@
 """Global tables across regions with a round trip of 200 ms, through outages and restarts."""
 
 import json
+import time
 
 import pytest
 
 from harness.certificates import fingerprints
 from harness.client import create_table
+from harness.grpc import call, fields
 from harness.load import Load
 from harness.metrics import expressions, family, parse_openmetrics, scrape, selectors
 from harness.regions import Rivals, World, add_replica, wait_until_identical
@@ -26,6 +28,19 @@ def put(region, name, **attributes):
 
 def delete(region, name):
     region.client().delete_item(TableName=TABLE, Key=key(name))
+
+
+def grpc_conflicts(region):
+    """Returns the key, the losing region, its `by` and the winning region of each conflict."""
+
+    def strings(item):
+        entries = map(fields, fields(item)[1])
+        return {entry[1][0].decode(): fields(entry[2][0])[1][0].decode() for entry in entries}
+
+    request = bytes([0x0A, len(TABLE)]) + TABLE.encode()
+    response = call(region.config(region.names[0])["listen"]["kv"], "/ringkv.kv.v1.Kv/ListConflicts", request)
+    conflicts = map(fields, fields(response).get(1, []))
+    return sorted((strings(one[1][0])["id"], one[3][0].decode(), strings(one[5][0])["by"], one[6][0].decode()) for one in conflicts)
 
 
 def global_table(world):
@@ -87,6 +102,8 @@ def test_regions_converge_after_a_cut_link_and_report_the_conflict(tmp_path):
 
     expected = [(name, east.name, "loser") for name in ("contested", "deleted")]
     eventually(lambda: f"{expected} in {losers()}", lambda: losers() == expected, 30, every=0.5)
+    over_grpc = [(*loser, west.name) for loser in expected]
+    eventually(lambda: f"{over_grpc} in {grpc_conflicts(west)}", lambda: grpc_conflicts(west) == over_grpc, 30, every=0.5)
     eventually("both conflicts are counted", lambda: sum(west.metric("ringkv_region_conflicts_total", east.name)) >= 2, 30, every=0.5)
     kinds, _ = parse_openmetrics(scrape(west, west.names[0]))
     queried = {family(metric) for _, expression in expressions() for metric, _ in selectors(expression)}
@@ -255,7 +272,9 @@ def test_silent_region_is_removed_automatically(tmp_path):
     put(west, "unsent")
     eventually("the alert would fire", lambda: max(east.metric("ringkv_region_removal_ratio", west.name), default=0) >= 0.5, 120, every=0.5)
     assert set(east.replicas(TABLE)) == {west.name}
-    eventually("the region is removed", lambda: not east.replicas(TABLE), 120, every=0.5)
+    warned_at = time.monotonic()
+    eventually("the region is removed", lambda: not east.replicas(TABLE), 300, every=0.5)
+    assert time.monotonic() - warned_at > 60, "the alert needs a minute to fire"
     world.heal()
     eventually("the region learns of its removal", lambda: not west.replicas(TABLE), 90, every=0.5)
     assert (set(east.items(TABLE)), set(west.items(TABLE))) == (set(), {"unsent"})

@@ -156,13 +156,13 @@ impl ReplicaState {
     }
 
     /// Returns the time before which items count as expired, in seconds. A global table waits for
-    /// the horizon, however long that takes. Otherwise a region that returns from an outage would
-    /// delete the items whose TTL the others have extended, and its deletes would win.
+    /// the horizon, so that an item whose TTL another region has extended in time does not vanish
+    /// until the extension arrives.
     pub fn expiry_bound_s(&self, now_s: u64) -> u64 {
-        match self.regions.as_ref().filter(|r| !r.peers.is_empty()) {
-            None => now_s,
-            Some(regions) => now_s.min(HlcTimestamp(regions.horizon).wall_ms() / 1000),
-        }
+        let Some(regions) = self.regions.as_ref().filter(|r| !r.peers.is_empty()) else {
+            return now_s;
+        };
+        now_s.min(HlcTimestamp(regions.horizon).wall_ms() / 1000)
     }
 
     /// Returns the replication state of a split's child, and leaves it half of the tombstones.
@@ -210,7 +210,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_never_expire_beyond_the_horizon() {
+    fn items_expire_only_up_to_the_horizon() {
         let state = |peers| ReplicaState {
             regions: Some(Box::new(RegionState {
                 horizon: HlcTimestamp::from_wall(5_000).0,
