@@ -38,6 +38,21 @@ pub struct ChangeRecord {
     /// The number of bytes that the partition has logged, up to and including this change.
     #[prost(uint64, tag = "9")]
     pub logged_bytes: u64,
+    /// The commit timestamp of the transaction that made the change, or 0 for a single write. It
+    /// precedes `timestamp`, which orders the log.
+    #[prost(uint64, tag = "80")]
+    pub commit_timestamp: u64,
+}
+
+impl ChangeRecord {
+    /// Returns the HLC timestamp at which the change took effect. It is the version of the new
+    /// record, and all changes of a transaction share it.
+    pub fn version(&self) -> u64 {
+        match self.commit_timestamp {
+            0 => self.timestamp,
+            committed => committed,
+        }
+    }
 }
 
 /// The kind of a consumer.

@@ -511,6 +511,9 @@ pub struct Finish {
     pub attempt: Bytes,
     #[prost(bool, tag = "4")]
     pub commit: bool,
+    /// For a commit, the HLC timestamp that all of the transaction's writes get as their version.
+    #[prost(uint64, tag = "80")]
+    pub commit_timestamp: u64,
 }
 
 /// A request for one item or one range.

@@ -104,6 +104,8 @@ mutants! {
     BackgroundStarves,
     /// Runs background work at full speed while it delays clients.
     BackgroundIgnoresContention,
+    /// Commits an intent at the partition's current time if its coordinator did not finish it.
+    RecoveryInventsCommitTimestamp,
 }
 
 /// Whether this build includes the mutants.

@@ -97,6 +97,7 @@ fn v1_disk_fields_keep_their_meaning() {
         new: Some(text("b8")),
         old: Some(text("b9")),
         logged_bytes: 10,
+        commit_timestamp: 0,
     };
     assert_eq!(ChangeRecord::decode(bytes_of("change")), Ok(change));
     let request = DedupEntry {

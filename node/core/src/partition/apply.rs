@@ -168,7 +168,7 @@ impl Partition {
             }
         };
         if let Some(write) = write {
-            self.apply_write(group, id, command.timestamp, write, entry, fx);
+            self.apply_write(group, id, command.timestamp, 0, write, entry, fx);
         }
         self.state.timestamp = self.state.timestamp.max(command.timestamp);
         self.requests.insert(
@@ -187,11 +187,13 @@ impl Partition {
         Applied::Done
     }
 
+    /// Applies a write at `timestamp`. `commit_timestamp` is 0 unless a transaction made it.
     pub(super) fn apply_write(
         &mut self,
         group: GroupId,
         id: RequestId,
         timestamp: u64,
+        commit_timestamp: u64,
         write: RowWrite,
         entry: &Entry,
         fx: &mut Effects,
@@ -210,6 +212,7 @@ impl Partition {
                 new: write.record.clone(),
                 old: write.old,
                 logged_bytes: self.state.logged_bytes,
+                commit_timestamp,
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch

@@ -13,6 +13,8 @@
 //!   evaluation stays valid.
 //! - Only the transaction record decides the outcome. An intent is removed only by a `Finish` that
 //!   follows from the record, or that comes from a coordinator that will never commit.
+//! - All writes of a transaction get one version, its commit timestamp. That is the greatest of its
+//!   prepare timestamps, and every participant advances its clock past it.
 //! - No change log consumer is registered while an intent lacks the old item
 //!   ([`Intent::lacks_old`]). A leader that knows of a consumer creates no more such intents.
 //! - The read delegate serves no strong read while intents exist, nor in the step that removes the
@@ -45,7 +47,8 @@ pub const ATTEMPT_TIMEOUT_MS: u64 = 5_000;
 /// The status of an attempt according to its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttemptStatus {
-    Committed,
+    /// Holds the commit timestamp. It is 0 in a closed record, which has no intents left.
+    Committed(HlcTimestamp),
     /// The attempt can never commit.
     Aborted,
     /// The attempt may still commit.
@@ -78,6 +81,9 @@ pub struct Intent {
     /// consumer may be registered while such an intent exists.
     #[prost(bool, tag = "5")]
     pub lacks_old: bool,
+    /// The HLC timestamp of the evaluation. The transaction cannot commit at an earlier one.
+    #[prost(uint64, tag = "80")]
+    pub prepared_at: u64,
 }
 
 impl Intent {
@@ -359,9 +365,12 @@ impl Partition {
             return self.retry_waiters(row, fx);
         };
         let (attempt, is_expired) = (intent.attempt.clone(), intent.is_expired(time));
-        let commit = match status {
-            AttemptStatus::Committed => true,
-            AttemptStatus::Aborted => false,
+        let (commit, commit_timestamp) = match status {
+            AttemptStatus::Committed(_) if active(Mutant::RecoveryInventsCommitTimestamp) => {
+                (true, time.0)
+            }
+            AttemptStatus::Committed(at) => (true, at.0),
+            AttemptStatus::Aborted => (false, 0),
             // Abort the expired attempt here, because `abort_expired_intents` skips rows with a
             // query in flight, and a contended row always has one. Reads do not wait for the abort,
             // because the record's partition may serve reads but reject writes.
@@ -379,6 +388,7 @@ impl Partition {
             row: row.clone(),
             attempt: attempt.id.clone(),
             commit,
+            commit_timestamp,
         };
         match self.propose_finish(group, finish, now) {
             Some(index) => {
@@ -499,6 +509,9 @@ impl Partition {
     }
 
     fn propose_finish(&mut self, group: &mut RaftGroup, finish: Finish, now: Now) -> Option<u64> {
+        // Later writes to the row must get later versions, also after a mere condition check.
+        self.clock
+            .observe(HlcTimestamp(finish.commit_timestamp), now);
         let timestamp = self.next_timestamp(now);
         let command = Command {
             term: group.term(),
@@ -532,9 +545,18 @@ impl Partition {
                 && let Some(intent) = self.intents.take(&row, &mut fx.batch)
                 && let Some(write) = intent.write.filter(|_| finish.commit)
             {
-                let write = with_timestamp(write, command.timestamp);
+                let version = finish.commit_timestamp.max(intent.prepared_at);
+                let write = with_timestamp(write, version);
                 let id = intent.id.unwrap_or_default();
-                self.apply_write(self.state.group(), id, command.timestamp, write, entry, fx);
+                self.apply_write(
+                    self.state.group(),
+                    id,
+                    command.timestamp,
+                    version,
+                    write,
+                    entry,
+                    fx,
+                );
             }
         } else {
             self.not_applied += 1;

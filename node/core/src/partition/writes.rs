@@ -336,6 +336,7 @@ impl Partition {
                         id: Some(forward.id),
                         expires_at: timestamp.0 + (ATTEMPT_TIMEOUT_MS << 16),
                         lacks_old: lacks_old && !checks,
+                        prepared_at: timestamp.0,
                     },
                 })
             }

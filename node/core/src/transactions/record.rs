@@ -8,6 +8,7 @@
 //! | `d` | The digest of the request. Committed records only. |
 //! | `p` | The transaction's items. Committed records only, needed until they are closed. |
 //! | `t` | The commit time in milliseconds. Committed records only, needed until they are closed. |
+//! | `c` | The commit timestamp. Committed records only, needed until they are closed. |
 //! | `z` | The billed size of each item, to charge a retry. Committed records only. |
 //! | `e` | The expiry time in seconds. |
 //!
@@ -42,6 +43,7 @@ const DIGEST: &str = "d";
 const ITEMS: &str = "p";
 const SIZES: &str = "z";
 const AT: &str = "t";
+const COMMIT_TIMESTAMP: &str = "c";
 const COMMITTED: &str = "c";
 const ABORTED: &str = "a";
 
@@ -81,6 +83,8 @@ struct Sizes {
 pub struct Record {
     pub committed: bool,
     pub attempt: Bytes,
+    /// The version of the transaction's writes, or 0 if the record does not hold it.
+    pub commit_timestamp: HlcTimestamp,
     pub digest: Bytes,
     pub items: Vec<ItemLocation>,
     /// The billed size of each item in bytes; empty for a transaction without a token.
@@ -115,9 +119,17 @@ impl Record {
             Some(AttributeValue::S(state)) if state == ABORTED => false,
             _ => return Err("the transaction record has an unknown state".to_owned()),
         };
+        let commit_timestamp = match item.get(COMMIT_TIMESTAMP) {
+            None => Some(0),
+            Some(AttributeValue::N(number)) => number.to_string().parse().ok(),
+            Some(_) => None,
+        };
+        let commit_timestamp =
+            commit_timestamp.ok_or("the transaction record has an invalid commit timestamp")?;
         Ok(Record {
             committed,
             attempt,
+            commit_timestamp: HlcTimestamp(commit_timestamp),
             digest,
             items: places.map_err(|error| error.to_string())?.places,
             sizes: sizes.map_err(|error| error.to_string())?.sizes,
@@ -129,7 +141,7 @@ impl Record {
     /// Returns the status of `attempt`.
     pub fn status(&self, attempt: &[u8]) -> AttemptStatus {
         match self.committed {
-            true if self.attempt == attempt => AttemptStatus::Committed,
+            true if self.attempt == attempt => AttemptStatus::Committed(self.commit_timestamp),
             // Another attempt has used the token. This attempt cannot commit while the record
             // exists, but the record may expire.
             true => AttemptStatus::Pending,
@@ -248,6 +260,7 @@ pub fn commit(
     digest: &Bytes,
     places: Vec<ItemLocation>,
     sizes: &[u64],
+    commit_timestamp: HlcTimestamp,
     now_ms: u64,
 ) -> Write {
     let places = ItemLocations { places }.encode_to_vec();
@@ -260,6 +273,7 @@ pub fn commit(
             (ITEMS, AttributeValue::B(places.into())),
             (SIZES, packed(sizes)),
             (AT, number(now_ms)),
+            (COMMIT_TIMESTAMP, number(commit_timestamp.0)),
         ]),
     )
 }
@@ -337,7 +351,7 @@ pub fn close(
         table,
         row,
         key,
-        ("SET e = :at REMOVE p", [(":at", number(at))]),
+        ("SET e = :at REMOVE p, c", [(":at", number(at))]),
         (
             "a = :me AND s = :committed",
             [(":me", bytes(attempt)), (":committed", text(COMMITTED))],
@@ -417,6 +431,8 @@ mod tests {
         }
     }
 
+    const COMMITTED_AT: HlcTimestamp = HlcTimestamp(u64::MAX - 1);
+
     fn commit_of(id: u8) -> Write {
         let place = ItemLocation {
             table: 1,
@@ -427,6 +443,7 @@ mod tests {
             &Bytes::from_static(b"digest"),
             vec![place],
             &[9000],
+            COMMITTED_AT,
             5000,
         )
     }
@@ -453,14 +470,16 @@ mod tests {
                             || before == AttemptStatus::Aborted && now == AttemptStatus::Pending;
                         assert!(same, "{before:?} became {now:?} after {steps}");
                     }
-                    if now == AttemptStatus::Committed || now == AttemptStatus::Aborted {
+                    if now == AttemptStatus::Committed(COMMITTED_AT)
+                        || now == AttemptStatus::Aborted
+                    {
                         decided[id as usize] = Some(now);
                     }
                 }
                 assert!(
                     decided
                         .iter()
-                        .filter(|d| **d == Some(AttemptStatus::Committed))
+                        .filter(|d| **d == Some(AttemptStatus::Committed(COMMITTED_AT)))
                         .count()
                         <= 1
                 );
@@ -475,7 +494,7 @@ mod tests {
         assert!(!apply(&mut record, &commit_of(1)) && !apply(&mut record, &commit_of(2)));
         assert!(apply(&mut record, &commit_of(3)));
         assert!(!apply(&mut record, &abort(&named(4), 1000)));
-        assert_eq!(status(&record, 3), AttemptStatus::Committed);
+        assert_eq!(status(&record, 3), AttemptStatus::Committed(COMMITTED_AT));
     }
 
     #[test]
@@ -513,7 +532,10 @@ mod tests {
         let expires = item::get(record.as_ref().unwrap(), EXPIRES).unwrap();
         assert_eq!(expires, Some(number(605)));
         assert!(apply(&mut record, &touch(&named(4))));
-        assert_eq!(status(&record, 3), AttemptStatus::Committed);
+        assert_eq!(
+            status(&record, 3),
+            AttemptStatus::Committed(HlcTimestamp(0))
+        );
         // Both ways of closing a record give the same result.
         let entry = close_entry(
             &named(3),
@@ -542,7 +564,14 @@ mod tests {
         };
         let places: Vec<ItemLocation> = (0..100).map(place).collect();
         let mut record = None;
-        let write = commit(&named(3), &Bytes::new(), places.clone(), &[], 5000);
+        let write = commit(
+            &named(3),
+            &Bytes::new(),
+            places.clone(),
+            &[],
+            COMMITTED_AT,
+            5000,
+        );
         assert!(apply(&mut record, &write));
         assert!(record.as_ref().unwrap().len() > ITEM_SIZE_MAX);
         assert!(apply(&mut record, &touch(&named(4))));

@@ -23,7 +23,7 @@ pub fn check(reactors: &[(&Reactor, &MemoryStore)], table: &Table) -> Result {
         logged.insert(
             ChangeRecord::decode(change)
                 .map_err(|e| e.to_string())?
-                .timestamp,
+                .version(),
         );
     }
     for index in table.indexes.iter().filter(|index| !index.local) {

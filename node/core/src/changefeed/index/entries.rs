@@ -51,10 +51,10 @@ pub fn entries_of_changes(
         if let Some(before) = before
             && after.as_ref().is_none_or(|after| after.row != before.row)
         {
-            rows.insert(before.row.into(), (change.timestamp, None));
+            rows.insert(before.row.into(), (change.version(), None));
         }
         if let Some(after) = after {
-            rows.insert(after.row.into(), (change.timestamp, Some(after.item)));
+            rows.insert(after.row.into(), (change.version(), Some(after.item)));
         }
     }
     Some(rows)

@@ -102,6 +102,8 @@ struct WriteTransaction {
     /// Whether an item could not be finished in time.
     unfinished: bool,
     committed: HlcTimestamp,
+    /// The version of the transaction's writes: the greatest of its prepare timestamps.
+    commit_timestamp: HlcTimestamp,
     /// The version of the record that the commit wrote, if it is known.
     version: Option<u64>,
     /// The record of another attempt with the same client token. That attempt is completed after

@@ -86,7 +86,7 @@ impl Coordinator {
             abort,
             ..
         } = query;
-        if abort && matches!(status, AttemptStatus::Committed | AttemptStatus::Aborted) {
+        if abort && matches!(status, AttemptStatus::Committed(_) | AttemptStatus::Aborted) {
             cx.counts.intents_resolved += 1;
         }
         self.call_partition(cx, group, |partition, group, now, fx| {

@@ -46,6 +46,7 @@ fn with_transaction(items: usize, has_client_token: bool) -> Reactor {
         ending: false,
         unfinished: false,
         committed: HlcTimestamp::default(),
+        commit_timestamp: HlcTimestamp::default(),
         version: None,
         earlier_commit: None,
         sizes: Vec::new(),
@@ -185,8 +186,15 @@ fn repeated_transaction_responds_after_its_intents_are_gone() {
         .on_prepared(&mut reactor.cx, NUMBER, 0, prepared());
     let attempt = record::attempt(7, "account", None, Bytes::from_static(b"the first"));
     let locations = reactor.coordinator.running[&NUMBER].locations.clone();
-    let Some(Action::Put(open)) =
-        record::commit(&attempt, &Bytes::new(), locations, &[9000], 0).action
+    let Some(Action::Put(open)) = record::commit(
+        &attempt,
+        &Bytes::new(),
+        locations,
+        &[9000],
+        HlcTimestamp(1),
+        0,
+    )
+    .action
     else {
         panic!("a commit is a put");
     };

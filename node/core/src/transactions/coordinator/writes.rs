@@ -37,6 +37,7 @@ impl WriteTransaction {
             row: place.row.clone(),
             attempt: self.attempt.id.clone(),
             commit: self.commit,
+            commit_timestamp: self.commit_timestamp.0,
         }
     }
 }
@@ -92,6 +93,7 @@ impl Coordinator {
             ending: false,
             unfinished: false,
             committed: HlcTimestamp::default(),
+            commit_timestamp: HlcTimestamp::default(),
             version: None,
             earlier_commit: None,
             sizes: Vec::new(),
@@ -168,11 +170,15 @@ impl Coordinator {
             let written = running.prepared.iter().flatten().flatten();
             running.sizes = written.map(WriteResponse::billed_size).collect();
         }
+        let prepared = running.prepared.iter().flatten().flatten();
+        let latest = prepared.map(|written| written.version).max();
+        running.commit_timestamp = HlcTimestamp(latest.unwrap_or(0));
         let write = record::commit(
             &running.attempt,
             &running.digest,
             locations,
             &running.sizes,
+            running.commit_timestamp,
             now_ms,
         );
         let deadline_us = running
@@ -267,7 +273,7 @@ impl Coordinator {
             return self.end_transaction(cx, number, Some(Err(error)));
         };
         match record.status(&running.attempt.id) {
-            AttemptStatus::Committed => {
+            AttemptStatus::Committed(_) => {
                 running.committed = HlcTimestamp(running.attempt.expires);
                 self.finish_all(cx, number, true);
             }
@@ -340,6 +346,7 @@ impl Coordinator {
             ending: false,
             unfinished: false,
             committed: HlcTimestamp::from_wall(cx.now.wall_ms),
+            commit_timestamp: record.commit_timestamp,
             version: None,
             earlier_commit: None,
             sizes: Vec::new(),
@@ -505,9 +512,10 @@ impl Coordinator {
             return self.end_transaction(cx, number, Some(Err(error)));
         }
         if running.result.is_none() {
+            let version = running.commit_timestamp.0;
             let written = running.prepared.drain(..);
             let written = written.map(|result| match result {
-                Some(Ok(written)) => written,
+                Some(Ok(written)) => WriteResponse { version, ..written },
                 _ => WriteResponse::default(),
             });
             running.result = Some(Ok(TransactResult::Written(written.collect())));
