@@ -14,6 +14,10 @@ const REPLIES: [&str; 7] = [
     "TransactGetResult",
 ];
 
+/// The attributes of the admin messages that are also part of a node's backup configuration file.
+const IN_JSON: &str =
+    r#"#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = "camelCase")]"#;
+
 /// Compiles the server of `kv.proto`. In its replies, an item is `bytes`, which has the same wire
 /// format as an embedded message. All other messages are those of the client.
 fn compile_kv_server(mut files: FileDescriptorSet) -> std::io::Result<()> {
@@ -67,6 +71,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .generate_default_stubs(true)
+        .skip_debug([".ringkv.admin.v1.Credentials"])
+        .message_attribute(".ringkv.admin.v1.Credentials", IN_JSON)
+        .message_attribute(".ringkv.admin.v1.Location", IN_JSON)
         .compile_fds(protox::compile(["admin.proto"], ["proto"])?)?;
     Ok(())
 }

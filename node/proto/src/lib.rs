@@ -1,9 +1,11 @@
 //! The gRPC services of ringkv.
 //!
 //! - [`admin`], [`peer`] and [`kv`]: the code generated from the .proto files.
+//! - [`backup_config`]: the file from which a node reads its backup location.
 //! - [`client`]: connects to a node over mutual TLS.
 //! - [`identity`]: the identities in the cluster's certificates.
 
+pub mod backup_config;
 pub mod client;
 pub mod identity;
 
