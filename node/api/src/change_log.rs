@@ -65,6 +65,8 @@ pub enum ConsumerKind {
     Stream = 1,
     /// Tombstone GC for the global indexes.
     TombstoneGc = 2,
+    /// An archive of a backup or of point-in-time recovery.
+    Archive = 8,
 }
 
 /// A consumer of the change log.
@@ -110,6 +112,9 @@ pub struct Consumer {
     /// The position at which a disabled stream ended. Empty otherwise.
     #[prost(bytes = "bytes", tag = "13")]
     pub end_position: Bytes,
+    /// For an archive: every change with a version at or below this HLC timestamp is uploaded.
+    #[prost(uint64, tag = "80")]
+    pub resolved: u64,
 }
 
 /// A range version of a partition that a split has closed.

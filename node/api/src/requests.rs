@@ -92,6 +92,8 @@ pub enum RequestClass {
     Repair = 4,
     /// Index backfill: entries for items that existed before the index.
     Backfill = 5,
+    /// The items of a restore or an import, as [`Entries`] for a table that is being loaded.
+    Load = 8,
 }
 
 /// The identity of the client. It is sent with every forwarded request.
@@ -466,6 +468,22 @@ pub struct ChangeLogState {
     /// table is meaningful.
     #[prost(message, repeated, tag = "4")]
     pub counts: Vec<Count>,
+    /// With `end`, the partition's range of rows. It is the range at the time of the read.
+    #[prost(bytes = "bytes", tag = "80")]
+    pub start: Bytes,
+    #[prost(bytes = "bytes", tag = "81")]
+    pub end: Bytes,
+    /// The greatest applied HLC timestamp.
+    #[prost(uint64, tag = "82")]
+    pub timestamp: u64,
+    /// No change after the offset `logged_bytes` has a version at or below this HLC timestamp.
+    #[prost(uint64, tag = "83")]
+    pub resolved: u64,
+    #[prost(uint64, tag = "84")]
+    pub logged_bytes: u64,
+    /// The table was deleted, and the partition's items with it.
+    #[prost(bool, tag = "85")]
+    pub emptied: bool,
 }
 
 /// One attempt of a transaction, as its participants see it.
@@ -533,6 +551,8 @@ pub enum Operation {
     Prepare(Prepare),
     #[prost(message, tag = "41")]
     Finish(Finish),
+    #[prost(message, tag = "80")]
+    Archive(crate::ArchiveRequest),
 }
 
 impl Operation {

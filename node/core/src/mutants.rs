@@ -106,6 +106,20 @@ mutants! {
     BackgroundIgnoresContention,
     /// Commits an intent at the partition's current time if its coordinator did not finish it.
     RecoveryInventsCommitTimestamp,
+    /// Computes a partition's resolved timestamp without regard to its intents.
+    ResolvesPastIntents,
+    /// Advances the checkpoint of an archive before the changes are uploaded.
+    AdvancesBeforeUpload,
+    /// Writes the checkpoint of a table although a split's child is missing from it.
+    CheckpointMissesChild,
+    /// Replays the puts of an archived log, but not its deletes.
+    ReplayMissesDeletes,
+    /// Uploads no old images during the first scan of an archive.
+    ArchivesNoOldImages,
+    /// Accepts the items of a restore after the table has become active.
+    AcceptsLateLoads,
+    /// Deletes the scan from which the earliest times of a recovery window are restored.
+    ExpiresAnchorScan,
 }
 
 /// Whether this build includes the mutants.
@@ -124,7 +138,8 @@ mod switch {
         ACTIVE.set(mutant);
     }
 
-    pub(crate) fn active(mutant: super::Mutant) -> bool {
+    /// Whether the mutant is enabled.
+    pub fn active(mutant: super::Mutant) -> bool {
         ACTIVE.get() == Some(mutant)
     }
 }
@@ -132,10 +147,10 @@ mod switch {
 #[cfg(feature = "mutants")]
 pub use switch::activate;
 #[cfg(feature = "mutants")]
-pub(crate) use switch::active;
+pub use switch::active;
 
 /// Whether the mutant is enabled. Always false in release artifacts.
 #[cfg(not(feature = "mutants"))]
-pub(crate) const fn active(_: Mutant) -> bool {
+pub const fn active(_: Mutant) -> bool {
     false
 }

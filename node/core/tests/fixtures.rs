@@ -180,6 +180,7 @@ fn v1_replica_state_fields_keep_their_meaning() {
         counts: state.counts.clone(),
         split_index: 69,
         parent: 70,
+        load_ended: false,
     };
     assert_eq!(state, expected);
     let positions = state

@@ -23,6 +23,7 @@
 use bytes::Bytes;
 
 use super::ChangefeedWorker;
+use super::archive::Archive;
 use super::changes::changes_after;
 use super::index::GlobalIndex;
 use super::index::await_parent::AwaitParent;
@@ -68,6 +69,7 @@ pub(super) fn consumer_of(kind: ConsumerKind) -> &'static dyn ChangeLogConsumer 
         ConsumerKind::Index => &GlobalIndex,
         ConsumerKind::Stream => &Stream,
         ConsumerKind::TombstoneGc => &TombstoneGc,
+        ConsumerKind::Archive => &Archive,
     }
 }
 

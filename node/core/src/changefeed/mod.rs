@@ -25,11 +25,13 @@
 //! | `consumer` | The interface that a consumer of the change log implements. Start here. |
 //! | [`index`] | Global indexes: propagation, backfill and tombstone GC. |
 //! | `stream` | DynamoDB Streams, which retain the log for their readers. |
+//! | `archive` | Backups, which retain the log until it is uploaded. |
 //! | `ttl` | Deletes expired items. |
 //! | `worker`, `tasks` | Runs the jobs of all consumers, with their retries and progress. |
 //! | [`checkpoints`] | Replicates the progress of the consumers. |
 //! | `changes` | Reads the change log. |
 
+mod archive;
 mod changes;
 pub mod checkpoints;
 mod consumer;

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::backup::{archive_event, job_event};
 use super::{Event, Kind, Reason, TableName};
 use crate::ids::GroupId;
 use crate::meta::MetaState;
@@ -116,6 +117,13 @@ impl MetadataEvents {
                 && let (Some(old), Some(new)) = (before.groups.get(id), after.groups.get(id))
             {
                 self.compare_groups(after, old, new);
+            } else if key == Key::job(key.id) {
+                self.pending
+                    .extend(job_event(before.jobs.get(id), after.jobs.get(id)));
+            } else if key == Key::archive(key.id)
+                && let (Some(old), Some(new)) = (before.archives.get(id), after.archives.get(id))
+            {
+                self.pending.extend(archive_event(after, old, new));
             }
         }
     }

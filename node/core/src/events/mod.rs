@@ -9,7 +9,9 @@
 //! | `names` | The kinds of events and their reasons. |
 //! | `leaders` | Finds the reason for a replica's leader changes. |
 //! | `metadata` | Derives events from changes to the metadata. |
+//! | `backup` | Does the same for the records of backups. |
 
+mod backup;
 mod event;
 mod leaders;
 mod metadata;

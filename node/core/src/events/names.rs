@@ -21,6 +21,10 @@ pub enum Kind {
     IndexBuildStarted,
     IndexBuildFinished,
     IndexDeleted,
+    JobStarted,
+    JobFinished,
+    JobFailed,
+    RecoveryInterrupted,
     ThrottlingStarted,
     ThrottlingEnded,
     RaftWarning,
@@ -64,7 +68,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 19] = [
+    pub const ALL: [Kind; 23] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -81,6 +85,10 @@ impl Kind {
         Kind::IndexBuildStarted,
         Kind::IndexBuildFinished,
         Kind::IndexDeleted,
+        Kind::JobStarted,
+        Kind::JobFinished,
+        Kind::JobFailed,
+        Kind::RecoveryInterrupted,
         Kind::ThrottlingStarted,
         Kind::ThrottlingEnded,
         Kind::RaftWarning,
@@ -105,6 +113,11 @@ impl Kind {
             Kind::IndexBuildStarted => "index_build_started",
             Kind::IndexBuildFinished => "index_build_finished",
             Kind::IndexDeleted => "index_deleted",
+            Kind::JobStarted => "job_started",
+            Kind::JobFinished => "job_finished",
+            Kind::JobFailed => "job_failed",
+            Kind::RecoveryInterrupted => "recovery_interrupted",
+
             Kind::ThrottlingStarted => "throttling_started",
             Kind::ThrottlingEnded => "throttling_ended",
             Kind::RaftWarning => "raft_warning",
@@ -130,6 +143,11 @@ impl Kind {
             Kind::IndexBuildStarted => "an index build started",
             Kind::IndexBuildFinished => "an index build finished",
             Kind::IndexDeleted => "an index was deleted",
+            Kind::JobStarted => "a backup, restore, export or import started",
+            Kind::JobFinished => "a backup, restore, export or import finished",
+            Kind::JobFailed => "a backup, restore, export or import failed",
+            Kind::RecoveryInterrupted => "a table's point-in-time recovery was interrupted",
+
             Kind::ThrottlingStarted => "the node started to throttle requests",
             Kind::ThrottlingEnded => "the node stopped throttling requests",
             Kind::RaftWarning => "Raft reported a problem",
@@ -140,7 +158,12 @@ impl Kind {
     pub fn is_warning(self) -> bool {
         matches!(
             self,
-            Kind::NodeDown | Kind::NodeFailed | Kind::ThrottlingStarted | Kind::RaftWarning
+            Kind::NodeDown
+                | Kind::NodeFailed
+                | Kind::JobFailed
+                | Kind::RecoveryInterrupted
+                | Kind::ThrottlingStarted
+                | Kind::RaftWarning
         )
     }
 
@@ -200,6 +223,9 @@ impl Kind {
             Kind::ThrottlingStarted | Kind::ThrottlingEnded => {
                 Throttle::ALL.map(Reason::Throttled).to_vec()
             }
+            Kind::JobStarted => vec![Reason::Requested],
+            Kind::JobFinished => vec![Reason::Completed, Reason::Cancelled],
+            Kind::JobFailed | Kind::RecoveryInterrupted => vec![Reason::Error],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
         }
     }

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
 use crate::admission::Controller;
-use crate::api::{Caller, Error, Operation, Response};
+use crate::api::{ArchiveRequest, Caller, Error, Operation, Response, Rows};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::GroupRecord;
@@ -213,10 +213,13 @@ impl Gateway {
                 Some(first) => (&first.row, e.table, false),
                 None => return,
             },
-            Some(Operation::Rows(r)) => match view.group(GroupId(r.group)) {
+            Some(
+                Operation::Rows(Rows { group, .. })
+                | Operation::Archive(ArchiveRequest { group, .. }),
+            ) => match view.group(GroupId(*group)) {
                 Some(group) => (&group.start, group.table, false),
                 // The client has learned of the partition from another node.
-                None if is_future_group(r.group, view) => {
+                None if is_future_group(*group, view) => {
                     pending.last_error = "the partition is not known to this node yet";
                     return self.back_off(id, now);
                 }
@@ -227,7 +230,10 @@ impl Gateway {
             None => return,
         };
         // Only the change logs of a deleted table remain readable.
-        let is_of_items = !matches!(pending.forward.operation, Some(Operation::Rows(_)));
+        let is_of_items = !matches!(
+            pending.forward.operation,
+            Some(Operation::Rows(_) | Operation::Archive(_))
+        );
         let is_deleted = is_of_items && view.state.is_deleted(table);
         let route = self.routes.lookup(view, table, row, back);
         let Some(CachedRoute { group, leader }) = route.filter(|_| !is_deleted) else {

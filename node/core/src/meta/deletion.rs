@@ -8,7 +8,7 @@
 //! ```
 //! A `Deleted` table has no name, no indexes and no enabled stream. Its partitions drop their items
 //! ([`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty)) but keep their
-//! change logs.
+//! change logs. A table with point-in-time recovery stays `Deleted` until its log is archived.
 
 use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};
@@ -56,6 +56,7 @@ impl Edit<'_> {
         if table.deletion_protection {
             return reject(MetaRejection::Invalid, table.name);
         }
+        self.before_table_deletion(&table)?;
         table.set_state(TableState::Deleting);
         let id = table.id;
         self.set(Record::Table(table));

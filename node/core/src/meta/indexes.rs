@@ -87,16 +87,20 @@ impl Table {
     }
 
     /// Returns the consumers of the table's change logs: the global indexes that are not being
-    /// deleted, and the enabled stream.
+    /// deleted, the enabled stream and the open archives. A table that is being loaded has none, so
+    /// its indexes are backfilled afterwards.
     pub fn change_log_consumers(&self) -> impl Iterator<Item = (u64, ConsumerRole)> {
         let indexes = self.indexes.iter().filter(|index| !index.local);
         let indexes = indexes.filter(|index| index.state() != TableState::Deleting);
         let stream = self
             .stream()
             .map(|stream| (stream.id, ConsumerRole::Stream));
+        let archives = self.archives().iter();
         indexes
             .map(|index| (index.id, ConsumerRole::Index))
             .chain(stream)
+            .chain(archives.map(|archive| (archive.id, ConsumerRole::Archive)))
+            .filter(|_| !self.is_loading())
     }
 
     /// Whether each item collection must stay in one partition.
@@ -110,6 +114,7 @@ impl Table {
 pub enum ConsumerRole {
     Index,
     Stream,
+    Archive,
 }
 
 fn key_of(record: &records::KeyAttribute) -> KeyAttribute {

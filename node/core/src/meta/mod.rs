@@ -5,12 +5,14 @@
 //! - [`wire`] defines the commands, and the messages to and from the leader.
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
 //!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
+//! - [`backup`] has the records and commands of backups and restores.
 //! - [`capacity`] limits the number of replicas per node.
 //! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
 //! - [`view`] is the immutable snapshot that routing uses.
 //! - [`shared`] is the map that lets revisions share their records.
 
+pub mod backup;
 pub mod capacity;
 pub mod deletion;
 #[cfg(test)]

@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use kv_api::tables::StreamView;
 use prost::Message;
 
+use super::backup::{Archive, Job, TableBackup, Task};
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 use crate::tables::TableSettings;
 
@@ -230,6 +231,8 @@ pub struct Table {
     pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
     pub settings: Option<TableSettings>,
+    #[prost(message, optional, tag = "80")]
+    pub backup: Option<TableBackup>,
 }
 
 /// The attributes that an index entry contains.
@@ -476,6 +479,9 @@ pub enum Record {
     Table(Table),
     Group(GroupRecord),
     Reply(u64, Reply),
+    Archive(Archive),
+    Job(Job),
+    Task(Task),
 }
 
 /// The key of a record.
@@ -504,6 +510,18 @@ impl Key {
         Key { kind: b'r', id }
     }
 
+    pub fn archive(id: u64) -> Key {
+        Key { kind: b'a', id }
+    }
+
+    pub fn job(id: u64) -> Key {
+        Key { kind: b'j', id }
+    }
+
+    pub fn task(id: u64) -> Key {
+        Key { kind: b'k', id }
+    }
+
     pub fn encode(self) -> Bytes {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(self.kind);
@@ -528,6 +546,9 @@ impl Record {
             Record::Table(table) => Key::table(table.id),
             Record::Group(group) => Key::group(group.id),
             Record::Reply(number, _) => Key::reply(*number),
+            Record::Archive(archive) => Key::archive(archive.id),
+            Record::Job(job) => Key::job(job.id),
+            Record::Task(task) => Key::task(task.id),
         }
     }
 
@@ -538,6 +559,9 @@ impl Record {
             Record::Table(r) => r.encode_to_vec(),
             Record::Group(r) => r.encode_to_vec(),
             Record::Reply(_, r) => r.encode_to_vec(),
+            Record::Archive(r) => r.encode_to_vec(),
+            Record::Job(r) => r.encode_to_vec(),
+            Record::Task(r) => r.encode_to_vec(),
         }
         .into()
     }
@@ -553,6 +577,9 @@ impl Record {
             b't' => Record::Table(Table::decode(value)?),
             b'g' => Record::Group(GroupRecord::decode(value)?),
             b'r' => Record::Reply(key.id, Reply::decode(value)?),
+            b'a' => Record::Archive(Archive::decode(value)?),
+            b'j' => Record::Job(Job::decode(value)?),
+            b'k' => Record::Task(Task::decode(value)?),
             _ => return Ok(None),
         }))
     }

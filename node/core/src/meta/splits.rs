@@ -140,7 +140,7 @@ impl Edit<'_> {
         };
         let table = self.state.table_of_keyspace(group.table);
         let is_live = |state| matches!(state, TableState::Active | TableState::Updating);
-        if !table.is_some_and(|table| is_live(table.state())) {
+        if !table.is_some_and(|table| is_live(table.state()) || table.is_being_restored()) {
             return reject(
                 MetaRejection::InUse,
                 format!(

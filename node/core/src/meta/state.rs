@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kv_ring::{Member as RingMember, MemberState, Ring, Token};
 use prost::Message;
 
+use super::backup::{Archive, Job, Task};
 use super::indexes::prune_index_settings;
 use super::records::{
     Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
@@ -44,6 +45,9 @@ pub struct MetaState {
     pub nodes: SharedMap<Node>,
     pub tables: SharedMap<Table>,
     pub groups: SharedMap<GroupRecord>,
+    pub archives: SharedMap<Archive>,
+    pub jobs: SharedMap<Job>,
+    pub tasks: SharedMap<Task>,
     replies: SharedMap<Reply>,
     /// Maps an account and a table name to the table id.
     names: Arc<BTreeMap<(String, String), u64>>,
@@ -219,6 +223,9 @@ impl MetaState {
             .chain(keyed(&self.tables, Key::table))
             .chain(keyed(&self.groups, Key::group))
             .chain(keyed(&self.replies, Key::reply))
+            .chain(keyed(&self.archives, Key::archive))
+            .chain(keyed(&self.jobs, Key::job))
+            .chain(keyed(&self.tasks, Key::task))
             .skip(offset)
             .map(|(key, record)| Row {
                 key: key.encode(),
@@ -280,6 +287,9 @@ impl MetaState {
             Record::Group(group) => {
                 self.groups.insert(group.id, group);
             }
+            Record::Archive(archive) => self.archives.insert(archive.id, archive),
+            Record::Job(job) => self.jobs.insert(job.id, job),
+            Record::Task(task) => self.tasks.insert(task.id, task),
             Record::Reply(number, reply) => {
                 Arc::make_mut(&mut self.reply_numbers).insert(reply.id, number);
                 self.replies.insert(number, reply);
@@ -319,6 +329,9 @@ impl MetaState {
                 }
             }
             b'g' => drop(self.groups.remove(&key.id)),
+            b'a' => drop(self.archives.remove(&key.id)),
+            b'j' => drop(self.jobs.remove(&key.id)),
+            b'k' => drop(self.tasks.remove(&key.id)),
             b'r' => {
                 if let Some(reply) = self.replies.remove(&key.id) {
                     Arc::make_mut(&mut self.reply_numbers).remove(&reply.id);
@@ -366,6 +379,7 @@ impl MetaState {
             Some(Change::ReleaseRestartLock(c)) => edit.release_restart_lock(c),
             Some(Change::RaiseVersion(version)) => edit.raise_version(*version),
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
+            Some(Change::Backup(c)) => edit.atomically(|edit| edit.change_backup(c)),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the metadata command: upgrade all nodes first",
@@ -533,7 +547,7 @@ impl Edit<'_> {
         Ok(id)
     }
 
-    fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
+    pub(super) fn create_table(&mut self, new: &CreateTable) -> Result<u64> {
         if let Some(table) = self.state.table_named(&new.table.account, &new.table.name) {
             return reject(
                 MetaRejection::InUse,
@@ -597,6 +611,7 @@ impl Edit<'_> {
             streams,
             ttl: new.ttl.clone(),
             settings,
+            backup: None,
         }));
         Ok(id)
     }

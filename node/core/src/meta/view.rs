@@ -44,6 +44,7 @@ impl View {
             matches!(table.state(), TableState::Creating | TableState::Updating)
                 || table.indexes.iter().any(Index::is_in_backfill_phase)
         });
+        let pending_tables = pending_tables.filter(|table| !table.is_loading());
         let pending_tables = pending_tables.map(|table| table.id).collect();
         let mut next = View {
             pending_tables,

@@ -68,6 +68,9 @@ pub enum Change {
     /// Requests a partition split.
     #[prost(message, tag = "70")]
     BeginSplit(BeginSplit),
+    /// Changes the records of backups, restores, exports or imports.
+    #[prost(message, tag = "80")]
+    Backup(super::backup::BackupChange),
 }
 
 /// Reserves a node id for a name. Repeating the command returns the same id.
@@ -247,7 +250,7 @@ pub struct MetaRequest {
     pub proposed_by: u64,
     #[prost(
         oneof = "Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80"
     )]
     pub change: Option<Change>,
 }

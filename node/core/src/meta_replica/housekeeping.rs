@@ -135,7 +135,7 @@ impl Metadata {
         let mut members = self.state.groups_of(table.id).flat_map(|g| &g.members);
         let blocks_space = self.reports.any_low_space()
             && members.any(|member| self.reports.low_space(member.node));
-        if table.streams.is_empty() || blocks_space {
+        if table.streams.is_empty() && table.archives().is_empty() || blocks_space {
             changes.push(Change::DropTable(table.id));
         } else if table.is_deleted() {
             changes.extend(drop_streams(table, timing));
@@ -186,7 +186,8 @@ impl Metadata {
                 .groups_of(keyspace)
                 .all(|g| self.led.contains(&g.id))
         };
-        keyspaces.chain([table.id]).all(led)
+        !table.is_loading()
+            && keyspaces.chain([table.id]).all(led)
             && table
                 .change_log_consumers()
                 .all(|(consumer, _)| self.is_consumer_ready(table.id, consumer))

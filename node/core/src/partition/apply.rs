@@ -105,6 +105,9 @@ impl Partition {
             Some(command) if matches!(command.kind, Some(CommandKind::Split(_))) => {
                 return self.apply_split(group, command, entry, fx);
             }
+            Some(command) if matches!(command.kind, Some(CommandKind::Archive(_))) => {
+                return self.apply_archive_request(command, entry, fx);
+            }
             Some(command) => self.apply_command(command, entry, fx),
             None => Applied::Skipped,
         };

@@ -46,6 +46,9 @@ pub enum CommandKind {
     /// Splits the partition. The rows from the split key onward move to a new partition.
     #[prost(message, tag = "52")]
     Split(crate::meta::records::Split),
+    /// Advances the partition's clock and the checkpoint of an archive, or ends its load.
+    #[prost(message, tag = "80")]
+    Archive(crate::api::ArchiveRequest),
 }
 
 /// A put or delete of one row.
@@ -66,6 +69,9 @@ pub struct RowChanges {
     /// The resulting changes to the item and byte counts.
     #[prost(message, repeated, tag = "2")]
     pub counts: Vec<super::counts::Count>,
+    /// Whether the rows are items of a restore or an import.
+    #[prost(bool, tag = "80")]
+    pub is_load: bool,
 }
 
 /// The result of a request, as the dedup table stores it.
@@ -128,7 +134,7 @@ pub struct Command {
     /// stays in the dedup table. 0 means none.
     #[prost(uint64, tag = "5")]
     pub deadline: u64,
-    #[prost(oneof = "CommandKind", tags = "10, 11, 12, 13, 30, 31, 50, 51, 52")]
+    #[prost(oneof = "CommandKind", tags = "10, 11, 12, 13, 30, 31, 50, 51, 52, 80")]
     pub kind: Option<CommandKind>,
 }
 
@@ -235,6 +241,9 @@ pub struct ReplicaState {
     /// The group that this partition was split from, or 0.
     #[prost(uint64, tag = "51")]
     pub parent: u64,
+    /// Whether a restore or an import has finished loading the partition.
+    #[prost(bool, tag = "80")]
+    pub load_ended: bool,
 }
 
 impl ReplicaState {

@@ -67,7 +67,7 @@ pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
                 end.is_some_and(|end| consumer.logged_bytes >= end.logged_bytes)
             }
             ConsumerKind::TombstoneGc => consumer.parent_group == 0,
-            ConsumerKind::Stream => true,
+            ConsumerKind::Stream | ConsumerKind::Archive => true,
         })
 }
 
@@ -76,6 +76,7 @@ fn excess_closed(consumer: &Consumer) -> usize {
     let limit = match consumer.kind() {
         ConsumerKind::Stream => CLOSED_UNREAD_MAX,
         ConsumerKind::Index | ConsumerKind::TombstoneGc => CLOSED_MAX,
+        ConsumerKind::Archive => 0,
     };
     let done = consumer
         .closed
@@ -172,6 +173,7 @@ impl Partition {
         let of_reader = |(id, reader)| match reader {
             ConsumerRole::Index => (id, ConsumerKind::Index),
             ConsumerRole::Stream => (id, ConsumerKind::Stream),
+            ConsumerRole::Archive => (id, ConsumerKind::Archive),
         };
         let mut wanted: Vec<(u64, ConsumerKind)> =
             record.change_log_consumers().map(of_reader).collect();

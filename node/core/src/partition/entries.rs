@@ -21,6 +21,7 @@ use raft::eraftpb::Entry as LogEntry;
 
 use super::command::{Command, CommandKind, RowChange, RowChanges};
 use super::counts::{self, Count};
+use super::loading::is_load;
 use super::{AdmissionState, Effects, Partition, ReplyTo, check_deadline, rejection, throttled};
 use crate::admission::{Charge, EntriesLoad, Throttle};
 use crate::api::{Entry, Operation, RequestClass, Response, WriteResponse};
@@ -202,7 +203,11 @@ fn newer(
             rows.push(RowChange { row, record });
         }
     }
-    RowChanges { rows, counts }
+    RowChanges {
+        rows,
+        counts,
+        is_load: false,
+    }
 }
 
 impl Partition {
@@ -227,7 +232,8 @@ impl Partition {
         let caller = forward.caller.as_ref();
         let load = EntriesLoad {
             bytes: forward.encoded_len(),
-            is_backfill: caller.is_some_and(|caller| caller.class() == RequestClass::Backfill),
+            is_backfill: caller.is_some_and(|caller| caller.class() == RequestClass::Backfill)
+                || is_load(&forward),
             has_records: entries_of(&forward)
                 .iter()
                 .any(|entry| entry.expected_version > 0),
@@ -282,7 +288,17 @@ impl Partition {
                 return self.finish_entries(number, reply, fx);
             }
         };
-        let changes = newer(entries_of(forward), &found, &pending.latched);
+        let changes = match is_load(forward) {
+            true => self.loaded_rows(entries_of(forward), &found),
+            false => Ok(newer(entries_of(forward), &found, &pending.latched)),
+        };
+        let changes = match changes {
+            Ok(changes) => changes,
+            Err((why, message)) => {
+                let reply = rejection(forward, why, message);
+                return self.finish_entries(number, reply, fx);
+            }
+        };
         if changes.rows.is_empty() {
             let reply = self.response(forward, Response::Write(WriteResponse::default()));
             return self.finish_entries(number, reply, fx);
@@ -330,7 +346,8 @@ impl Partition {
         };
         let applies = command.term == entry.term
             && command.range_version == self.state.range_version
-            && command.timestamp <= command.deadline;
+            && command.timestamp <= command.deadline
+            && !(changes.is_load && self.has_ended_load());
         if applies {
             self.state.timestamp = self.state.timestamp.max(command.timestamp);
             counts::add(&mut self.state.counts, &changes.counts);

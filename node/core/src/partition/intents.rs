@@ -134,6 +134,11 @@ impl Intents {
         self.by_row.is_empty()
     }
 
+    /// Returns the earliest prepare timestamp.
+    pub fn oldest(&self) -> Option<u64> {
+        self.by_row.values().map(|intent| intent.prepared_at).min()
+    }
+
     /// Returns the estimated memory of the intents, in bytes.
     pub fn bytes(&self) -> ClassBytes {
         self.bytes

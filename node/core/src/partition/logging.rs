@@ -6,7 +6,8 @@
 //! | Each entry is new, changes in place, or does not exist. | The new item |
 //! | An entry is removed or moves, or some change while others do not. | Both items |
 //!
-//! A stream may expose either item, so both are always logged if the table has a stream.
+//! A stream may expose either item, so both are always logged if the table has a stream. An archive
+//! needs every new item, and the old item until its first scan is complete.
 
 use bytes::Bytes;
 
@@ -44,15 +45,18 @@ impl Partition {
         let Some(definition) = &self.definition else {
             return Needed::OldAndNew;
         };
+        let archives = definition.record.archives();
         let is_known = |consumer: &Consumer| match consumer.kind() {
             ConsumerKind::Index => definition.index(consumer.id).is_some(),
             ConsumerKind::TombstoneGc => true,
             ConsumerKind::Stream => false,
+            ConsumerKind::Archive => archives.iter().any(|archive| archive.id == consumer.id),
         };
-        let only_indexes = self.state.named_consumers.is_empty()
+        let needs_less = self.state.named_consumers.is_empty()
             && definition.record.streams.is_empty()
+            && archives.iter().all(|archive| !archive.needs_old_images)
             && self.state.consumers.iter().all(is_known);
-        if !only_indexes {
+        if !needs_less {
             return Needed::OldAndNew;
         }
         if active(Mutant::LogsNothingDuringBackfill)
@@ -60,7 +64,7 @@ impl Partition {
         {
             return Needed::Nothing;
         }
-        let (mut changes, mut needs_old) = (false, false);
+        let (mut changes, mut needs_old) = (!archives.is_empty(), false);
         for index in &definition.global {
             let Ok((before, after)) = definition.entries(index, row, old, new) else {
                 return Needed::OldAndNew;

@@ -4,6 +4,7 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `apply` | Applies committed entries to the state machine. |
+//! | `archive` | Resolves timestamps and advances the checkpoints of backups. |
 //! | [`collections`] | Enforces the size limit of item collections. |
 //! | [`command`] | Defines log commands, the replica state and their keys. |
 //! | [`counts`] | Counts items and index entries. |
@@ -15,6 +16,7 @@
 //! | [`consumers`] | Tracks the consumers of the change log and their checkpoints. |
 //! | [`intents`] | Stores and resolves the write intents of transactions. |
 //! | [`latch`] | Serializes writes to one row. |
+//! | `loading` | Loads the items of restores and imports. |
 //! | `logging` | Decides how much of a write goes into the change log. |
 //! | [`membership`] | Applies membership changes to a replica's state. |
 //! | `memory` | Charges the dedup table and the intents to the node's budgets. |
@@ -66,6 +68,7 @@ use crate::time::{Hlc, HlcTimestamp, Now, STALENESS_MAX_US};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 mod apply;
+mod archive;
 pub mod collections;
 pub mod command;
 pub mod consumers;
@@ -77,6 +80,7 @@ mod entries;
 pub mod evaluate;
 pub mod intents;
 pub mod latch;
+mod loading;
 mod logging;
 pub mod membership;
 mod memory;
@@ -163,6 +167,7 @@ pub struct Partition {
     entries: EntryQueue,
     pub intents: Intents,
     resolutions: Resolutions,
+    archive_requests: archive::ArchiveRequests,
     deletes: DeleteVersions,
     /// The table's definition at metadata revision `defined_at`. `None` in a partition of a global
     /// index.
@@ -235,6 +240,7 @@ impl Partition {
             entries: EntryQueue::default(),
             intents: Intents::default(),
             resolutions: Resolutions::default(),
+            archive_requests: BTreeMap::new(),
             deletes: DeleteVersions::default(),
             definition: None,
             defined_at: 0,
@@ -262,6 +268,7 @@ impl Partition {
             + self.read_index_queue.len()
             + self.entries.len()
             + self.resolutions.len()
+            + self.archive_requests.len()
     }
 
     /// Returns whether no request is in flight and no timer is running.
@@ -316,7 +323,8 @@ impl Partition {
                 Operation::Write(_)
                 | Operation::Entries(_)
                 | Operation::Prepare(_)
-                | Operation::Finish(_),
+                | Operation::Finish(_)
+                | Operation::Archive(_),
             ) => true,
             None => {
                 return fx.reply(
@@ -360,7 +368,8 @@ impl Partition {
                 Operation::Write(_)
                 | Operation::Entries(_)
                 | Operation::Prepare(_)
-                | Operation::Finish(_),
+                | Operation::Finish(_)
+                | Operation::Archive(_),
             ) if self.is_splitting() => {
                 self.waiting.push((forward, to));
             }
@@ -368,6 +377,7 @@ impl Partition {
                 self.on_write(forward, to, admission_state, now, fx)
             }
             Some(Operation::Finish(_)) => self.on_finish(group, forward, to, now, fx),
+            Some(Operation::Archive(_)) => self.on_archive_request(group, forward, to, now, fx),
             Some(Operation::Entries(_)) => self.on_entries(forward, to, admission_state, now, fx),
             _ if self.lease_until(group) > now.mono_us => self.read(forward, to, true, fx),
             _ => self
@@ -389,6 +399,7 @@ impl Partition {
             }
             // Change log reads address a group, regardless of its current range.
             Some(Operation::Rows(rows)) => return rows.group == self.state.group,
+            Some(Operation::Archive(request)) => return request.group == self.state.group,
             None => false,
         };
         range && forward.range_version == self.state.range_version && !self.is_emptied()
@@ -524,6 +535,7 @@ impl Partition {
         self.splits.proposed = None;
         self.fail_entries(leader, fx);
         self.fail_resolutions(leader, fx);
+        self.fail_archive_requests(leader, fx);
         if leader > 0 {
             self.splits.leader_wait_until = 0;
         }

@@ -3,9 +3,8 @@
 use super::responses::rejection;
 use super::{
     Effects, Partition, PendingRead, PendingReadIndex, ReadIndexWaiter, ReadResult, ReplyTo,
-    consumers,
 };
-use crate::api::{ChangeLogState, Get, GetResponse, Operation, Response, RowsResponse};
+use crate::api::{Get, GetResponse, Operation, Response, RowsResponse};
 use crate::consensus::RaftGroup;
 use crate::time::Now;
 use crate::wire::{Forward, ForwardResponse, Rejection};
@@ -54,16 +53,7 @@ impl Partition {
     pub(super) fn read_reply(&self, forward: &Forward, result: ReadResult) -> ForwardResponse {
         match result {
             ReadResult::Response(Response::Rows(rows)) => {
-                let log = Some(ChangeLogState {
-                    range_version: self.state.range_version,
-                    consumers: self.state.consumers.clone(),
-                    applied: consumers::log_position(
-                        self.state.range_version,
-                        self.state.applied_index,
-                        u32::MAX,
-                    ),
-                    counts: self.state.counts.clone(),
-                });
+                let log = Some(self.change_log_state());
                 self.response(forward, Response::Rows(RowsResponse { log, ..rows }))
             }
             ReadResult::Response(Response::Get(got)) => {

@@ -66,7 +66,12 @@ impl Partition {
             self.clock_skew_rejections += 1;
             return fx.reply(to, reply);
         }
-        if self.definition.is_none() {
+        // The metadata of this node may be behind that of the client's node.
+        if self
+            .definition
+            .as_ref()
+            .is_none_or(|d| d.record.is_loading())
+        {
             return fx.reply(to, rejection(&forward, Rejection::NotLeader, ""));
         }
         let Some(write) = forward.operation.as_ref().and_then(Operation::write) else {

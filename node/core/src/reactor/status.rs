@@ -1,5 +1,6 @@
 //! The state of a reactor, for metrics, the cluster's status and invariant checks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Reactor;
@@ -105,6 +106,16 @@ impl Reactor {
             }
         }
         (log, dedup_entry, load)
+    }
+
+    /// By archive: the bytes of changes that the local replicas retain until they are uploaded.
+    pub fn archive_backlogs(&self) -> BTreeMap<u64, u64> {
+        let mut backlogs = BTreeMap::new();
+        let partitions = self.cx.replicas.values().filter_map(Replica::partition);
+        for (archive, bytes) in partitions.flat_map(|partition| partition.archive_backlogs()) {
+            *backlogs.entry(archive).or_default() += bytes;
+        }
+        backlogs
     }
 
     /// The percentage of time that each kind of background work may currently use.

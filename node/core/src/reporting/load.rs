@@ -159,7 +159,7 @@ pub fn meter(cx: &Context, group: GroupId, forward: &Forward) {
         }
         Some(Operation::Get(get)) => meter.record_read(&get.row, 0),
         Some(Operation::Page(page)) => meter.record_read(&page.start, 0),
-        Some(Operation::Finish(_) | Operation::Rows(_)) | None => {}
+        Some(Operation::Finish(_) | Operation::Rows(_) | Operation::Archive(_)) | None => {}
     }
 }
 

@@ -141,6 +141,7 @@ impl Partition {
             timestamp: parent.timestamp,
             named_consumers: parent.named_consumers.clone(),
             emptied: parent.emptied,
+            load_ended: parent.load_ended,
             split_index: entry.index,
             parent: parent.group,
             ..Default::default()

@@ -1,0 +1,52 @@
+//! Derives the events of backups from changes to their records.
+
+use super::{Event, Kind, Reason, TableName};
+use crate::meta::MetaState;
+use crate::meta::backup::{Archive, ArchiveState, Job, JobKind, JobState};
+
+/// Returns the event for a change of a job's record. The cluster's own scans have none.
+pub(super) fn job_event(old: Option<&Job>, new: Option<&Job>) -> Option<Event> {
+    let job = new.or(old)?;
+    let kind = match job.kind() {
+        JobKind::Backup => "backup",
+        JobKind::Restore => "restore",
+        JobKind::Clone => "clone",
+        JobKind::Export => "export",
+        JobKind::Import => "import",
+        JobKind::Verify => "verification",
+        JobKind::Scan => return None,
+    };
+    let mut detail = format!("{kind} {}", job.uid);
+    let event = match (old.map(Job::state), new.map(Job::state)) {
+        (None, Some(JobState::Running)) => Event::new(Kind::JobStarted, Reason::Requested),
+        (Some(JobState::Running), Some(JobState::Running)) => return None,
+        (Some(JobState::Running), Some(JobState::Completed)) => {
+            Event::new(Kind::JobFinished, Reason::Completed)
+        }
+        (Some(JobState::Running), Some(JobState::Failed)) => {
+            detail = format!("{detail}: {}", job.error);
+            Event::new(Kind::JobFailed, Reason::Error)
+        }
+        (Some(JobState::Running), _) => Event::new(Kind::JobFinished, Reason::Cancelled),
+        _ => return None,
+    };
+    let table = match &job.tables[..] {
+        [only] => Some(TableName::of(&only.definition, None)),
+        _ => None,
+    };
+    Some(Event {
+        table,
+        detail: Some(detail),
+        ..event
+    })
+}
+
+/// Returns the event for a change of an archive's record.
+pub(super) fn archive_event(state: &MetaState, old: &Archive, new: &Archive) -> Option<Event> {
+    let table = state.tables.get(&new.table).or(new.definition.as_ref());
+    (old.is_open() && new.state() == ArchiveState::Interrupted).then(|| Event {
+        table: table.map(|table| TableName::of(table, None)),
+        detail: Some(new.error.clone()),
+        ..Event::new(Kind::RecoveryInterrupted, Reason::Error)
+    })
+}

@@ -1,0 +1,329 @@
+//! The lifecycle of archives.
+//!
+//! ```text
+//!   backup or clone  Open ─► the scan and its log are in the bucket ─► removed
+//!   recovery         Open ─► Disabled, TableDeleted or Interrupted ─► expired ─► removed
+//! ```
+//! Invariant: a table's record lists exactly its open archives. Partitions trim their logs only
+//! behind the checkpoints of those, so a change is lost to an archive only after it was closed.
+
+use super::{
+    Archive, ArchiveState, Checkpointed, CloseArchive, EndArchive, ExpireArchive, Failure, Job,
+    JobKind, JobState, JobTable, OpenArchive, Phase, RECOVERY_DAYS_MAX, SetRecovery, TableArchive,
+    Totals, shortened,
+};
+use crate::meta::records::{Key, Record, Table, TableState};
+use crate::meta::state::{Edit, Result, reject};
+use crate::meta::wire::MetaRejection;
+use crate::time::HlcTimestamp;
+
+/// The maximum number of archives, including closed ones whose windows have not expired.
+const ARCHIVES_MAX: usize = 30_000;
+/// The maximum number of open archives of one table. Each uploads the table's changes.
+const OPEN_MAX: usize = 16;
+
+impl Edit<'_> {
+    pub(super) fn edit_archive(&mut self, id: u64, edit: impl FnOnce(&mut Archive)) {
+        if let Some(mut archive) = self.state.archives.get(&id).cloned() {
+            edit(&mut archive);
+            self.set(Record::Archive(archive));
+        }
+    }
+
+    /// Opens `archive`. Its directory is completed with the table's UUID and the new ID.
+    fn open_archive(&mut self, mut archive: Archive, name: &str) -> Result<Archive> {
+        let Some(table) = self.state.tables.get(&archive.table) else {
+            return reject(MetaRejection::NotFound, name);
+        };
+        if !matches!(table.state(), TableState::Active | TableState::Updating) {
+            let message =
+                format!("table {name} is being created or deleted: retry when it is active");
+            return reject(MetaRejection::InUse, message);
+        }
+        if table.archives().len() >= OPEN_MAX || self.state.archives.len() >= ARCHIVES_MAX {
+            let message = format!("too many backups are running for table {name}: retry later");
+            return reject(MetaRejection::Limit, message);
+        }
+        let uuid = table.uuid.clone();
+        archive.id = self.allocate_ids(1);
+        archive.directory = format!("{}/{uuid}/{}", archive.directory, archive.id);
+        let listed = TableArchive {
+            id: archive.id,
+            needs_old_images: true,
+        };
+        self.edit_table_backup(archive.table, |backup| backup.archives.push(listed));
+        self.set(Record::Archive(archive.clone()));
+        Ok(archive)
+    }
+
+    pub(super) fn open_backup_archive(
+        &mut self,
+        job: &Job,
+        table: &Table,
+        at_ms: u64,
+    ) -> Result<Archive> {
+        let archive = Archive {
+            table: table.id,
+            job: job.id,
+            location: job.location.clone(),
+            directory: job.directory.clone(),
+            opened_ms: at_ms,
+            ..Default::default()
+        };
+        self.open_archive(archive, &table.name)
+    }
+
+    /// Removes the archive of a backup or a clone. The job's record keeps its directory.
+    pub(super) fn discard_archive(&mut self, id: u64) {
+        if let Some(table) = self.state.archives.get(&id).map(|archive| archive.table) {
+            self.edit_table_backup(table, |backup| backup.archives.retain(|a| a.id != id));
+            self.unset(Key::archive(id));
+        }
+    }
+
+    pub(super) fn set_recovery(&mut self, set: &SetRecovery, at_ms: u64) -> Result<u64> {
+        let table = self.require_table(&set.table)?;
+        if set.days > RECOVERY_DAYS_MAX {
+            let message = format!("the recovery period must be from 1 to {RECOVERY_DAYS_MAX} days");
+            return reject(MetaRejection::Invalid, message);
+        }
+        if !matches!(table.state(), TableState::Active | TableState::Updating) {
+            let name = &table.name;
+            let message =
+                format!("table {name} is being created or deleted: retry when it is active");
+            return reject(MetaRejection::InUse, message);
+        }
+        if table.recovery_days() == set.days {
+            return Ok(table.id);
+        }
+        self.edit_table_backup(table.id, |backup| {
+            if backup.recovery_days == 0 {
+                backup.recovery_enabled_ms = at_ms;
+            }
+            backup.recovery_days = set.days;
+        });
+        match self.state.open_recovery(&table).map(|archive| archive.id) {
+            Some(archive) if set.days == 0 => {
+                let close = CloseArchive {
+                    archive,
+                    state: ArchiveState::Disabled as i32,
+                    message: String::new(),
+                };
+                self.close_archive(&close, at_ms)?;
+            }
+            Some(archive) => self.edit_archive(archive, |archive| archive.days = set.days),
+            None => {
+                let open = OpenArchive {
+                    table: table.id,
+                    location: set.location.clone(),
+                };
+                self.resume_recovery(&open, at_ms)?;
+            }
+        }
+        Ok(table.id)
+    }
+
+    pub(super) fn resume_recovery(&mut self, open: &OpenArchive, at_ms: u64) -> Result<u64> {
+        let lacks_archive =
+            |table: &&Table| table.recovery_days() > 0 && self.state.open_recovery(table).is_none();
+        let Some(table) = self.state.tables.get(&open.table).filter(lacks_archive) else {
+            return Ok(0);
+        };
+        let archive = Archive {
+            table: table.id,
+            location: open.location.clone(),
+            directory: format!("{}/pitr", self.state.cluster.cluster_id),
+            days: table.recovery_days(),
+            opened_ms: at_ms,
+            ..Default::default()
+        };
+        let name = table.name.clone();
+        Ok(self.open_archive(archive, &name)?.id)
+    }
+
+    /// Updates the archive of `table` after its scanning job has left the phase `from`.
+    pub(super) fn follow_scan(&mut self, job: &Job, table: &JobTable, from: Phase, at_ms: u64) {
+        let id = table.archive;
+        match from {
+            Phase::Starting => self.edit_archive(id, |archive| {
+                if archive.scans == 0 {
+                    archive.begins = job.time;
+                }
+                archive.log_bytes_at_scan = table.partitions.iter().map(|p| p.offset).sum();
+            }),
+            Phase::Scanning => {
+                self.edit_archive(id, |archive| {
+                    archive.wanted = archive.wanted.max(job.scan_end)
+                });
+            }
+            Phase::Archiving if job.kind() != JobKind::Scan => self.discard_archive(id),
+            Phase::Archiving => self.edit_table_backup(table.definition.id, |backup| {
+                for listed in backup.archives.iter_mut().filter(|listed| listed.id == id) {
+                    listed.needs_old_images = false;
+                }
+            }),
+            Phase::Verifying => self.edit_archive(id, |archive| {
+                (archive.scans, archive.scanned_ms) = (archive.scans + 1, at_ms);
+            }),
+            Phase::Exporting | Phase::Loading | Phase::Indexing | Phase::Done => {}
+        }
+    }
+
+    fn require_open(&self, id: u64) -> Result<()> {
+        match self.state.archives.get(&id).is_some_and(Archive::is_open) {
+            true => Ok(()),
+            false => reject(MetaRejection::Stale, "the archive was closed"),
+        }
+    }
+
+    pub(super) fn checkpointed(&mut self, done: &Checkpointed) -> Result<u64> {
+        self.require_open(done.archive)?;
+        self.edit_archive(done.archive, |archive| {
+            if done.resolved > archive.resolved {
+                archive.resolved = done.resolved;
+                (archive.log_bytes, archive.table_bytes) = (done.log_bytes, done.table_bytes);
+                archive.error.clear();
+            }
+        });
+        Ok(done.archive)
+    }
+
+    pub(super) fn end_archive(&mut self, end: &EndArchive) -> Result<u64> {
+        self.require_open(end.archive)?;
+        self.edit_archive(end.archive, |archive| {
+            if archive.ends == 0 {
+                (archive.ends, archive.wanted) = (end.ends, archive.wanted.max(end.ends));
+            }
+        });
+        Ok(end.archive)
+    }
+
+    pub(super) fn close_archive(&mut self, close: &CloseArchive, at_ms: u64) -> Result<u64> {
+        let archive = self.state.archives.get(&close.archive);
+        let Some(mut archive) = archive.filter(|archive| archive.is_open()).cloned() else {
+            return Ok(close.archive);
+        };
+        if !archive.is_continuous() {
+            let failure = Failure {
+                id: archive.job,
+                code: "Interrupted".to_owned(),
+                message: close.message.clone(),
+            };
+            return self.fail_job(&failure, at_ms);
+        }
+        self.cancel_scans(archive.id, at_ms)?;
+        let id = archive.id;
+        let table = self.state.tables.get(&archive.table);
+        let mut listed = table.into_iter().flat_map(Table::archives);
+        if listed.any(|listed| listed.id == id && listed.needs_old_images) {
+            archive.begins = 0;
+        }
+        self.edit_table_backup(archive.table, |backup| {
+            backup.archives.retain(|a| a.id != id)
+        });
+        (archive.state, archive.closed_ms) = (close.state, at_ms);
+        archive.error = shortened(&close.message);
+        if archive.state() == ArchiveState::TableDeleted && archive.begins > 0 {
+            self.list_deleted_table(&archive, at_ms);
+        }
+        self.set(Record::Archive(archive));
+        Ok(id)
+    }
+
+    /// Cancels the scan of an archive if it still needs the table.
+    fn cancel_scans(&mut self, archive: u64, at_ms: u64) -> Result<()> {
+        let scan = self.state.scan_of(archive);
+        if let Some(id) = scan
+            .filter(|job| job.phase() < Phase::Verifying)
+            .map(|job| job.id)
+        {
+            self.cancel_job(id, at_ms)?;
+        }
+        Ok(())
+    }
+
+    /// Lists the last state of a deleted table as a backup, as DynamoDB does.
+    fn list_deleted_table(&mut self, archive: &Archive, at_ms: u64) {
+        let definition = archive.definition.clone().unwrap_or_default();
+        let id = self.allocate_ids(1);
+        let ends_ms = HlcTimestamp(archive.resolved).wall_ms();
+        self.set(Record::Job(Job {
+            id,
+            uid: format!("{at_ms:014}-{id:08x}"),
+            kind: JobKind::Backup as i32,
+            name: format!("{}$DeletedTableBackup", definition.name),
+            state: JobState::Completed as i32,
+            phase: Phase::Done as i32,
+            location: archive.location.clone(),
+            tables: vec![JobTable {
+                definition,
+                archive: archive.id,
+                directory: archive.directory.clone(),
+                totals: Totals {
+                    bytes: archive.table_bytes,
+                    ..Default::default()
+                },
+                ..Default::default()
+            }],
+            time: archive.resolved,
+            created_ms: at_ms,
+            ended_ms: at_ms,
+            expires_ms: ends_ms + archive.retention_ms(),
+            ..Default::default()
+        }));
+    }
+
+    /// Prepares the archives of a table for its deletion, which removes the items without logging.
+    pub(in crate::meta) fn before_table_deletion(&mut self, table: &Table) -> Result<()> {
+        if table
+            .archives()
+            .iter()
+            .any(|listed| listed.needs_old_images)
+        {
+            let message = format!(
+                "Attempt to change a resource which is still in use: table {} is being backed up. Retry when the backup has finished, delete the backup, or disable point-in-time recovery.",
+                table.name
+            );
+            return reject(MetaRejection::InUse, message);
+        }
+        let archives = self.state.archives.values();
+        let own = archives.filter(|archive| archive.table == table.id);
+        for id in own.map(|archive| archive.id).collect::<Vec<_>>() {
+            self.cancel_scans(id, 0)?;
+            self.edit_archive(id, |archive| archive.definition = Some(table.clone()));
+        }
+        Ok(())
+    }
+
+    pub(super) fn expire_archive(&mut self, expire: &ExpireArchive) -> Result<u64> {
+        let id = expire.archive;
+        let uses_it = |job: &&Job| job.tables.iter().any(|table| table.archive == id);
+        let users: Vec<&Job> = self.state.jobs.values().filter(uses_it).collect();
+        // A new scan needs none of the objects that expire, unless the whole archive does.
+        let pins =
+            |job: &&Job| job.is_running() && (job.kind() != JobKind::Scan || expire.begins == 0);
+        if users.iter().any(pins) {
+            return reject(MetaRejection::Stale, "a running job reads the archive");
+        }
+        if expire.begins == 0 {
+            let backups = users.iter().filter(|job| job.expires_ms > 0);
+            for backup in backups.map(|job| job.id).collect::<Vec<_>>() {
+                self.unset(Key::job(backup));
+            }
+        }
+        self.edit_archive(id, |archive| match expire.begins {
+            0 if !archive.is_open() => archive.begins = 0,
+            begins if archive.begins > 0 => archive.begins = archive.begins.max(begins),
+            _ => {}
+        });
+        Ok(id)
+    }
+
+    pub(super) fn remove_archive(&mut self, id: u64) -> u64 {
+        let archive = self.state.archives.get(&id);
+        if archive.is_some_and(|archive| !archive.is_open() && archive.begins == 0) {
+            self.unset(Key::archive(id));
+        }
+        id
+    }
+}

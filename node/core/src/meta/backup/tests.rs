@@ -1,0 +1,294 @@
+//! Tests of the backup commands.
+
+use super::*;
+use crate::meta::MetaState;
+use crate::meta::fixtures::{apply, attribute, named, single_node_cluster};
+use crate::meta::wire::{Change, CreateTable, Outcome, TableName};
+
+const NOW_MS: u64 = 100 * DAY_MS;
+
+fn run(state: &mut MetaState, command: BackupCommand) -> Outcome {
+    apply(state, command.at(NOW_MS))
+}
+
+#[track_caller]
+fn accept(state: &mut MetaState, command: BackupCommand) -> u64 {
+    let outcome = run(state, command);
+    assert_eq!(
+        outcome.rejection(),
+        MetaRejection::None,
+        "{}",
+        outcome.message
+    );
+    outcome.value
+}
+
+fn new_table(name: &str) -> CreateTable {
+    CreateTable {
+        table: TableName {
+            name: name.into(),
+            ..named()
+        },
+        hash: attribute("k"),
+        ..Default::default()
+    }
+}
+
+/// Returns a cluster with the active table of [`named`], and that table's ID.
+fn with_table() -> (MetaState, u64) {
+    let mut state = single_node_cluster();
+    let id = apply(&mut state, Change::CreateTable(new_table("t"))).value;
+    apply(&mut state, Change::TableReady(id));
+    (state, id)
+}
+
+fn job(state: &MetaState, kind: JobKind, uid: &str, archive: u64) -> StartJob {
+    let table = JobTable {
+        definition: state.table_named("a", "t").unwrap().clone(),
+        archive,
+        ..Default::default()
+    };
+    StartJob {
+        job: Job {
+            uid: uid.into(),
+            kind: kind as i32,
+            location: "here".into(),
+            tables: vec![table],
+            ..Default::default()
+        },
+        targets: Vec::from_iter((kind == JobKind::Restore).then(|| new_table(uid))),
+    }
+}
+
+/// Moves a job through `phases`, with one task each, at the time `time_ms`.
+fn advance(state: &mut MetaState, id: u64, phases: &[Phase], time_ms: u64) {
+    for to in phases {
+        let job = &state.jobs[&id];
+        let advance = AdvanceJob {
+            job: id,
+            from: job.phase,
+            to: *to as i32,
+            time: time_ms << 16,
+            scan_end: time_ms << 16,
+            tables: job.tables.clone(),
+            tasks: vec![Task::default()],
+        };
+        accept(state, BackupCommand::Advance(advance));
+    }
+}
+
+const SCAN: [Phase; 4] = [
+    Phase::Scanning,
+    Phase::Archiving,
+    Phase::Verifying,
+    Phase::Done,
+];
+
+/// Opens an archive for recovery whose window spans the two times. Returns its ID.
+fn archive_between(state: &mut MetaState, table: u64, begins_ms: u64, latest_ms: u64) -> u64 {
+    let location = "here".to_owned();
+    accept(
+        state,
+        BackupCommand::SetRecovery(SetRecovery {
+            table: named(),
+            days: 7,
+            location: location.clone(),
+        }),
+    );
+    accept(
+        state,
+        BackupCommand::OpenArchive(OpenArchive { table, location }),
+    );
+    let archive = state.open_recovery(&state.tables[&table]).unwrap().id;
+    let start = job(state, JobKind::Scan, "scan", archive);
+    let scan = accept(state, BackupCommand::Start(start));
+    advance(state, scan, &SCAN, begins_ms);
+    accept(
+        state,
+        BackupCommand::Checkpointed(Checkpointed {
+            archive,
+            resolved: latest_ms << 16,
+            ..Default::default()
+        }),
+    );
+    archive
+}
+
+fn close(state: &mut MetaState, archive: u64, why: ArchiveState) {
+    accept(
+        state,
+        BackupCommand::CloseArchive(CloseArchive {
+            archive,
+            state: why as i32,
+            message: "why".into(),
+        }),
+    );
+}
+
+#[test]
+fn table_cannot_be_deleted_until_its_backup_has_the_log() {
+    let (mut state, table) = with_table();
+    let start = job(&state, JobKind::Backup, "b", 0);
+    let id = accept(&mut state, BackupCommand::Start(start.clone()));
+    assert_eq!(accept(&mut state, BackupCommand::Start(start)), id);
+    assert_eq!(state.tables[&table].change_log_consumers().count(), 1);
+    advance(&mut state, id, &SCAN[..2], 5);
+    assert_eq!(
+        apply(&mut state, Change::DeleteTable(named())).rejection(),
+        MetaRejection::InUse
+    );
+    advance(&mut state, id, &SCAN[2..3], 5);
+    assert!(state.archives.is_empty() && state.tables[&table].backup.is_none());
+    assert_eq!(
+        apply(&mut state, Change::DeleteTable(named())).rejection(),
+        MetaRejection::None
+    );
+}
+
+#[test]
+fn rejected_start_changes_nothing() {
+    let (mut state, _) = with_table();
+    let before = state.clone();
+    let mut clone = job(&state, JobKind::Clone, "c", 0);
+    clone.targets = vec![new_table("t")];
+    assert_eq!(
+        run(&mut state, BackupCommand::Start(clone)).rejection(),
+        MetaRejection::InUse
+    );
+    for uid in ["", "..", "a/b"] {
+        let start = job(&state, JobKind::Backup, uid, 0);
+        assert_eq!(
+            run(&mut state, BackupCommand::Start(start)).rejection(),
+            MetaRejection::Invalid
+        );
+    }
+    assert_eq!(state, before);
+}
+
+#[test]
+fn restore_pins_its_backup_and_leaves_nothing_when_cancelled() {
+    let (mut state, _) = with_table();
+    let start = job(&state, JobKind::Backup, "b", 0);
+    let backup = accept(&mut state, BackupCommand::Start(start));
+    advance(&mut state, backup, &SCAN, 5);
+    let mut start = job(&state, JobKind::Restore, "r", 0);
+    start.job.source_uid = "b".into();
+    let restore = accept(&mut state, BackupCommand::Start(start));
+    advance(&mut state, restore, &[Phase::Loading], 5);
+    let target = state.table_named("a", "r").unwrap().clone();
+    assert!(target.is_loading());
+    assert_eq!(
+        run(&mut state, BackupCommand::Delete(backup)).rejection(),
+        MetaRejection::InUse
+    );
+    accept(&mut state, BackupCommand::Cancel(restore));
+    assert!(state.table_named("a", "r").is_none() && state.groups_of(target.id).count() == 0);
+    assert!(state.tasks.is_empty() && state.jobs[&restore].location.is_empty());
+    accept(&mut state, BackupCommand::Delete(backup));
+    accept(&mut state, BackupCommand::Purged(backup));
+    assert!(state.job_named(JobKind::Backup, "b").is_none());
+}
+
+#[test]
+fn only_one_of_two_reports_counts() {
+    let (mut state, _) = with_table();
+    let start = job(&state, JobKind::Restore, "r", 0);
+    let id = accept(&mut state, BackupCommand::Start(start));
+    advance(&mut state, id, &[Phase::Loading], 5);
+    let report = BackupCommand::Report(ReportTask {
+        task: state.jobs[&id].first_task,
+        reports: 0,
+        progress: TaskProgress {
+            done_ppm: 250_000,
+            ..Default::default()
+        },
+    });
+    accept(&mut state, report.clone());
+    assert_eq!(run(&mut state, report).rejection(), MetaRejection::Stale);
+    let progress = state.job_progress(&state.jobs[&id], NOW_MS + 9_900);
+    assert_eq!((progress.percent, progress.seconds_left), (24, Some(31)));
+}
+
+#[test]
+fn interruption_is_reported_as_a_gap() {
+    let (mut state, table) = with_table();
+    let first = archive_between(&mut state, table, NOW_MS + 10, NOW_MS + 20);
+    close(&mut state, first, ArchiveState::Interrupted);
+    assert_eq!(state.tables[&table].change_log_consumers().count(), 0);
+    let window = state.recovery_window(table, NOW_MS + 25).unwrap();
+    assert!(window.is_interrupted && window.error == "why");
+    assert_eq!(window.gaps, [(NOW_MS + 20, 0)]);
+    assert_eq!(state.backup_lag_ms(NOW_MS + 25), 5);
+    archive_between(&mut state, table, NOW_MS + 30, NOW_MS + 40);
+    let expected = RecoveryWindow {
+        earliest_ms: NOW_MS + 10,
+        latest_ms: NOW_MS + 40,
+        gaps: vec![(NOW_MS + 20, NOW_MS + 30)],
+        is_interrupted: false,
+        error: String::new(),
+    };
+    assert_eq!(state.recovery_window(table, NOW_MS + 45), Some(expected));
+}
+
+#[test]
+fn times_expire_only_while_no_job_reads_them() {
+    let (mut state, table) = with_table();
+    let archive = archive_between(&mut state, table, 10, 50);
+    let restore_at = |state: &MetaState, uid| {
+        let mut start = job(state, JobKind::Restore, uid, archive);
+        start.job.time = 20 << 16;
+        BackupCommand::Start(start)
+    };
+    let expire = BackupCommand::ExpireArchive(ExpireArchive {
+        archive,
+        begins: 30 << 16,
+    });
+    let (early, late) = (restore_at(&state, "early"), restore_at(&state, "late"));
+    let restore = accept(&mut state, early);
+    assert_eq!(
+        run(&mut state, expire.clone()).rejection(),
+        MetaRejection::Stale
+    );
+    accept(&mut state, BackupCommand::Cancel(restore));
+    accept(&mut state, expire);
+    assert_eq!(
+        run(&mut state, late).rejection(),
+        MetaRejection::FailedPrecondition
+    );
+}
+
+#[test]
+fn deleted_table_is_listed_as_a_backup_until_it_expires() {
+    let (mut state, table) = with_table();
+    let archive = archive_between(&mut state, table, 10, 50);
+    apply(&mut state, Change::DeleteTable(named()));
+    close(&mut state, archive, ArchiveState::TableDeleted);
+    let backup = state.jobs.values().next().unwrap();
+    assert_eq!(
+        (backup.name.as_str(), backup.expires_ms),
+        ("t$DeletedTableBackup", 50 + 7 * DAY_MS)
+    );
+    accept(
+        &mut state,
+        BackupCommand::ExpireArchive(ExpireArchive { archive, begins: 0 }),
+    );
+    accept(&mut state, BackupCommand::RemoveArchive(archive));
+    assert!(state.jobs.is_empty() && state.archives.is_empty());
+}
+
+#[test]
+fn records_survive_a_snapshot() {
+    let (mut state, _) = with_table();
+    let start = job(&state, JobKind::Backup, "b", 0);
+    let id = accept(&mut state, BackupCommand::Start(start));
+    advance(&mut state, id, &SCAN[..1], 5);
+    let mut copy = MetaState::default();
+    for row in state.rows() {
+        copy.put_row(&row.key, row.value).unwrap();
+    }
+    assert_eq!(
+        (copy.archives.len(), copy.jobs.len(), copy.tasks.len()),
+        (1, 1, 1)
+    );
+    assert_eq!(copy, state);
+}
