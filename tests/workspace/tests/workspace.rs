@@ -103,6 +103,8 @@ fn crates_have_no_forbidden_dependencies() {
         ),
         ("kv-api", &["kv-core", "raft", "tokio", "tonic", "rocksdb"]),
         // An edit of the core must not rebuild the front ends.
+        // The simulator runs these workers, so they cannot use a runtime.
+        ("kv-archive", &["tokio", "tonic", "rocksdb", "kube"]),
         ("kv-frontend", &["kv-core", "rocksdb", "kube"]),
         ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),
         ("kv-grpc", &["kv-core", "rocksdb", "kube"]),

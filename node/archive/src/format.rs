@@ -1,0 +1,429 @@
+//! The names and encodings of the objects in a bucket. See `docs/reference/formats.md`.
+//!
+//! ```text
+//!   <cluster>/catalog/backups/<backup>          the completed job
+//!   <cluster>/catalog/pitr/<archive>            CatalogEntry
+//!   <directory of an archive>/
+//!     log/<group>/<from>-<to>                   a segment: the changes between two log offsets
+//!     checkpoints/<resolved>                    Checkpoint
+//!     data/<scan>/<task>-<chunk>-<checksum>     a chunk: scanned rows in key order
+//!     data/<scan>/<task>-index-<checksum>       ChunkIndex
+//!     data/<scan>/manifest                      ScanManifest
+//!     scans/<begins>-<ends>-<scan>              empty; the scan is verified
+//!
+//!   object  "RKVB" | format (01) | size: u32 BE | checksum: u32 BE | zstd frame
+//! ```
+//! Numbers in names have 16 hexadecimal digits, so that names sort like them. The checksum covers
+//! the object's name too, which reveals an object that was stored under another name.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use kv_core::meta::backup::{ArchiveState, PartitionOffset};
+use kv_core::meta::records::Table;
+use kv_model::encoding::key::{ITEM_INDEX, RowKey};
+use kv_model::encoding::record::Record;
+use prost::Message;
+
+use crate::{Bucket, Error, Result};
+
+/// The maximum size of an object, before and after compression, in bytes.
+pub const OBJECT_BYTES_MAX: usize = 16 << 20;
+/// The size of the table ID with which a row key begins, in bytes.
+pub(crate) const TABLE_BYTES: usize = 8;
+const MAGIC: &[u8; 4] = b"RKVB";
+const FORMAT: u8 = 1;
+const HEADER_BYTES: usize = 13;
+/// The fastest regular level. Uploads compete with clients for the CPU.
+const ZSTD_LEVEL: i32 = 1;
+/// The number of names per listing.
+const LIST_NAMES: usize = 1000;
+const CONCURRENT_DELETES: usize = 16;
+
+/// One version of an item.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Version {
+    /// The row key without the table ID.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: Bytes,
+    /// The HLC timestamp at which the version took effect.
+    #[prost(fixed64, tag = "2")]
+    pub timestamp: u64,
+    /// The encoded item, or `None` if the item was deleted.
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub item: Option<Bytes>,
+}
+
+impl Version {
+    /// Converts a stored row. Returns `None` for an entry of a local index, which a restore derives
+    /// again. Every stored record passes through here, and only its timestamp and item are kept.
+    pub(crate) fn of_record(row: &Bytes, record: &Bytes) -> Result<Option<Version>> {
+        let unreadable = |error: kv_model::encoding::Error| Error::Failed {
+            code: "CorruptRow",
+            message: format!("a stored row cannot be decoded: {error}"),
+        };
+        if RowKey::parse(row).map_err(unreadable)?.index != ITEM_INDEX {
+            return Ok(None);
+        }
+        let parsed = Record::parse(record).map_err(unreadable)?;
+        Ok(Some(Version {
+            key: row.slice(TABLE_BYTES..),
+            timestamp: parsed.clock,
+            item: (!parsed.tombstone).then(|| record.slice_ref(parsed.payload)),
+        }))
+    }
+
+    /// Appends the version to the content of a segment or a chunk.
+    pub(crate) fn append_to(&self, rows: &mut Vec<u8>) {
+        self.encode_length_delimited(rows)
+            .expect("a vector grows as needed");
+    }
+}
+
+/// The versions in a segment or a chunk. They are decoded one at a time.
+#[derive(Debug, Default)]
+pub(crate) struct Versions {
+    pub name: String,
+    rest: Bytes,
+}
+
+impl Versions {
+    pub async fn get(bucket: &dyn Bucket, name: String) -> Result<Versions> {
+        let rest = get(bucket, &name).await?;
+        Ok(Versions { name, rest })
+    }
+
+    pub fn next(&mut self) -> Result<Option<Version>> {
+        if self.rest.is_empty() {
+            return Ok(None);
+        }
+        let version = Version::decode_length_delimited(&mut self.rest);
+        version
+            .map(Some)
+            .map_err(|error| Error::corrupt(&self.name, error))
+    }
+}
+
+/// The chunks that one task of a scan has written, in key order.
+#[derive(Clone, PartialEq, Message)]
+pub struct ChunkIndex {
+    #[prost(message, repeated, tag = "1")]
+    pub chunks: Vec<Chunk>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Chunk {
+    /// The name within the scan's directory.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The chunk's keys are below this one, and not below that of the previous chunk. Empty for the
+    /// end of the table.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+}
+
+/// A complete scan.
+#[derive(Clone, PartialEq, Message)]
+pub struct ScanManifest {
+    /// With its log, the scan yields the state at this HLC timestamp and at all later ones.
+    #[prost(uint64, tag = "1")]
+    pub begins: u64,
+    /// The log must be read at least up to a checkpoint with this resolved timestamp.
+    #[prost(uint64, tag = "2")]
+    pub ends: u64,
+    /// Where the replay of each partition's log begins. Later partitions begin at 0.
+    #[prost(message, repeated, tag = "3")]
+    pub partitions: Vec<PartitionOffset>,
+    #[prost(message, repeated, tag = "4")]
+    pub parts: Vec<ScanPart>,
+}
+
+/// The key range that one task has scanned.
+#[derive(Clone, PartialEq, Message)]
+pub struct ScanPart {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: Bytes,
+    /// The name of the [`ChunkIndex`] within the scan's directory.
+    #[prost(string, tag = "3")]
+    pub index: String,
+}
+
+/// States that the segments up to these offsets hold all changes up to a time.
+#[derive(Clone, PartialEq, Message)]
+pub struct Checkpoint {
+    #[prost(uint64, tag = "1")]
+    pub resolved: u64,
+    /// The partitions in key order. Their ranges cover the table.
+    #[prost(message, repeated, tag = "2")]
+    pub partitions: Vec<PartitionOffset>,
+    #[prost(message, required, tag = "3")]
+    pub definition: Table,
+    #[prost(uint64, tag = "4")]
+    pub table_bytes: u64,
+}
+
+/// Lets another cluster find an archive of point-in-time recovery.
+#[derive(Clone, PartialEq, Message)]
+pub struct CatalogEntry {
+    #[prost(string, tag = "1")]
+    pub directory: String,
+    #[prost(enumeration = "ArchiveState", tag = "2")]
+    pub state: i32,
+    /// The account, name, UUID and creation time of the table.
+    #[prost(message, required, tag = "3")]
+    pub table: Table,
+}
+
+/// A verified scan, as the name of its marker describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ScanMarker {
+    pub begins: u64,
+    pub ends: u64,
+    pub scan: u64,
+}
+
+impl ScanMarker {
+    pub fn name(self, directory: &str) -> String {
+        let ScanMarker { begins, ends, scan } = self;
+        format!("{directory}/scans/{begins:016x}-{ends:016x}-{scan:016x}")
+    }
+}
+
+pub(crate) fn backup_name(cluster: &str, uid: &str) -> String {
+    format!("{cluster}/catalog/backups/{uid}")
+}
+
+pub(crate) fn catalog_entry_name(cluster: &str, archive: u64) -> String {
+    format!("{cluster}/catalog/pitr/{archive:016x}")
+}
+
+pub(crate) fn log_prefix(directory: &str, group: u64) -> String {
+    format!("{directory}/log/{group:016x}/")
+}
+
+pub(crate) fn segment_name(directory: &str, group: u64, from: u64, to: u64) -> String {
+    format!("{}{from:016x}-{to:016x}", log_prefix(directory, group))
+}
+
+pub(crate) fn checkpoint_name(directory: &str, resolved: u64) -> String {
+    format!("{directory}/checkpoints/{resolved:016x}")
+}
+
+pub(crate) fn scan_prefix(directory: &str, scan: u64) -> String {
+    format!("{directory}/data/{scan:016x}/")
+}
+
+pub(crate) fn manifest_name(directory: &str, scan: u64) -> String {
+    format!("{}manifest", scan_prefix(directory, scan))
+}
+
+/// Parses the numbers in the last component of a name. Returns `None` for a foreign object.
+pub(crate) fn numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
+    let fields = name.rsplit('/').next()?.split('-');
+    let number = |field: &str| {
+        u64::from_str_radix(field, 16)
+            .ok()
+            .filter(|_| field.len() == 16)
+    };
+    fields
+        .map(number)
+        .collect::<Option<Vec<u64>>>()?
+        .try_into()
+        .ok()
+}
+
+/// Returns the smallest key after `key`.
+pub fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// Whether `key` precedes the exclusive bound `end`, which is empty for the end of the table.
+pub(crate) fn is_before(key: &[u8], end: &[u8]) -> bool {
+    end.is_empty() || key < end
+}
+
+/// Whether the ranges follow each other from the start of a table to its end.
+pub(crate) fn covers_table<'a>(ranges: impl Iterator<Item = (&'a Bytes, &'a Bytes)>) -> bool {
+    let mut next = Some(&b""[..]);
+    for (start, end) in ranges {
+        if next != Some(&start[..]) || !is_before(start, end) {
+            return false;
+        }
+        next = (!end.is_empty()).then_some(&end[..]);
+    }
+    next.is_none()
+}
+
+fn checksum(name: &str, size: u32, compressed: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(name.as_bytes());
+    hasher.update(&size.to_be_bytes());
+    hasher.update(compressed);
+    hasher.finalize()
+}
+
+/// Encodes the object `name`.
+///
+/// # Errors
+/// Fails if the content is too large.
+pub fn seal(name: &str, content: &[u8]) -> Result<Bytes> {
+    let failed = |cause: String| Error::Failed {
+        code: "InvalidObject",
+        message: format!("cannot write object {name}: {cause}"),
+    };
+    if zstd::zstd_safe::compress_bound(content.len()) + HEADER_BYTES > OBJECT_BYTES_MAX {
+        return Err(failed(format!("{} bytes are too many", content.len())));
+    }
+    let compressed =
+        zstd::bulk::compress(content, ZSTD_LEVEL).map_err(|e| failed(e.to_string()))?;
+    let size = content.len() as u32;
+    let mut object = BytesMut::with_capacity(HEADER_BYTES + compressed.len());
+    object.put_slice(MAGIC);
+    object.put_u8(FORMAT);
+    object.put_u32(size);
+    object.put_u32(checksum(name, size, &compressed));
+    object.put_slice(&compressed);
+    Ok(object.freeze())
+}
+
+/// Returns the content of the object `name`.
+///
+/// # Errors
+/// [`Error::Corrupt`].
+pub fn unseal(name: &str, object: &[u8]) -> Result<Bytes> {
+    let corrupt = |detail: &str| Error::corrupt(name, detail);
+    let Some((header, compressed)) = object.split_first_chunk::<HEADER_BYTES>() else {
+        return Err(corrupt("it is truncated"));
+    };
+    let number = |at: usize| u32::from_be_bytes([0, 1, 2, 3].map(|i| header[at + i]));
+    let (size, expected) = (number(5), number(9));
+    if !header.starts_with(MAGIC) || header[4] != FORMAT {
+        return Err(corrupt("this build does not know its format"));
+    }
+    if size as usize > OBJECT_BYTES_MAX || checksum(name, size, compressed) != expected {
+        return Err(corrupt("its checksum is wrong"));
+    }
+    match zstd::bulk::decompress(compressed, size as usize) {
+        Ok(content) if content.len() == size as usize => Ok(content.into()),
+        _ => Err(corrupt("it cannot be decompressed")),
+    }
+}
+
+pub(crate) async fn put(bucket: &dyn Bucket, name: &str, content: &[u8]) -> Result<()> {
+    bucket.put(name, seal(name, content)?).await
+}
+
+pub(crate) async fn get(bucket: &dyn Bucket, name: &str) -> Result<Bytes> {
+    unseal(name, &bucket.get(name).await?)
+}
+
+pub(crate) async fn get_message<M: Message + Default>(
+    bucket: &dyn Bucket,
+    name: &str,
+) -> Result<M> {
+    // Decoding from a slice copies the fields, which would otherwise keep the whole object alive.
+    M::decode(&get(bucket, name).await?[..]).map_err(|error| Error::corrupt(name, error))
+}
+
+/// The names with a prefix, in order. They are listed one page at a time.
+pub(crate) struct Names<'a> {
+    bucket: &'a dyn Bucket,
+    prefix: String,
+    /// The name after which the next page begins, or `None` after the last page.
+    after: Option<String>,
+    page: std::vec::IntoIter<String>,
+}
+
+impl<'a> Names<'a> {
+    pub fn new(bucket: &'a dyn Bucket, prefix: String, after: String) -> Names<'a> {
+        Names {
+            bucket,
+            prefix,
+            after: Some(after),
+            page: Vec::new().into_iter(),
+        }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<String>> {
+        if self.page.len() == 0
+            && let Some(after) = self.after.take()
+        {
+            let page = self.bucket.list(&self.prefix, &after, LIST_NAMES).await?;
+            self.after = page.last().filter(|_| page.len() >= LIST_NAMES).cloned();
+            self.page = page.into_iter();
+        }
+        Ok(self.page.next())
+    }
+}
+
+/// Deletes the objects with a prefix, up to the first name that is not below `until`. An empty
+/// `until` deletes all of them.
+pub(crate) async fn delete_until(bucket: &dyn Bucket, prefix: String, until: &str) -> Result<()> {
+    let mut names = Names::new(bucket, prefix, String::new());
+    let mut deletes = FuturesUnordered::new();
+    while let Some(name) = names.next().await?
+        && is_before(name.as_bytes(), until.as_bytes())
+    {
+        deletes.push(async move { bucket.delete(&name).await });
+        if deletes.len() >= CONCURRENT_DELETES {
+            deletes.next().await.transpose()?;
+        }
+    }
+    while deletes.next().await.transpose()?.is_some() {}
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_damage_to_an_object_is_detected() {
+        let object = seal("a/b", b"some content").unwrap();
+        assert_eq!(unseal("a/b", &object).unwrap(), &b"some content"[..]);
+        assert!(unseal("a/c", &object).is_err());
+        for at in 0..object.len() {
+            assert!(unseal("a/b", &object[..at]).is_err(), "truncated at {at}");
+            let mut flipped = object.to_vec();
+            flipped[at] ^= 1;
+            let error = unseal("a/b", &flipped).unwrap_err();
+            assert!(error.to_string().contains("a/b"), "flipped at {at}");
+        }
+    }
+
+    /// Every later release must read these bytes.
+    #[test]
+    fn v1_segment_is_readable() {
+        let rows = b"\x0f\x0a\x01k\x11\x07\0\0\0\0\0\0\0\x1a\x01v";
+        let frame = [&b"\x28\xb5\x2f\xfd\x20\x10\x81\0\0"[..], rows].concat();
+        let sum = crc32fast::hash(&[&b"n\0\0\0\x10"[..], &frame].concat());
+        let object = [&b"RKVB\x01\0\0\0\x10"[..], &sum.to_be_bytes(), &frame].concat();
+        let mut versions = Versions {
+            name: "n".into(),
+            rest: unseal("n", &object).unwrap(),
+        };
+        let expected = Version {
+            key: "k".into(),
+            timestamp: 7,
+            item: Some("v".into()),
+        };
+        assert_eq!(versions.next(), Ok(Some(expected)));
+        assert_eq!(versions.next(), Ok(None));
+    }
+
+    #[test]
+    fn ranges_must_follow_each_other() {
+        let covers = |ranges: &[(&'static str, &'static str)]| {
+            let ranges: Vec<(Bytes, Bytes)> = ranges
+                .iter()
+                .map(|(a, b)| ((*a).into(), (*b).into()))
+                .collect();
+            covers_table(ranges.iter().map(|(start, end)| (start, end)))
+        };
+        assert!(covers(&[("", "")]) && covers(&[("", "m"), ("m", "")]));
+        assert!(!covers(&[]) && !covers(&[("", "m")]) && !covers(&[("a", "")]));
+        assert!(!covers(&[("", "m"), ("n", "")]) && !covers(&[("", ""), ("", "")]));
+    }
+}

@@ -1,0 +1,303 @@
+//! Chooses the archives and the time of a point-in-time restore.
+//!
+//! A table's name may have several windows: before and after a gap, or of tables that were deleted
+//! and created again. A restore of all tables fails rather than leave out a table that existed at
+//! the time and was meant to be protected.
+
+use std::collections::BTreeMap;
+
+use kv_core::meta::backup::{ArchiveState, Job, JobTable, Totals};
+use kv_core::time::HlcTimestamp;
+
+use super::{Origin, Selection};
+use crate::archives::listed_state;
+use crate::catalog::{self, Window};
+use crate::task::POLL;
+use crate::{Error, Host, Result};
+
+/// How often a request looks for the beginning of a window that was just opened.
+const BEGIN_POLLS: u32 = 50;
+
+fn wall_ms(timestamp: u64) -> u64 {
+    HlcTimestamp(timestamp).wall_ms()
+}
+
+impl Window {
+    fn contains(&self, time: u64) -> bool {
+        self.latest > 0 && (self.earliest..=self.latest).contains(&time)
+    }
+
+    fn is_current(&self) -> bool {
+        matches!(self.state, ArchiveState::Open | ArchiveState::Interrupted)
+    }
+}
+
+/// Returns the fields of a job that reads tables at `time_ms`, or at their latest common time.
+pub(super) async fn at(
+    host: &dyn Host,
+    origin: Option<&Origin>,
+    tables: &[Selection],
+    time_ms: Option<u64>,
+) -> Result<Job> {
+    let (location, windows) = match origin {
+        Some(origin) => {
+            let bucket = host.bucket(&origin.location)?;
+            (
+                origin.location.clone(),
+                catalog::windows(&*bucket, &origin.cluster_id).await?,
+            )
+        }
+        None => {
+            let location = host.location().ok_or(Error::NoLocation)?;
+            let windows = own_windows(host, &location, tables).await?;
+            (location, windows)
+        }
+    };
+    let (time, chosen) = choose(&windows, tables, time_ms)?;
+    let tables = chosen.into_iter().map(|window| JobTable {
+        definition: window.definition.clone(),
+        archive: if origin.is_some() { 0 } else { window.archive },
+        directory: window.directory.clone(),
+        totals: Totals {
+            bytes: window.table_bytes,
+            ..Default::default()
+        },
+        ..Default::default()
+    });
+    Ok(Job {
+        location,
+        tables: tables.collect(),
+        time,
+        ..Default::default()
+    })
+}
+
+/// Returns the windows of this cluster's selected tables from the metadata.
+async fn own_windows(host: &dyn Host, location: &str, tables: &[Selection]) -> Result<Vec<Window>> {
+    let mut windows = listed_windows(host, location, tables);
+    for _ in 0..BEGIN_POLLS {
+        if !windows
+            .iter()
+            .any(|w| w.state == ArchiveState::Open && w.latest == 0)
+        {
+            break;
+        }
+        host.sleep(POLL.as_micros() as u64).await;
+        windows = listed_windows(host, location, tables);
+    }
+    for table in tables {
+        let has_window = windows
+            .iter()
+            .any(|window| table.matches(&window.definition));
+        if !has_window
+            && host
+                .view()
+                .state
+                .table_named(&table.account, &table.name)
+                .is_none()
+        {
+            return Err(Error::TableNotFound(table.name.clone()));
+        }
+    }
+    Ok(windows)
+}
+
+fn listed_windows(host: &dyn Host, location: &str, tables: &[Selection]) -> Vec<Window> {
+    let (view, now_ms, day_ms) = (host.view(), host.now().wall_ms, host.settings().day_ms);
+    let archives = view.state.archives.values();
+    let archives =
+        archives.filter(|archive| archive.is_continuous() && archive.location == location);
+    let windows = archives.filter_map(|archive| {
+        let table = archive
+            .definition
+            .as_ref()
+            .or(view.state.tables.get(&archive.table))?;
+        let latest = if archive.begins > 0 {
+            archive.latest()
+        } else {
+            0
+        };
+        let oldest =
+            HlcTimestamp::from_wall(now_ms.saturating_sub(u64::from(archive.days) * day_ms));
+        (tables.is_empty() || tables.iter().any(|wanted| wanted.matches(table))).then(|| Window {
+            definition: table.clone(),
+            directory: archive.directory.clone(),
+            archive: archive.id,
+            state: listed_state(&view.state, archive),
+            earliest: archive.begins.max(oldest.0).min(latest),
+            latest,
+            table_bytes: archive.table_bytes,
+        })
+    });
+    windows.collect()
+}
+
+/// Returns the HLC timestamp of a restore and a window for each table, in the order of `tables`.
+fn choose<'a>(
+    windows: &'a [Window],
+    tables: &[Selection],
+    time_ms: Option<u64>,
+) -> Result<(u64, Vec<&'a Window>)> {
+    let mut by_name: BTreeMap<(&str, &str), Vec<&Window>> = BTreeMap::new();
+    for window in windows {
+        let table = &window.definition;
+        by_name
+            .entry((&table.account, &table.name))
+            .or_default()
+            .push(window);
+    }
+    let mut named: Vec<&[&Window]> = Vec::new();
+    for table in tables {
+        let found = by_name.get(&(table.account.as_str(), table.name.as_str()));
+        named.push(found.ok_or_else(|| Error::NoRecovery(table.name.clone()))?);
+    }
+    let is_all = tables.is_empty();
+    if is_all {
+        named.extend(by_name.values().map(Vec::as_slice));
+    }
+    let time = match time_ms {
+        Some(ms) => end_of_millisecond(&named, ms),
+        None => latest(&named, is_all)?,
+    };
+    let mut chosen = Vec::new();
+    for windows in named {
+        let mut existing = windows
+            .iter()
+            .filter(|w| w.definition.created_ms <= wall_ms(time));
+        let is_absent = existing
+            .next_back()
+            .is_none_or(|w| !w.is_current() && w.latest < time);
+        match windows.iter().rfind(|window| window.contains(time)) {
+            Some(window) => chosen.push(*window),
+            None if is_all && is_absent => {}
+            None => return Err(outside(windows, time)),
+        }
+    }
+    match chosen.is_empty() {
+        true => Err(Error::InvalidTime(
+            "no table has a recovery window at that time: check the location and the time, or use a backup".to_owned(),
+        )),
+        false => Ok((time, chosen)),
+    }
+}
+
+/// Returns the last HLC timestamp of a millisecond, or the end of a window that ends within it.
+fn end_of_millisecond(named: &[&[&Window]], ms: u64) -> u64 {
+    let ms = ms.min(wall_ms(u64::MAX) - 1);
+    let ends = named
+        .iter()
+        .flat_map(|windows| windows.iter())
+        .map(|window| window.latest);
+    let end = ends.filter(|latest| wall_ms(*latest) == ms && ms > 0).min();
+    end.unwrap_or(HlcTimestamp::from_wall(ms + 1).0 - 1)
+}
+
+/// Returns the earliest of the tables' latest times. Of all tables, only protected ones count.
+fn latest(named: &[&[&Window]], is_all: bool) -> Result<u64> {
+    let mut time = u64::MAX;
+    for windows in named {
+        let Some(last) = windows.last().filter(|last| last.is_current() || !is_all) else {
+            continue;
+        };
+        let own = windows
+            .iter()
+            .filter(|window| window.definition.uuid == last.definition.uuid);
+        match own
+            .map(|window| window.latest)
+            .max()
+            .filter(|latest| *latest > 0)
+        {
+            Some(latest) => time = time.min(latest),
+            None => {
+                return Err(Error::InvalidTime(format!(
+                    "table {} has no restorable time, because its first scan is not complete: retry later, or name the other tables",
+                    last.definition.name
+                )));
+            }
+        }
+    }
+    Ok(time)
+}
+
+fn outside(windows: &[&Window], time: u64) -> Error {
+    let date = |timestamp: u64| match jiff::Timestamp::from_millisecond(wall_ms(timestamp) as i64) {
+        Ok(date) => date.to_string(),
+        Err(_) => "the distant future".to_owned(),
+    };
+    let usable = windows.iter().filter(|window| window.latest > 0);
+    let periods = usable.map(|w| format!("from {} to {}", date(w.earliest), date(w.latest)));
+    let periods = match periods.collect::<Vec<_>>().join(", or ") {
+        none if none.is_empty() => "it has no restorable time yet".to_owned(),
+        periods => format!("choose a time {periods}"),
+    };
+    let name = &windows[0].definition.name;
+    Error::InvalidTime(format!(
+        "table {name} cannot be restored to {}: {periods}",
+        date(time)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::meta::records::Table;
+
+    use super::*;
+
+    /// The table `name` was created at the first time, and the window spans the other two, in ms.
+    fn window(name: &str, state: ArchiveState, [created_ms, earliest, latest]: [u64; 3]) -> Window {
+        Window {
+            definition: Table {
+                name: name.to_owned(),
+                uuid: created_ms.to_string(),
+                created_ms,
+                ..Default::default()
+            },
+            directory: format!("{name}{earliest}"),
+            archive: 0,
+            state,
+            earliest: earliest << 16,
+            latest: latest << 16,
+            table_bytes: 0,
+        }
+    }
+
+    fn chosen(names: &[&str], time_ms: Option<u64>) -> Option<(u64, String)> {
+        let windows = [
+            window("gap", ArchiveState::Interrupted, [1, 10, 30]),
+            window("deleted", ArchiveState::TableDeleted, [1, 10, 60]),
+            window("gap", ArchiveState::Open, [1, 50, 100]),
+            window("new", ArchiveState::Open, [70, 80, 95]),
+        ];
+        let select = |name: &&str| Selection {
+            name: (*name).to_owned(),
+            ..Default::default()
+        };
+        let tables: Vec<Selection> = names.iter().map(select).collect();
+        let (time, chosen) = choose(&windows, &tables, time_ms).ok()?;
+        let directories: Vec<&str> = chosen.iter().map(|w| w.directory.as_str()).collect();
+        Some((wall_ms(time), directories.join(" ")))
+    }
+
+    #[test]
+    fn named_tables_need_a_window_at_the_time() {
+        assert_eq!(chosen(&["gap"], Some(30)), Some((30, "gap10".into())));
+        assert_eq!(chosen(&["gap"], Some(50)), Some((50, "gap50".into())));
+        for ms in [0, 9, 31, 49, 101, u64::MAX] {
+            assert_eq!(chosen(&["gap"], Some(ms)), None, "{ms}");
+        }
+        assert_eq!(
+            chosen(&["gap", "deleted"], None),
+            Some((60, "gap50 deleted10".into()))
+        );
+        assert_eq!(chosen(&["unknown"], None), None);
+    }
+
+    #[test]
+    fn all_tables_are_those_that_existed_at_the_time() {
+        assert_eq!(chosen(&[], None), Some((95, "gap50 new80".into())));
+        assert_eq!(chosen(&[], Some(20)), Some((20, "deleted10 gap10".into())));
+        // One table is in its gap, or existed without a window.
+        assert_eq!(chosen(&[], Some(40)), None);
+        assert_eq!(chosen(&[], Some(75)), None);
+    }
+}

@@ -1,0 +1,278 @@
+//! Reads a key range of a table as it was at a time. Restores, exports and verification share this.
+//!
+//! The state at time T is each row's newest version at or before T, among the scanned rows and the
+//! versions in the log. The log also has the versions that writes replaced during the scan.
+//!
+//! Invariant: the reader either returns every row of the range, or fails with the name of an
+//! object. It checks that the scan and the checkpoint cover the table, and that the segments of
+//! each partition's log follow each other without a gap.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_core::meta::backup::{Job, JobTable, Source, Task};
+use kv_core::mutants::{Mutant, active};
+
+use crate::format::{
+    self, Checkpoint, ChunkIndex, Names, ScanManifest, Version, Versions, covers_table, is_before,
+};
+use crate::sort::{Scratch, Sorted, Sorter};
+use crate::{Bucket, Error, Host, Result};
+
+/// The state of a table at one time, in a bucket.
+#[derive(Clone)]
+pub struct Snapshot {
+    pub bucket: Arc<dyn Bucket>,
+    /// The directory of the archive.
+    pub directory: String,
+    pub source: Source,
+    /// An HLC timestamp.
+    pub time: u64,
+}
+
+impl Snapshot {
+    /// Returns the snapshot of a job's table at [`Job::time`], or else at [`Job::earlier_time`].
+    pub(crate) fn of(
+        bucket: Arc<dyn Bucket>,
+        job: &Job,
+        table: &JobTable,
+        earlier: bool,
+    ) -> Snapshot {
+        let (source, time) = match earlier {
+            true => (table.earlier_source, job.earlier_time),
+            false => (table.source, job.time),
+        };
+        Snapshot {
+            bucket,
+            directory: table.directory.clone(),
+            source: source.unwrap_or_default(),
+            time,
+        }
+    }
+
+    pub(crate) async fn manifest(&self) -> Result<ScanManifest> {
+        let name = format::manifest_name(&self.directory, self.source.scan);
+        let scan: ScanManifest = format::get_message(&*self.bucket, &name).await?;
+        let is_whole = covers_table(scan.parts.iter().map(|part| (&part.start, &part.end)))
+            && covers_table(scan.partitions.iter().map(|p| (&p.start, &p.end)));
+        match is_whole && scan.begins <= self.time {
+            true => Ok(scan),
+            false => Err(Error::corrupt(
+                &name,
+                "the scan does not cover the table at the time",
+            )),
+        }
+    }
+
+    async fn checkpoint(&self, scan: &ScanManifest) -> Result<Checkpoint> {
+        let name = format::checkpoint_name(&self.directory, self.source.checkpoint);
+        let checkpoint: Checkpoint = format::get_message(&*self.bucket, &name).await?;
+        let is_whole = covers_table(checkpoint.partitions.iter().map(|p| (&p.start, &p.end)));
+        match is_whole && checkpoint.resolved >= self.time.max(scan.ends) {
+            true => Ok(checkpoint),
+            false => Err(Error::corrupt(
+                &name,
+                "the checkpoint does not cover the table at the time",
+            )),
+        }
+    }
+}
+
+/// The keys `[start, end)` at or before a time. An empty `end` is the end of the table.
+struct Filter {
+    start: Bytes,
+    end: Bytes,
+    time: u64,
+}
+
+impl Filter {
+    fn accepts(&self, version: &Version) -> bool {
+        version.timestamp <= self.time
+            && self.start <= version.key
+            && is_before(&version.key, &self.end)
+    }
+
+    fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+        is_before(start, &self.end) && is_before(&self.start, end)
+    }
+}
+
+/// The rows of a key range at a time, in key order.
+pub struct Reader {
+    bucket: Arc<dyn Bucket>,
+    filter: Filter,
+    /// The prefix of the scan's objects.
+    prefix: String,
+    /// The names of the indexes that are left, each with the start of its range.
+    indexes: VecDeque<(String, Bytes)>,
+    /// The names of the chunks that are left in the current index.
+    chunks: VecDeque<String>,
+    chunk: Versions,
+    /// The next scanned row, once it has been read.
+    scanned: Option<Version>,
+    logged: Sorted,
+}
+
+impl Reader {
+    /// Reads and sorts the log of the keys `[start, end)`. An empty `end` is the end of the table.
+    ///
+    /// # Errors
+    /// [`Error::Missing`], [`Error::Corrupt`] or [`Error::Bucket`].
+    pub async fn open(
+        snapshot: &Snapshot,
+        start: Bytes,
+        end: Bytes,
+        scratch: Scratch,
+    ) -> Result<Reader> {
+        let scan = snapshot.manifest().await?;
+        let checkpoint = snapshot.checkpoint(&scan).await?;
+        let time = snapshot.time;
+        let filter = Filter { start, end, time };
+        let mut sorter = Sorter::new(scratch);
+        for partition in &checkpoint.partitions {
+            // A partition's log also has changes of the rows that it has lost in splits since.
+            let before = scan
+                .partitions
+                .partition_point(|p| p.start <= partition.start);
+            let ancestor = &scan.partitions[before - 1];
+            if filter.overlaps(&partition.start, &ancestor.end) {
+                let from = if ancestor.group == partition.group {
+                    ancestor.offset
+                } else {
+                    0
+                };
+                let offsets = from..partition.offset;
+                replay(snapshot, partition.group, offsets, &filter, &mut sorter).await?;
+            }
+        }
+        let parts = scan
+            .parts
+            .into_iter()
+            .filter(|part| filter.overlaps(&part.start, &part.end));
+        Ok(Reader {
+            bucket: snapshot.bucket.clone(),
+            prefix: format::scan_prefix(&snapshot.directory, snapshot.source.scan),
+            indexes: parts.map(|part| (part.index, part.start)).collect(),
+            filter,
+            chunks: VecDeque::new(),
+            chunk: Versions::default(),
+            scanned: None,
+            logged: sorter.finish().await?,
+        })
+    }
+
+    /// Opens the range of a task from the key `start` on. If `earlier` is set, it reads the state
+    /// at [`Job::earlier_time`].
+    ///
+    /// # Errors
+    /// As for [`Reader::open`].
+    pub async fn of_task(
+        host: &dyn Host,
+        job: &Job,
+        task: &Task,
+        start: &Bytes,
+        earlier: bool,
+    ) -> Result<Reader> {
+        let table = &job.tables[task.table as usize];
+        let snapshot = Snapshot::of(host.bucket(&job.location)?, job, table, earlier);
+        // Earlier attempts may have left objects behind, and may still be writing one.
+        let prefix = format!("{:016x}/{}/", task.id, u8::from(earlier));
+        format::delete_until(&*host.scratch(), prefix.clone(), "").await?;
+        let scratch = Scratch {
+            bucket: host.scratch(),
+            prefix: format!("{prefix}{}-", host.now().mono_us),
+            memory_bytes: host.settings().sort_bytes,
+        };
+        Reader::open(
+            &snapshot,
+            start.max(&task.start).clone(),
+            task.end.clone(),
+            scratch,
+        )
+        .await
+    }
+
+    /// Returns the next row. It has no item if the log shows that the item was deleted.
+    ///
+    /// # Errors
+    /// As for [`Reader::open`]. The reader must not be used afterwards.
+    pub async fn next(&mut self) -> Result<Option<Version>> {
+        if self.scanned.is_none() {
+            self.scanned = self.next_scanned().await?;
+        }
+        let logged_key = self.logged.peek().map(|logged| &logged.key);
+        let Some(scanned) = self
+            .scanned
+            .take_if(|s| logged_key.is_none_or(|key| s.key <= *key))
+        else {
+            return self.logged.next().await;
+        };
+        if logged_key != Some(&scanned.key) {
+            return Ok(Some(scanned));
+        }
+        let logged = self.logged.next().await?;
+        Ok(logged
+            .filter(|logged| logged.timestamp >= scanned.timestamp)
+            .or(Some(scanned)))
+    }
+
+    async fn next_scanned(&mut self) -> Result<Option<Version>> {
+        loop {
+            if let Some(version) = self.chunk.next()? {
+                if self.filter.accepts(&version) {
+                    return Ok(Some(version));
+                }
+            } else if let Some(name) = self.chunks.pop_front() {
+                self.chunk = Versions::get(&*self.bucket, format!("{}{name}", self.prefix)).await?;
+            } else if let Some((name, mut start)) = self.indexes.pop_front() {
+                let name = format!("{}{name}", self.prefix);
+                let index: ChunkIndex = format::get_message(&*self.bucket, &name).await?;
+                for chunk in index.chunks {
+                    if self.filter.overlaps(&start, &chunk.end) {
+                        self.chunks.push_back(chunk.name);
+                    }
+                    start = chunk.end;
+                }
+            } else {
+                return Ok(None);
+            }
+        }
+    }
+}
+
+/// Adds the changes between two offsets of a partition's log to `sorter`.
+async fn replay(
+    snapshot: &Snapshot,
+    group: u64,
+    offsets: std::ops::Range<u64>,
+    filter: &Filter,
+    sorter: &mut Sorter,
+) -> Result<()> {
+    let Snapshot {
+        bucket, directory, ..
+    } = snapshot;
+    let prefix = format::log_prefix(directory, group);
+    let first = format!("{prefix}{:016x}", offsets.start);
+    let mut names = Names::new(&**bucket, prefix, first);
+    let mut at = offsets.start;
+    while at < offsets.end {
+        let missing = |to: u64| Error::Missing(format::segment_name(directory, group, at, to));
+        let name = names.next().await?.ok_or_else(|| missing(offsets.end))?;
+        let Some([from, to]) = format::numbers(&name).filter(|[_, to]| *to > at) else {
+            continue;
+        };
+        if from > at {
+            return Err(missing(from.min(offsets.end)));
+        }
+        let mut segment = Versions::get(&**bucket, name).await?;
+        while let Some(version) = segment.next()? {
+            let is_skipped = version.item.is_none() && active(Mutant::ReplayMissesDeletes);
+            if filter.accepts(&version) && !is_skipped {
+                sorter.add(&version).await?;
+            }
+        }
+        at = to;
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Deletes the objects that no backup, recovery window or task needs any more.
+//!
+//! Invariant: the metadata gives up a time or a backup before its objects are deleted, and refuses
+//! to do so while a job reads them. Objects stay for a further grace period, because the metadata
+//! does not know the readers in other clusters.
+//!
+//! The objects in a location that the cluster has left are not deleted, but their records are.
+
+use kv_core::meta::MetaState;
+use kv_core::meta::backup::{Archive, BackupCommand, ExpireArchive, Job, JobKind, JobState};
+use kv_core::mutants::{Mutant, active};
+use kv_core::time::HlcTimestamp;
+
+use crate::format::{self, Names, ScanManifest, delete_until};
+use crate::task::Delay;
+use crate::{Host, Result, archives, catalog};
+
+/// Retention runs this often per day.
+const PASSES_PER_DAY: u64 = 24;
+/// How long objects that nobody could read stay, in ms. Workers may still be uploading some.
+const UNUSED_MS: u64 = 60_000;
+
+/// Deletes an entry of the catalog at once, and the objects in `directory` from `due_ms` on.
+/// Returns the time until then, or `None` once they are gone.
+async fn delete_all(
+    host: &dyn Host,
+    location: &str,
+    entry: Option<String>,
+    directory: &str,
+    due_ms: u64,
+) -> Result<Option<Delay>> {
+    if host.has_left(location) {
+        return Ok(None);
+    }
+    let bucket = &*host.bucket(location)?;
+    if let Some(entry) = entry {
+        bucket.delete(&entry).await?;
+    }
+    match due_ms.saturating_sub(host.now().wall_ms) {
+        0 => delete_until(bucket, format!("{directory}/"), "")
+            .await
+            .map(|()| None),
+        left_ms => Ok(Some(Delay::from_millis(left_ms))),
+    }
+}
+
+async fn give_up(host: &dyn Host, archive: &Archive, begins: u64) -> Result<()> {
+    let archive = archive.id;
+    let expire = BackupCommand::ExpireArchive(ExpireArchive { archive, begins });
+    host.command(expire).await.map(drop)
+}
+
+/// Applies the retention period of an archive for point-in-time recovery.
+pub(crate) async fn expire(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<Delay> {
+    let settings = host.settings();
+    let next_pass = Delay::from_millis((settings.day_ms / PASSES_PER_DAY).max(1000));
+    let latest_ms = HlcTimestamp(archive.latest()).wall_ms();
+    // An archive that has fallen behind keeps a whole window.
+    let now_ms = match archive.is_open() {
+        true => host.now().wall_ms.min(latest_ms),
+        false => host.now().wall_ms,
+    };
+    let kept_ms = u64::from(archive.days) * settings.day_ms + settings.grace_ms;
+    let oldest = HlcTimestamp::from_wall(now_ms.saturating_sub(kept_ms)).0;
+    if !archive.is_open() && (archive.begins == 0 || archive.latest() < oldest) {
+        return remove(host, state, archive).await;
+    }
+    if host.has_left(&archive.location) {
+        return Ok(next_pass);
+    }
+    if !archive.is_open() {
+        archives::write_catalog_entry(host, state, archive).await?;
+    }
+    if archive.scans > 0 && archive.begins < oldest {
+        give_up(host, archive, oldest).await?;
+        delete_before(host, archive, oldest).await?;
+    }
+    Ok(next_pass)
+}
+
+/// Deletes the objects that only times before `oldest` need.
+async fn delete_before(host: &dyn Host, archive: &Archive, oldest: u64) -> Result<()> {
+    let (bucket, directory) = (&*host.bucket(&archive.location)?, &archive.directory);
+    let scans = catalog::scans(bucket, directory).await?;
+    // The oldest time is restored from the last scan before it.
+    let anchor = match active(Mutant::ExpiresAnchorScan) {
+        true => scans.iter().find(|scan| scan.begins > oldest),
+        false => scans.iter().rfind(|scan| scan.begins <= oldest),
+    };
+    let Some(anchor) = anchor else { return Ok(()) };
+    let name = format::manifest_name(directory, anchor.scan);
+    let manifest: ScanManifest = format::get_message(bucket, &name).await?;
+    delete_until(
+        bucket,
+        format!("{directory}/scans/"),
+        &anchor.name(directory),
+    )
+    .await?;
+    let first_kept = format::scan_prefix(directory, anchor.scan);
+    delete_until(bucket, format!("{directory}/data/"), &first_kept).await?;
+    for partition in &manifest.partitions {
+        let first_kept = format::segment_name(directory, partition.group, partition.offset, 0);
+        delete_until(
+            bucket,
+            format::log_prefix(directory, partition.group),
+            &first_kept,
+        )
+        .await?;
+    }
+    let first_kept = format::checkpoint_name(directory, oldest);
+    delete_until(bucket, format!("{directory}/checkpoints/"), &first_kept).await
+}
+
+/// Deletes a closed archive.
+async fn remove(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<Delay> {
+    if archive.begins > 0 {
+        give_up(host, archive, 0).await?;
+    }
+    let entry = format::catalog_entry_name(&state.cluster.cluster_id, archive.id);
+    let due_ms = archive.closed_ms + UNUSED_MS.min(host.settings().grace_ms);
+    if let Some(left) = delete_all(
+        host,
+        &archive.location,
+        Some(entry),
+        &archive.directory,
+        due_ms,
+    )
+    .await?
+    {
+        return Ok(left);
+    }
+    host.command(BackupCommand::RemoveArchive(archive.id))
+        .await?;
+    Ok(Delay::from_secs(1))
+}
+
+/// Deletes the objects of a deleted or failed backup, or of a clone.
+pub(crate) async fn purge(host: &dyn Host, state: &MetaState, job: &Job) -> Result<Delay> {
+    let is_backup = job.kind() == JobKind::Backup;
+    let entry = is_backup.then(|| format::backup_name(&state.cluster.cluster_id, &job.uid));
+    let due_ms = job.obsolete_ms
+        + match is_backup && job.state() == JobState::Deleted {
+            true => host.settings().grace_ms,
+            false => UNUSED_MS.min(host.settings().grace_ms),
+        };
+    if let Some(left) = delete_all(host, &job.location, entry, &job.directory, due_ms).await? {
+        return Ok(left);
+    }
+    host.command(BackupCommand::Purged(job.id)).await?;
+    Ok(Delay::from_secs(1))
+}
+
+/// Deletes the temporary objects of the tasks for which `is_kept` is false.
+pub(crate) async fn clean_scratch(host: &dyn Host, is_kept: impl Fn(u64) -> bool) -> Result<Delay> {
+    let scratch = &*host.scratch();
+    let mut names = Names::new(scratch, String::new(), String::new());
+    while let Some(name) = names.next().await? {
+        let task = name.split('/').next().and_then(format::numbers);
+        if task.is_some_and(|[task]| !is_kept(task)) {
+            scratch.delete(&name).await?;
+        }
+    }
+    Ok(Delay::from_secs(10))
+}

@@ -1,0 +1,401 @@
+//! Derives a node's activities from the metadata, and runs their steps.
+//!
+//! ```text
+//!   view ─► activities of this node ─► due? a free slot? ─► step ─► delay or back-off
+//!                 └ an activity that is no longer listed is dropped at once
+//! ```
+//! The metadata leader's node manages jobs and archives. Uploads and tasks are spread over the live
+//! nodes by their IDs. There are no leases: two nodes may briefly run the same activity, and every
+//! step tolerates that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures::future::{Either, RemoteHandle, select};
+use futures::{FutureExt as _, StreamExt as _};
+use kv_core::ids::NodeId;
+use kv_core::meta::View;
+use kv_core::meta::backup::{ArchiveState, BackupCommand, CloseArchive, Failure, JobKind, Phase};
+use kv_core::meta::records::{Node, NodeState, TableState};
+use kv_core::meta::wire::MetaRejection;
+use parking_lot::Mutex;
+
+use crate::task::{Delay, POLL};
+use crate::{Error, Host, Result, archives, jobs, load, retention, scan, upload};
+
+/// The longest back-off after failures.
+const BACK_OFF_MAX: Delay = Delay::from_secs(10);
+/// An error is shown to users once an activity has failed this often in a row.
+const FAILURES_SHOWN: u32 = 3;
+
+/// The failures of a node's workers. Elections and splits do not count.
+#[derive(Debug, Default)]
+pub struct Stats {
+    failures: AtomicU64,
+    last_error: Mutex<Option<(u64, String)>>,
+}
+
+impl Stats {
+    /// Returns the number of failed steps.
+    pub fn failures(&self) -> u64 {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Returns the time of the last failure in ms since the Unix epoch, and its message.
+    pub fn last_error(&self) -> Option<(u64, String)> {
+        self.last_error.lock().clone()
+    }
+}
+
+/// Work that proceeds in steps. The numbers are the IDs of records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Activity {
+    LimitBacklog,
+    CleanScratch,
+    OpenArchive {
+        table: u64,
+    },
+    Archive(u64),
+    Expire(u64),
+    Job(u64),
+    Purge(u64),
+    Upload {
+        archive: u64,
+        group: u64,
+    },
+    /// `is_scan` gives the cluster's own scans a slot, so that they do not delay users' jobs.
+    Task {
+        is_scan: bool,
+        id: u64,
+        job: u64,
+        rank: u64,
+    },
+}
+
+impl Activity {
+    /// Returns the pool of slots that the activity's steps use, and the size of that pool.
+    fn pool(self, tasks_max: usize) -> (u8, usize) {
+        match self {
+            Activity::LimitBacklog | Activity::CleanScratch => (0, 2),
+            Activity::OpenArchive { .. } => (1, 4),
+            Activity::Archive(_) => (2, 16),
+            Activity::Expire(_) | Activity::Purge(_) => (3, 4),
+            Activity::Job(_) => (4, 16),
+            Activity::Upload { .. } => (5, 4),
+            Activity::Task { is_scan: true, .. } => (6, 1),
+            Activity::Task { is_scan: false, .. } => (7, tasks_max),
+        }
+    }
+
+    /// Returns the job or the archive that the activity's errors belong to.
+    fn subject(self) -> Option<u64> {
+        match self {
+            Activity::Archive(id) | Activity::Upload { archive: id, .. } => Some(id),
+            Activity::Job(id) | Activity::Task { job: id, .. } => Some(id),
+            _ => None,
+        }
+    }
+}
+
+fn is_alive(node: &Node) -> bool {
+    matches!(node.state(), NodeState::Up | NodeState::Draining)
+        && node.down_since_ms == 0
+        && !node.failed
+}
+
+/// Whether the work with the number `id` falls to `me` among `nodes`.
+fn is_mine(me: NodeId, nodes: &[u64], id: u64) -> bool {
+    !nodes.is_empty() && nodes[(id % nodes.len() as u64) as usize] == me.0
+}
+
+fn live_nodes(view: &View) -> Vec<u64> {
+    let nodes = view.state.nodes.values();
+    nodes
+        .filter(|node| is_alive(node))
+        .map(|node| node.id)
+        .collect()
+}
+
+/// Returns the activities of a node. Each has a number whose change makes its next step due.
+fn activities(view: &View, me: NodeId) -> BTreeMap<Activity, u64> {
+    let (state, live) = (&*view.state, live_nodes(view));
+    let mut all = BTreeMap::new();
+    if !state.archives.is_empty() {
+        all.insert(Activity::LimitBacklog, 0);
+        for group in state.groups.values() {
+            let listed = state
+                .tables
+                .get(&group.table)
+                .into_iter()
+                .flat_map(|t| t.archives());
+            for archive in listed.filter_map(|listed| state.archives.get(&listed.id)) {
+                let members = group.members.iter().map(|member| member.node);
+                let members: Vec<u64> = members.filter(|node| live.contains(node)).collect();
+                if is_mine(me, &members, group.id) {
+                    let (id, group) = (archive.id, group.id);
+                    all.insert(Activity::Upload { archive: id, group }, archive.wanted);
+                }
+            }
+        }
+    }
+    if !state.jobs.is_empty() || !state.archives.is_empty() {
+        all.insert(Activity::CleanScratch, 0);
+    }
+    for task in state
+        .tasks
+        .values()
+        .filter(|t| !t.progress.is_done && is_mine(me, &live, t.id))
+    {
+        let Some(job) = state.jobs.get(&task.job) else {
+            continue;
+        };
+        let activity = Activity::Task {
+            is_scan: job.kind() == JobKind::Scan,
+            id: task.id,
+            job: job.id,
+            rank: task.id - job.first_task,
+        };
+        all.insert(activity, 0);
+    }
+    if view.meta_leader == Some(me) {
+        add_management(view, &mut all);
+    }
+    all
+}
+
+fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
+    let state = &*view.state;
+    for table in state
+        .tables
+        .values()
+        .filter(|table| table.recovery_days() > 0)
+    {
+        let is_active = matches!(table.state(), TableState::Active | TableState::Updating);
+        if is_active && state.open_recovery(table).is_none() {
+            all.insert(Activity::OpenArchive { table: table.id }, 0);
+        }
+    }
+    for archive in state.archives.values() {
+        if archive.is_open() {
+            let is_deleted = state.is_deleted(archive.table);
+            all.insert(
+                Activity::Archive(archive.id),
+                archive.wanted + u64::from(is_deleted),
+            );
+        }
+        if archive.is_continuous() {
+            all.insert(
+                Activity::Expire(archive.id),
+                archives::listed_state(state, archive) as u64,
+            );
+        }
+    }
+    for job in state.jobs.values() {
+        if job.is_running() {
+            let trigger = 2 * job.phase() as u64 + u64::from(jobs::are_tasks_done(state, job));
+            all.insert(Activity::Job(job.id), trigger);
+        } else if job.obsolete_ms > 0 {
+            all.insert(Activity::Purge(job.id), job.obsolete_ms);
+        }
+    }
+}
+
+/// Runs one step on the current metadata. Returns the delay until the next one.
+async fn step(host: &dyn Host, activity: Activity) -> Result<Delay> {
+    let view = host.view();
+    let state = &*view.state;
+    let gone = || Error::Changed("the record was removed");
+    let archive = |id: u64| state.archives.get(&id).ok_or_else(gone);
+    let job = |id: u64| state.jobs.get(&id).ok_or_else(gone);
+    match activity {
+        Activity::LimitBacklog => archives::limit_backlog(host, state).await,
+        Activity::CleanScratch => {
+            let is_kept = |id: u64| {
+                let view = host.view();
+                view.state.tasks.contains_key(&id) && is_mine(host.node(), &live_nodes(&view), id)
+            };
+            retention::clean_scratch(host, is_kept).await
+        }
+        Activity::OpenArchive { table } => archives::open(host, state, table).await,
+        Activity::Archive(id) => archives::step(host, state, archive(id)?).await,
+        Activity::Expire(id) => retention::expire(host, state, archive(id)?).await,
+        Activity::Job(id) => jobs::step(host, state, job(id)?).await,
+        Activity::Purge(id) => retention::purge(host, state, job(id)?).await,
+        Activity::Upload { archive: id, group } => upload::step(host, archive(id)?, group).await,
+        Activity::Task { id, job, .. } => {
+            let task = state.tasks.get(&id).filter(|task| !task.progress.is_done);
+            let task = task.ok_or_else(gone)?.clone();
+            let job = state.jobs.get_shared(&job).ok_or_else(gone)?.clone();
+            // A task may run for hours, and must not keep an old revision in memory.
+            drop(view);
+            match (job.kind(), job.phase()) {
+                (JobKind::Export | JobKind::Import, _) => host.run_transfer(&job, task).await?,
+                (_, Phase::Scanning) => scan::run(host, &job, &task).await?,
+                _ => load::run(host, &job, &task).await?,
+            }
+            Ok(POLL)
+        }
+    }
+}
+
+/// Counts an error, and records it in the metadata if users need to know.
+async fn handle_error(
+    host: &dyn Host,
+    stats: &Stats,
+    activity: Activity,
+    error: Error,
+    failures: u32,
+) {
+    let message = error.to_string();
+    match &error {
+        Error::Changed(_) => return,
+        Error::Rejected(outcome) if outcome.rejection() == MetaRejection::Stale => return,
+        Error::Cluster(_) => {}
+        _ => {
+            stats.failures.fetch_add(1, Ordering::Relaxed);
+            *stats.last_error.lock() = Some((host.now().wall_ms, message.clone()));
+        }
+    }
+    let Some(id) = activity.subject() else { return };
+    let view = host.view();
+    let (job, archive) = (view.state.jobs.get(&id), view.state.archives.get(&id));
+    let is_shown =
+        job.is_some_and(|j| !j.error.is_empty()) || archive.is_some_and(|a| !a.error.is_empty());
+    let code = error.code().to_owned();
+    let command = match error.is_permanent() {
+        true if job.is_some() => BackupCommand::Fail(Failure { id, code, message }),
+        true => BackupCommand::CloseArchive(CloseArchive {
+            archive: id,
+            state: ArchiveState::Interrupted as i32,
+            message,
+        }),
+        false if is_shown || failures + 1 < FAILURES_SHOWN => return,
+        false => BackupCommand::Note(Failure { id, code, message }),
+    };
+    // If this fails, the step is repeated and finds the error again.
+    let _ = host.command(command).await;
+}
+
+/// The schedule of one activity.
+#[derive(Default)]
+struct Slot {
+    /// See [`activities`].
+    trigger: u64,
+    /// When the next step is due, in monotonic µs.
+    due_us: u64,
+    /// The number of steps that have failed in a row.
+    failures: u32,
+    /// The running step, which ends when this is dropped. It returns `None` if it has failed.
+    step: Option<RemoteHandle<Option<Delay>>>,
+}
+
+struct Supervisor {
+    host: Arc<dyn Host>,
+    stats: Arc<Stats>,
+    slots: BTreeMap<Activity, Slot>,
+    /// The revision and the metadata leader from which the activities were derived.
+    derived_from: (u64, Option<NodeId>),
+    /// Gets a message whenever a step ends.
+    ended: futures::channel::mpsc::UnboundedSender<()>,
+}
+
+impl Supervisor {
+    fn follow_metadata(&mut self) {
+        let view = self.host.view();
+        let current = (view.revision(), view.meta_leader);
+        if std::mem::replace(&mut self.derived_from, current) == current {
+            return;
+        }
+        let wanted = activities(&view, self.host.node());
+        self.slots
+            .retain(|activity, _| wanted.contains_key(activity));
+        for (activity, trigger) in wanted {
+            let slot = self.slots.entry(activity).or_default();
+            if std::mem::replace(&mut slot.trigger, trigger) != trigger {
+                slot.due_us = 0;
+            }
+        }
+    }
+
+    fn collect_steps(&mut self, now_us: u64) {
+        let back_off_max = BACK_OFF_MAX.min(Delay::from_millis(self.host.settings().interval_ms));
+        for slot in self.slots.values_mut() {
+            let Some(result) = slot.step.as_mut().and_then(|step| step.now_or_never()) else {
+                continue;
+            };
+            let back_off = (POLL * (1 << slot.failures.min(10))).min(back_off_max);
+            slot.failures = if result.is_some() {
+                0
+            } else {
+                slot.failures + 1
+            };
+            // A trigger that came during the step has set the time to 0.
+            let due_us = now_us.saturating_add(result.unwrap_or(back_off).as_micros() as u64);
+            (slot.due_us, slot.step) = (slot.due_us.min(due_us), None);
+        }
+    }
+
+    fn start_steps(&mut self, now_us: u64) {
+        let tasks_max = self.host.settings().tasks_max;
+        let mut running: BTreeMap<u8, usize> = BTreeMap::new();
+        let mut due = Vec::new();
+        for (activity, slot) in &mut self.slots {
+            if slot.step.is_some() {
+                *running.entry(activity.pool(tasks_max).0).or_default() += 1;
+            } else if slot.due_us <= now_us {
+                due.push((*activity, slot));
+            }
+        }
+        // The first tasks of a new job go before the later ones of a large job.
+        due.sort_by_key(|(activity, slot)| match activity {
+            Activity::Task { rank, .. } => *rank,
+            _ => slot.due_us,
+        });
+        for (activity, slot) in due {
+            let (pool, size) = activity.pool(tasks_max);
+            let running = running.entry(pool).or_default();
+            if *running >= size {
+                continue;
+            }
+            *running += 1;
+            let (host, stats, failures) = (self.host.clone(), self.stats.clone(), slot.failures);
+            let work = async move {
+                match step(&*host, activity).await {
+                    Ok(delay) => return Some(delay),
+                    Err(error) => handle_error(&*host, &stats, activity, error, failures).await,
+                }
+                None
+            };
+            let (work, handle) = work.remote_handle();
+            let ended = self.ended.clone();
+            self.host
+                .spawn(work.map(move |()| drop(ended.unbounded_send(()))).boxed());
+            (slot.step, slot.due_us) = (Some(handle), u64::MAX);
+        }
+    }
+}
+
+/// Runs the backup workers of a node. It never returns, and dropping it stops all of them.
+pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
+    let (ended, mut ends) = futures::channel::mpsc::unbounded();
+    let mut supervisor = Supervisor {
+        host: host.clone(),
+        stats,
+        slots: BTreeMap::new(),
+        derived_from: (0, None),
+        ended,
+    };
+    let mut tick = host.sleep(POLL.as_micros() as u64);
+    loop {
+        while ends.next().now_or_never().is_some() {}
+        supervisor.follow_metadata();
+        let now_us = host.now().mono_us;
+        supervisor.collect_steps(now_us);
+        supervisor.start_steps(now_us);
+        tick = match select(tick, ends.next()).await {
+            Either::Left(_) => host.sleep(POLL.as_micros() as u64),
+            Either::Right((_, tick)) => tick,
+        };
+    }
+}
