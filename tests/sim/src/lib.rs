@@ -17,9 +17,10 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
+//! - Other scenarios: `backfill`, [`backup`], `contention`, `growth` and `scale_out`.
 
 mod backfill;
+pub mod backup;
 mod barriers;
 mod bootstrap;
 pub mod clock;
@@ -74,6 +75,8 @@ pub struct Outcome {
     /// The number of verified entries, at the end of the run, in indexes that were added to a live
     /// table.
     pub entries_built: u64,
+    /// What the backup scenario has covered.
+    pub backups: backup::Tally,
     /// The checksum of the trace and its number of lines.
     pub digest: (u64, u64),
     pub text: Option<String>,
@@ -109,6 +112,11 @@ pub fn run_with_backfill(options: Options) -> Outcome {
     run_world(options, || World::backfilling(options).run())
 }
 
+/// Runs one seed with the usual faults that also takes backups and restores them.
+pub fn run_with_backups(options: Options) -> Outcome {
+    run_world(options, || World::backing_up(options).run())
+}
+
 /// Runs one seed that measures the speed of background work while clients compete with it.
 pub fn run_with_contention(options: Options) -> Outcome {
     run_world(options, || contention::run(options))
@@ -125,6 +133,7 @@ fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Ou
             seed: options.seed,
             counts: Counts::default(),
             entries_built: 0,
+            backups: backup::Tally::default(),
             digest: (0, 0),
             text: None,
             failure,

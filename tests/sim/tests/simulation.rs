@@ -1,19 +1,22 @@
 //! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
-//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS`, `SCALE_OUT_SEEDS` and
-//! `REPLAY_SEEDS`.
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
+//! `SCALE_OUT_SEEDS` and `REPLAY_SEEDS`.
 //! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
 //! the prefix `simulation_`.
 
+use kv_sim::backup::Tally;
 use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_lying_gossip, run_with_scale_out,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_contention,
+    run_with_growth, run_with_lying_gossip, run_with_scale_out,
 };
 use rayon::prelude::*;
 
 /// From this many seeds on, every counted event must have happened at least once.
 const SEEDS_FOR_COVERAGE: u64 = 200;
+/// The same for the backup scenario.
+const BACKUP_SEEDS_FOR_COVERAGE: u64 = 100;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
@@ -108,6 +111,36 @@ fn simulation_builds_correct_indexes_on_a_live_table() {
     let outcomes = run_seeds(run_with_backfill, Some("backfill"), 1, seeds);
     let built = outcomes.iter().any(|outcome| outcome.entries_built > 0);
     assert!(built, "no index was built");
+}
+
+#[test]
+fn simulation_restores_the_recorded_history() {
+    let seeds = setting("BACKUP_SEEDS", 1);
+    let outcomes = run_seeds(run_with_backups, Some("backup"), 1, seeds);
+    let sum = |count: fn(&Tally) -> u64| {
+        outcomes
+            .iter()
+            .map(|outcome| count(&outcome.backups))
+            .sum::<u64>()
+    };
+    let common = [
+        sum(|t| t.backups),
+        sum(|t| t.tables_restored),
+        sum(|t| t.times_read),
+        sum(|t| t.items_compared),
+    ];
+    let rare = [
+        sum(|t| t.late_loads),
+        sum(|t| t.damaged_restores),
+        sum(|t| t.gaps),
+        sum(|t| t.deleted_tables),
+        sum(|t| t.expired_archives),
+    ];
+    assert!(!common.contains(&0), "the seeds covered only {common:?}");
+    assert!(
+        seeds < BACKUP_SEEDS_FOR_COVERAGE || !rare.contains(&0),
+        "the seeds covered only {rare:?}"
+    );
 }
 
 #[test]

@@ -195,6 +195,9 @@ impl World {
         if let Err(why) = self.check_indexes().and_then(|()| self.check_backfills()) {
             return self.fail(why);
         }
+        if let Err(why) = self.check_backups() {
+            return self.fail(why);
+        }
         for (key, calls) in self.workload.histories.iter().enumerate() {
             match linearizability::check(calls) {
                 Verdict::Linearizable => {}

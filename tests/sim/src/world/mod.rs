@@ -24,6 +24,7 @@ use super::RUN_US;
 use super::schedule::Plan;
 use super::schedule::plan;
 use crate::backfill;
+use crate::backup::{BackupEvent, Backups};
 use crate::clock::Clock;
 use crate::counts::Counts;
 use crate::disk::RETRY_US;
@@ -123,6 +124,8 @@ pub(super) enum LocalEvent {
         guard: ReadGuard,
         found: Option<Bytes>,
     },
+    /// The backup workers continue, after the end of a sleep or of another call.
+    BackupWorkers(Option<futures::channel::oneshot::Sender<()>>),
 }
 
 /// An entry of the event queue.
@@ -147,6 +150,7 @@ pub(super) enum Event {
     BackfillWrite,
     /// A change of that table's indexes.
     BackfillIndexes,
+    Backup(BackupEvent),
     SplitOf(GroupId),
     Restarts,
     /// The operator's desired state changes.
@@ -184,6 +188,8 @@ pub struct World {
     pub(super) bootstrapped: bool,
     pub(super) healed: bool,
     pub(super) entries_built: u64,
+    /// The state of the backup scenario.
+    pub(super) backups: Option<Box<Backups>>,
     /// The highest metadata revision that any response has contained.
     pub(super) acknowledged_revision: u64,
     /// The status has reported a complete scale-out.
@@ -227,6 +233,19 @@ impl World {
         world
     }
 
+    /// Creates a world with the faults of [`World::new`] that also takes and restores backups.
+    pub fn backing_up(options: Options) -> World {
+        let mut random = Random::new(options.seed);
+        // A small dedup table would block transactions from finishing.
+        let plan = Plan {
+            dedup_entries_max: 0,
+            ..plan(options.seed, &mut random.fork())
+        };
+        let mut world = World::planned(options, plan, random);
+        world.begin_backups();
+        world
+    }
+
     fn planned(options: Options, plan: Plan, mut random: Random) -> World {
         let Options { seed, with_text } = options;
         let nodes = (1..=plan.nodes)
@@ -265,6 +284,7 @@ impl World {
             bootstrapped: false,
             healed: false,
             entries_built: 0,
+            backups: None,
             acknowledged_revision: 0,
             was_balanced: false,
             next_uuid: 0,
@@ -382,6 +402,10 @@ impl World {
             seed: self.seed,
             counts: self.counts,
             entries_built: self.entries_built,
+            backups: self
+                .backups
+                .map(|backups| backups.tally)
+                .unwrap_or_default(),
             digest,
             text: self.trace.into_text(),
             failure: self.failure,
@@ -393,7 +417,7 @@ impl World {
     }
 
     /// Schedules an event for the current generation of a node.
-    fn push_at(&mut self, after_us: u64, node: u64, event: LocalEvent) {
+    pub(super) fn push_at(&mut self, after_us: u64, node: u64, event: LocalEvent) {
         let generation = self.nodes[node as usize - 1].generation;
         self.push(
             self.at_us + after_us,
@@ -458,6 +482,7 @@ impl World {
             Event::Growth => self.write_growth_table(),
             Event::BackfillWrite => self.write_backfill_table(),
             Event::BackfillIndexes => self.change_backfill_indexes(),
+            Event::Backup(event) => self.dispatch_backup(event),
             Event::SplitOf(group) => self.split_of(group),
             Event::Restarts => self.request_restart(),
             Event::OperatorRequest(request) => self.operator.set_desired(request),
@@ -486,6 +511,7 @@ impl World {
                 }
             }
             LocalEvent::Synced => self.synced(node),
+            LocalEvent::BackupWorkers(sleep) => self.poll_backup_workers(node, sleep),
             LocalEvent::Read {
                 reactor,
                 id,

@@ -24,6 +24,9 @@ impl World {
     pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
         let at = self.at_us;
         self.trace.mix(&fingerprint(&output));
+        let Some(output) = self.intercept_for_backups(id, output) else {
+            return;
+        };
         match output {
             Output::Send { to, lane: _, frame } => self.send(id, to, frame),
             Output::Append {
@@ -277,9 +280,10 @@ impl World {
             Operation::Rows(rows) => {
                 ReadResult::Response(api::Response::Rows(read::rows(store, rows)?))
             }
-            Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
-                ReadResult::Failed("a write is not read".to_owned())
-            }
+            Operation::Write(_)
+            | Operation::Prepare(_)
+            | Operation::Finish(_)
+            | Operation::Archive(_) => ReadResult::Failed("a write is not read".to_owned()),
         })
     }
 }
