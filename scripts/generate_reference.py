@@ -146,6 +146,12 @@ ABSENT_AT_START = (
     ("ringkv_peer_rejected_by_peers", "rejected_by_peers", "counter", "reason"),
     ("ringkv_peer_rejections", "rejections", "counter", "reason"),
     ("ringkv_operator_api_calls", "api_calls", "counter", "kind outcome verb"),
+    (
+        "ringkv_operator_backup_due_timestamp_seconds",
+        "backup_due_timestamp_seconds",
+        "gauge",
+        "name namespace",
+    ),
     ("ringkv_operator_cluster_condition", "cluster_condition", "gauge", "name namespace type"),
     ("ringkv_operator_cluster_volumes_grow", "cluster_volumes_grow", "gauge", "name namespace"),
     ("ringkv_operator_reconciles", "reconciles", "counter", "outcome"),
@@ -258,7 +264,6 @@ SUPPORT = {
     "rejected": "Operations that are rejected",
     "disabled": "Operations that report a disabled feature or an empty list",
     "not found": "Operations that report a missing resource",
-    "recovery unavailable": "Operations that report that point-in-time recovery is unavailable",
 }
 
 

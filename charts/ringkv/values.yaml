@@ -94,8 +94,8 @@ dashboards:
   annotations: {}
 
 networkPolicy:
-  # Restrict incoming connections to the operator and the nodes. Outgoing connections are not
-  # restricted. Requires a network plugin that enforces NetworkPolicies.
+  # Restrict incoming connections to the operator and the nodes. Requires a network plugin that
+  # enforces NetworkPolicies.
   enabled: false
   # Namespaces that get a NetworkPolicy for nodes. They must exist. Defaults to watchNamespaces. If
   # both lists are empty, nodes get no NetworkPolicy.
@@ -106,6 +106,9 @@ networkPolicy:
   # Clients that may read the metrics and health endpoints of the operator and the nodes. If empty,
   # all clients may. Kubelets always may.
   metricsFrom: []
+  # Destinations that nodes may connect to besides each other and DNS, such as the backup bucket, in
+  # the format of a NetworkPolicy's `egress`. If empty, outgoing connections are not restricted.
+  nodeEgress: []
 
 test:
   # `helm test` creates a KvCluster in the first of watchNamespaces, or else in the release's

@@ -15,8 +15,7 @@ const REPLIES: [&str; 7] = [
 ];
 
 /// The attributes of the admin messages that are also part of a node's backup configuration file.
-const IN_JSON: &str =
-    r#"#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = "camelCase")]"#;
+const IN_JSON: &str = r#"#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = "camelCase")]"#;
 
 /// Compiles the server of `kv.proto`. In its replies, an item is `bytes`, which has the same wire
 /// format as an embedded message. All other messages are those of the client.

@@ -3,7 +3,8 @@
 mod rule_checker;
 
 use kv_operator::crd::{
-    BillingMode, KeyType, KvTable, KvTableSpec, TableBilling, TableKey, TableKeys, table_rules,
+    BillingMode, KeyType, KvTable, KvTableSpec, PointInTimeRecovery, TableBilling, TableKey,
+    TableKeys, table_rules,
 };
 use proptest::prelude::*;
 use rule_checker::RuleChecker;
@@ -72,6 +73,10 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
         alone(billed(BillingMode::Provisioned, Some(1), Some(0))),
         alone(KvTableSpec {
             time_to_live: Some(String::new()),
+            ..spec()
+        }),
+        alone(KvTableSpec {
+            point_in_time_recovery: Some(PointInTimeRecovery { days: Some(36) }),
             ..spec()
         }),
         (cluster("shops"), Some(spec())),

@@ -139,7 +139,7 @@ def namespace(request):
     yield name
     # Delete the clusters first, so that the tables' finalizers have nothing to wait for.
     kind.kubectl("delete", "kvcluster", "--all", "-n", name, check=False)
-    kind.kubectl("delete", "kvtable", "--all", "-n", name, "--wait=false", check=False)
+    kind.kubectl("delete", "kvtable,kvbackupschedule,kvbackup,kvrestore", "--all", "-n", name, "--wait=false", check=False)
     kind.kubectl("delete", "namespace", name, "--wait=false", check=False)
 
 
@@ -180,6 +180,7 @@ def save_diagnostics(kind, namespace, folder):
     if namespace:
         files["objects"] = kind.kubectl("get", "kvcluster,sts,pods,pvc,pdb,svc", "-n", namespace, "-o", "wide", check=False)
         files["kvtables"] = kind.kubectl("get", "kvtable", "-n", namespace, "-o", "yaml", check=False)
+        files["backups"] = kind.kubectl("get", "kvbackupschedule,kvbackup,kvrestore", "-n", namespace, "-o", "yaml", check=False)
         files["kvclusters"] = kind.kubectl("get", "kvcluster", "-n", namespace, "-o", "yaml", check=False)
         files["pods"] = kind.kubectl("describe", "pods", "-n", namespace, check=False)
         files["events"] = kind.kubectl("get", "events", "-n", namespace, "--sort-by=.lastTimestamp", check=False)

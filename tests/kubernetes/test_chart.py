@@ -86,7 +86,7 @@ def test_defaults_watch_all_namespaces():
     assert deployment["spec"]["replicas"] == 2 and pod["securityContext"]["runAsNonRoot"] is True
     assert pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"] is True
     definitions = {one["metadata"]["name"]: one for one in found if one["kind"] == "CustomResourceDefinition"}
-    assert set(definitions) == {"kvclusters.ringkv.dev", "kvtables.ringkv.dev"}
+    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores")}
     for definition in definitions.values():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
@@ -171,6 +171,8 @@ def test_privileges_are_minimal():
                 assert set(rule["verbs"]) == {"get", "list", "watch"}, "a spec is never written"
             if "kvtables" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch", "patch"}, "the finalizer is patched"
+            if {"kvbackupschedules", "kvrestores"} & set(rule["resources"]):
+                assert not {"create", "update", "delete"} & set(rule["verbs"]), "only users create and delete these"
 
 
 INVALID_VALUES = [
@@ -277,6 +279,20 @@ def test_network_policies_allow_all_clients_by_default():
     peers, clients, metrics = policies[1]["spec"]["ingress"]
     assert "from" in peers and "from" not in clients and "from" not in metrics
     assert [one["kind"] for one in objects("networkPolicy.enabled=true")].count("NetworkPolicy") == 1, "no namespaces of nodes are configured"
+
+
+def test_node_egress_is_restricted_only_on_request():
+    def spec(*values):
+        found = objects("networkPolicy.enabled=true", "watchNamespaces={rides}", *values)
+        return [one for one in found if one["kind"] == "NetworkPolicy"][1]["spec"]
+
+    assert spec()["policyTypes"] == ["Ingress"] and "egress" not in spec()
+    restricted = spec("networkPolicy.nodeEgress[0].to[0].ipBlock.cidr=192.0.2.0/24")
+    peers, dns, bucket = restricted["egress"]
+    assert restricted["policyTypes"] == ["Ingress", "Egress"]
+    assert peers == {"ports": restricted["ingress"][0]["ports"], "to": [{"podSelector": restricted["podSelector"]}]}
+    assert {one["port"] for one in dns["ports"]} == {53}
+    assert bucket == {"to": [{"ipBlock": {"cidr": "192.0.2.0/24"}}]}
 
 
 def hooks(*values):
@@ -405,6 +421,7 @@ def test_condition_alerts_use_existing_conditions():
             queried[rule["alert"]] = type_
             assert groupings(expression) == {"namespace", "name"}, rule["alert"]
             assert rule["annotations"]["condition"].split()[0] == type_
+    assert queried.pop("RingkvBackupLocationNotReady") == "BackupReady" and "BackupReady" in types
     assert queried == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
     assert set(queried.values()) <= types
     unless_clause = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'

@@ -18,6 +18,7 @@ def build(kind, tmp_path):
 
     def build(program):
         shutil.copy(BIN / program, tmp_path)
+        shutil.copy("/etc/ssl/certs/ca-certificates.crt", tmp_path)
         subprocess.run(["strip", tmp_path / program], check=True)
         images.append(f"tried/{program}")
         file = ROOT / "images" / f"{program}.Dockerfile"

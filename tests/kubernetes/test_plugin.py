@@ -39,8 +39,8 @@ def ringkv(kind, tmp_path):
 def ringkv_output(ringkv, namespace):
     """Like `ringkv`, but runs in the test's namespace, asserts success and returns stdout."""
 
-    def run(*arguments):
-        status, out, err = ringkv(*arguments, "-n", namespace)
+    def run(*arguments, **options):
+        status, out, err = ringkv(*arguments, "-n", namespace, **options)
         assert status == 0, f"{arguments}: {status}: {err}"
         return out
 

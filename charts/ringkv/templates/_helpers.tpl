@@ -25,7 +25,8 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
 {{/* Least privilege: Secrets are read by name and never listed or watched. Pods are annotated and
-deleted, but never created. KvTables are patched only for their finalizer. */}}
+deleted, but never created. KvTables and KvRestores are patched only for their finalizer. Schedules
+create and delete KvBackups. */}}
 {{- define "ringkv.rules" -}}
 - apiGroups: [ringkv.dev]
   resources: [kvclusters]
@@ -38,6 +39,18 @@ deleted, but never created. KvTables are patched only for their finalizer. */}}
   verbs: [get, list, watch, patch]
 - apiGroups: [ringkv.dev]
   resources: [kvtables/status]
+  verbs: [patch]
+- apiGroups: [ringkv.dev]
+  resources: [kvbackups]
+  verbs: [get, list, watch, create, patch, delete]
+- apiGroups: [ringkv.dev]
+  resources: [kvbackupschedules]
+  verbs: [list, watch]
+- apiGroups: [ringkv.dev]
+  resources: [kvrestores]
+  verbs: [get, list, watch, patch]
+- apiGroups: [ringkv.dev]
+  resources: [kvbackups/status, kvbackupschedules/status, kvrestores/status]
   verbs: [patch]
 - apiGroups: [apps]
   resources: [statefulsets]

@@ -27,7 +27,19 @@ metadata:
 spec:
   podSelector:
     matchLabels: {{- include "ringkv.nodes" $ | nindent 6 }}
+  {{- with $policy.nodeEgress }}
+  policyTypes: [Ingress, Egress]
+  egress:
+  - ports: [{port: 7001, protocol: TCP}]
+    to:
+    - podSelector:
+        matchLabels: {{- include "ringkv.nodes" $ | nindent 10 }}
+  # No label selects the DNS server in every Kubernetes distribution.
+  - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
   policyTypes: [Ingress]
+  {{- end }}
   ingress:
   # Peers and the operator. Mutual TLS rejects the nodes of other clusters in this namespace.
   - ports: [{port: 7001, protocol: TCP}]

@@ -99,6 +99,12 @@ impl Error {
         matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::InvalidArgument)
     }
 
+    /// Whether the object of the request does not exist.
+    #[must_use]
+    pub fn is_not_found(&self) -> bool {
+        matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::NotFound)
+    }
+
     /// Returns the node's error message, or else a description of this error.
     #[must_use]
     pub fn reason(&self) -> String {
@@ -234,6 +240,20 @@ impl AdminClients {
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
+        self.any_within(CALL_TIMEOUT, addresses, call).await
+    }
+
+    /// Like [`Self::any`], with a given timeout for each node.
+    pub(super) async fn any_within<T, F>(
+        &mut self,
+        time_limit: Duration,
+        addresses: &[String],
+        call: impl Fn(AdminClient<Channel>) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    {
+        let timed_out = || format!("timed out after {} s", time_limit.as_secs());
         let mut last = Error::NoNodes;
         for address in addresses.iter().take(TRIES_MAX) {
             let client = match self.client(address).await {
@@ -243,10 +263,10 @@ impl AdminClients {
                     continue;
                 }
             };
-            let status = match timeout(CALL_TIMEOUT, call(client)).await {
+            let status = match timeout(time_limit, call(client)).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => tonic::Status::deadline_exceeded("timed out after 5 s"),
+                Err(_) => tonic::Status::deadline_exceeded(timed_out()),
             };
             let has_responded = !is_unavailable(&status);
             last = Error::Call {

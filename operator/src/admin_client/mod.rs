@@ -2,9 +2,11 @@
 //!
 //! - `traits`: [`ObserveNodes`] and [`DataPlane`], which the simulator also implements.
 //! - `client`: [`AdminClients`], the implementation over gRPC with mutual TLS.
+//! - [`backups`]: the calls for backups and restores.
 //! - [`dial`]: direct and port-forwarded connections.
 //! - [`tables`]: DynamoDB table operations through the admin service.
 
+pub mod backups;
 mod client;
 pub mod dial;
 pub mod tables;

@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{AdminClients, client};
-use crate::crd::{BillingMode, KeyType, TableBilling, TableKey, TableKeys};
+use crate::crd::{BillingMode, KeyType, PointInTimeRecovery, TableBilling, TableKey, TableKeys};
 use crate::plan::table::{Change, Declared, ObservedTable, State};
 
 /// The tag that marks a table as created for a `KvTable`. Its value is the `KvTable`'s UID.
@@ -202,6 +202,17 @@ struct Expiry {
     time_to_live_status: String,
 }
 
+/// Reads the days of recovery from a response to `DescribeContinuousBackups`. 0 means disabled.
+fn recovery_days(response: &Value) -> i32 {
+    let recovery = &response["ContinuousBackupsDescription"]["PointInTimeRecoveryDescription"];
+    if recovery["PointInTimeRecoveryStatus"] != "ENABLED" {
+        return 0;
+    }
+    let days = recovery["RecoveryPeriodInDays"].as_i64();
+    let days = days.and_then(|days| i32::try_from(days).ok());
+    days.unwrap_or(PointInTimeRecovery::DAYS_MAX)
+}
+
 impl Table {
     fn found(self) -> ObservedTable {
         let of = |role: Role| {
@@ -246,6 +257,7 @@ impl Table {
             deletion_protection: self.deletion_protection_enabled,
             owner: None,
             time_to_live: None,
+            recovery_days: 0,
             id: self.table_id,
             arn: self.table_arn,
         }
@@ -299,6 +311,15 @@ impl Tables<'_> {
         found.owner = tags
             .find(|tag| tag.key == OWNER_TAG)
             .map(|Tag { key: _, value }| value);
+        if declared.recovery_days.is_some() {
+            // A cluster without a backup location may reject the call. Enabling recovery then
+            // reports the reason, while the table stays ready.
+            match self.call("DescribeContinuousBackups", name.clone()).await {
+                Ok(response) => found.recovery_days = recovery_days(&response),
+                Err(error) if error.is_rejection() => {}
+                Err(error) => return Err(error),
+            }
+        }
         if declared.time_to_live.is_some() {
             let expiring = self.call("DescribeTimeToLive", name).await;
             let expiring: Expiring = expiring.map_err(Error::not_found_as_transient)?;
@@ -414,6 +435,14 @@ fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
             let mut body = json!({"TableName": name});
             add_billing(&mut body, *billing);
             ("UpdateTable", body)
+        }
+        Change::Recovery(days) => {
+            let mut recovery = json!({"PointInTimeRecoveryEnabled": *days > 0});
+            if *days > 0 {
+                recovery["RecoveryPeriodInDays"] = json!(days);
+            }
+            let body = json!({"TableName": name, "PointInTimeRecoverySpecification": recovery});
+            ("UpdateContinuousBackups", body)
         }
         Change::Protection(is_on) => (
             "UpdateTable",
@@ -538,6 +567,7 @@ mod tests {
             billing: None,
             time_to_live: None,
             deletion_protection: None,
+            recovery_days: None,
             owner: "uid-1".into(),
         };
         let body = create_request(&declared);

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::args::{AdminCommand, AdminRequest, Dir, Output, Top};
+use super::commands::backup;
 use super::local::{self, run};
 use super::{crds, kubectl};
 use crate::controller;
@@ -141,6 +142,8 @@ enum LocalCommand {
     },
     #[command(flatten)]
     Admin(AdminCommand<Dir>),
+    #[command(flatten)]
+    Backup(backup::Command<Dir>),
     /// Stop the cluster and keep its data.
     Stop {
         #[command(flatten)]
@@ -332,6 +335,10 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
                 }
                 AdminRequest::Split(target) => local::admin::split(&dir, target).await?,
             })
+        }
+        LocalCommand::Backup(command) => {
+            let (request, Dir { dir }) = command.into_request();
+            local::admin::backup(&dir, request).await?
         }
         LocalCommand::Stop {
             cluster: Dir { dir },

@@ -12,6 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::http::{self, Readiness};
 use super::lease::Elector;
 use super::scope::Scope;
+use crate::admin_client::backups::Backups;
 use crate::admin_client::{AdminClients, DataPlane, TlsSource};
 use crate::controller::events::Publisher;
 use crate::exit::Exit;
@@ -132,7 +133,7 @@ pub struct Environment<D> {
 ///
 /// # Errors
 /// [`Error::LeaseLost`].
-pub async fn lead<D: DataPlane + 'static>(
+pub async fn lead<D: DataPlane + Backups + 'static>(
     options: &Options,
     client: &Client,
     metrics: &Metrics,
@@ -152,7 +153,7 @@ pub async fn lead<D: DataPlane + 'static>(
 }
 
 /// Runs the controllers without leader election. The operator is ready once its caches have synced.
-pub async fn run_controllers<D: DataPlane + 'static>(
+pub async fn run_controllers<D: DataPlane + Backups + 'static>(
     options: &Options,
     client: &Client,
     metrics: &Metrics,
@@ -201,8 +202,8 @@ async fn report_readiness(synced: impl Future, readiness: &Readiness) {
             seconds = SYNC_TIMEOUT.as_secs(),
             "caches have not synced, so nothing is reconciled yet; check that the API server is \
              reachable, that the CRDs are installed, and that the operator may list KvClusters, \
-             KvTables, StatefulSets, Pods, PersistentVolumeClaims, Services and \
-             PodDisruptionBudgets"
+             KvTables, KvBackups, KvBackupSchedules, KvRestores, StatefulSets, Pods, \
+             PersistentVolumeClaims, Services and PodDisruptionBudgets"
         );
     }
     readiness.set(true);

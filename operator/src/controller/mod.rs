@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! lease ──► scope ─┬─► cluster: watches KvClusters and the objects that carry their label
-//!                  └─► table:   watches KvTables
+//!                  ├─► table:   watches KvTables
+//!                  └─► backup:  watches KvBackups, KvBackupSchedules and KvRestores
 //! ```
 //!
 //! Each kind has a folder with a `Context`, a `reconcile` function and an `error_policy`. To add a
@@ -12,13 +13,15 @@
 //! - `scope`: the watches of one namespace, or of all.
 //! - [`lease`]: leader election.
 //! - [`http`]: the metrics and health endpoints.
-//! - `status`: writes the status of an object.
+//! - `status`, `finalizer`: write the status and the finalizer of an object.
 //! - `events`: the log lines and the Kubernetes Events of actions.
 //! - `connections`: connections to the nodes of each cluster.
 
+mod backup;
 mod cluster;
 mod connections;
 mod events;
+mod finalizer;
 pub mod http;
 pub mod lease;
 mod manager;

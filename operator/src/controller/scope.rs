@@ -15,9 +15,11 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::connections::ConnectionPool;
-use super::{Environment, Options, cluster, table};
+use super::{Environment, Options, backup, cluster, table};
 use crate::admin_client::DataPlane;
+use crate::admin_client::backups::Backups;
 use crate::controller::events::Publisher;
+use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
@@ -31,8 +33,11 @@ pub struct Scope {
     clusters: Controller<KvCluster>,
     caches: Caches,
     tables: Controller<KvTable>,
-    /// Signals that the `KvCluster`s and the `KvTable`s have been listed.
-    listed: [Synced; 2],
+    backups: Controller<KvBackup>,
+    schedules: Controller<KvBackupSchedule>,
+    restores: Controller<KvRestore>,
+    /// Signals that each kind has been listed, in the order of the fields above.
+    listed: [Synced; 5],
 }
 
 impl Scope {
@@ -66,6 +71,36 @@ impl Scope {
             |_| (),
             count_rejections(metrics, "KvTable"),
         );
+        let (backups, backups_listed) = watch_custom_resource::<KvBackup>(
+            api(client, namespace),
+            |metadata| KvBackup {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvBackup"),
+        );
+        let (schedules, schedules_listed) = watch_custom_resource::<KvBackupSchedule>(
+            api(client, namespace),
+            |metadata| KvBackupSchedule {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvBackupSchedule"),
+        );
+        let (restores, restores_listed) = watch_custom_resource::<KvRestore>(
+            api(client, namespace),
+            |metadata| KvRestore {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvRestore"),
+        );
         Self {
             clusters,
             caches: Caches {
@@ -76,7 +111,16 @@ impl Scope {
                 budgets,
             },
             tables,
-            listed: [clusters_listed, tables_listed],
+            backups,
+            schedules,
+            restores,
+            listed: [
+                clusters_listed,
+                tables_listed,
+                backups_listed,
+                schedules_listed,
+                restores_listed,
+            ],
         }
     }
 
@@ -91,7 +135,7 @@ impl Scope {
         }
     }
 
-    pub async fn run<D: DataPlane + 'static>(
+    pub async fn run<D: DataPlane + Backups + 'static>(
         self,
         options: &Options,
         client: &Client,
@@ -103,9 +147,23 @@ impl Scope {
             clusters,
             caches,
             tables,
-            listed: [clusters_listed, _],
+            backups,
+            schedules,
+            restores,
+            listed: [clusters_listed, _, backups_listed, _, restores_listed],
         } = self;
         let connections = ConnectionPool::default();
+        let for_backups = Arc::new(backup::Context {
+            client: client.clone(),
+            metrics: metrics.clone(),
+            publisher: publisher.clone(),
+            connections: connections.clone(),
+            clusters: clusters.store(),
+            backups: backups.store(),
+            listed: [clusters_listed.clone(), backups_listed],
+            dataplane: Arc::clone(&environment.dataplane),
+            now: environment.now,
+        });
         let context = table::Context {
             client: client.clone(),
             metrics: metrics.clone(),
@@ -114,6 +172,8 @@ impl Scope {
             clusters: clusters.store(),
             clusters_listed,
             tables: tables.store(),
+            restores: restores.store(),
+            restores_listed,
             reconcilers: tokio::sync::Mutex::default(),
         };
         let tables = table::run(tables, context);
@@ -132,7 +192,13 @@ impl Scope {
             reconcilers: std::sync::Mutex::default(),
         };
         let clusters = cluster::run(clusters, context);
-        tokio::join!(clusters, tables);
+        tokio::join!(
+            clusters,
+            tables,
+            backup::run(backups, Arc::clone(&for_backups)),
+            backup::run(schedules, Arc::clone(&for_backups)),
+            backup::run(restores, for_backups),
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! Writes the status of a `KvCluster` or a `KvTable`, and restores it if another writer changes it.
+//! Writes the status of a custom resource, and restores it if another writer changes it.
 //!
 //! The status is written by server-side apply, with a merge patch in two cases:
 //!
@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use crate::crd::backup::{KvBackupScheduleStatus, KvBackupStatus, KvRestoreStatus};
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
@@ -39,20 +40,24 @@ pub trait Status: Clone + PartialEq + Serialize {
     fn conditions(&mut self) -> &mut Vec<Condition>;
 }
 
-impl Status for KvClusterStatus {
-    const KIND: &'static str = "KvCluster";
+macro_rules! statuses {
+    ($($status:ty = $kind:literal,)*) => {$(
+        impl Status for $status {
+            const KIND: &'static str = $kind;
 
-    fn conditions(&mut self) -> &mut Vec<Condition> {
-        &mut self.conditions
-    }
+            fn conditions(&mut self) -> &mut Vec<Condition> {
+                &mut self.conditions
+            }
+        }
+    )*};
 }
 
-impl Status for KvTableStatus {
-    const KIND: &'static str = "KvTable";
-
-    fn conditions(&mut self) -> &mut Vec<Condition> {
-        &mut self.conditions
-    }
+statuses! {
+    KvClusterStatus = "KvCluster",
+    KvTableStatus = "KvTable",
+    KvBackupStatus = "KvBackup",
+    KvBackupScheduleStatus = "KvBackupSchedule",
+    KvRestoreStatus = "KvRestore",
 }
 
 /// Writes the status of one object, and remembers the last write.

@@ -28,15 +28,26 @@ pub enum ConditionType {
     RestartPending,
     /// The table differs from its `KvTable`.
     Drifted,
+    /// The nodes can use the backup location.
+    BackupReady,
+    /// A recovery window has times that cannot be restored.
+    RecoveryGap,
+    /// A backup or a restore is in progress. It is present only while it is `True`.
+    Reconciling,
+    /// A backup, a schedule or a restore needs an administrator. It is present only while it is
+    /// `True`.
+    Stalled,
 }
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 7] = [
+    pub const OF_CLUSTERS: [Self; 9] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
         Self::DataLost,
+        Self::BackupReady,
+        Self::RecoveryGap,
         Self::HotKey,
         Self::SplitsBlocked,
         Self::RestartPending,
@@ -130,6 +141,40 @@ reasons! {
     AllVolumesEmpty,
     /// DataLost: the data is present, or the cluster never had any.
     DataPresent,
+    /// BackupReady: the nodes can write to the backup location and read from it.
+    LocationReachable,
+    /// BackupReady: the nodes have not loaded or tested the backup configuration yet.
+    LocationPending,
+    /// BackupReady, Degraded and Ready (restore): a Secret or directory of a location is unusable.
+    LocationMisconfigured,
+    /// BackupReady and Degraded: requests to the backup location fail.
+    LocationUnavailable,
+    /// RecoveryGap and Degraded: changes were dropped before they were archived.
+    ChangesNotArchived,
+    /// RecoveryGap: no recovery window has a gap.
+    NoGaps,
+    /// Ready (backup): the backup is being uploaded.
+    BackupRunning,
+    /// Ready (backup): the backup is being read back for the first time.
+    BackupVerifying,
+    /// Ready (backup): the backup is complete and verified.
+    BackupVerified,
+    /// Ready (backup and schedule): the backup could not be completed, or is damaged.
+    BackupFailed,
+    /// Ready (backup): the backup was deleted without its `KvBackup`.
+    BackupMissing,
+    /// Ready (schedule): backups are created at the scheduled times.
+    Scheduled,
+    /// Ready (schedule): the schedule is suspended.
+    Suspended,
+    /// Ready (restore): the tables are being restored.
+    RestoreRunning,
+    /// Ready (restore): all tables are restored.
+    RestoreCompleted,
+    /// Ready (restore): the restore failed or was cancelled.
+    RestoreFailed,
+    /// Ready (table): the table is not created, because a `KvRestore` is to create it.
+    WaitingForRestore,
     /// HotKey: one key overloads its partition, so a split cannot help.
     KeyTooHot,
     /// HotKey: no key overloads its partition.

@@ -1,10 +1,11 @@
 //! Generates the CRDs from the types and the rules.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, JSONSchemaProps, JSONSchemaPropsOrArray, ValidationRule,
+    CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray, ValidationRule,
 };
 use kube::CustomResourceExt;
 
+use super::backup::{self, KvBackup, KvBackupSchedule, KvRestore};
 use super::{KvCluster, KvTable, rules, table_rules};
 
 /// The API group of every kind.
@@ -37,7 +38,7 @@ impl Definition {
 
 /// Returns the definitions of all kinds.
 #[must_use]
-pub fn definitions() -> [Definition; 2] {
+pub fn definitions() -> [Definition; 5] {
     let table_rules = table_rules::RULES.iter().map(rules::Rule::to_cel).collect();
     [
         Definition {
@@ -46,21 +47,68 @@ pub fn definitions() -> [Definition; 2] {
         },
         Definition {
             file_name: "ringkv.dev_kvtables.yaml",
-            crd: with_rules(KvTable::crd(), table_rules::name_rule(), table_rules),
+            crd: with_rules(KvTable::crd(), Some(table_rules::name_rule()), table_rules),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvbackups.yaml",
+            crd: with_kstatus(KvBackup::crd(), None, backup::rules::BACKUP),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvbackupschedules.yaml",
+            // The names of its backups add a suffix, and a label holds the name.
+            crd: with_kstatus(
+                KvBackupSchedule::crd(),
+                Some(rules::name_rule()),
+                backup::rules::SCHEDULE,
+            ),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvrestores.yaml",
+            crd: with_kstatus(KvRestore::crd(), None, backup::rules::RESTORE),
         },
     ]
+}
+
+/// Adds the rules, and a default status that is behind every generation. Tools that follow kstatus,
+/// such as Flux, would otherwise take a new object without a status for a finished one.
+fn with_kstatus<S>(
+    crd: CustomResourceDefinition,
+    name_rule: Option<ValidationRule>,
+    rules: &[rules::Rule<S>],
+) -> CustomResourceDefinition {
+    let mut crd = with_rules(
+        crd,
+        name_rule,
+        rules.iter().map(rules::Rule::to_cel).collect(),
+    );
+    let schemas = crd
+        .spec
+        .versions
+        .iter_mut()
+        .flat_map(|version| &mut version.schema);
+    for root in schemas.flat_map(|schema| &mut schema.open_api_v3_schema) {
+        if let Some(status) = root
+            .properties
+            .as_mut()
+            .and_then(|all| all.get_mut("status"))
+        {
+            status.default = Some(JSON(serde_json::json!({"observedGeneration": -1})));
+        }
+    }
+    crd
 }
 
 /// Returns the definition of `KvCluster`, including [`rules::RULES`] as CEL.
 #[must_use]
 pub fn definition() -> CustomResourceDefinition {
-    let rows = rules::RULES.iter().map(rules::Rule::to_cel).collect();
-    with_rules(KvCluster::crd(), rules::name_rule(), rows)
+    let rows = rules::RULES.iter().chain(backup::rules::CLUSTER);
+    let rows = rows.map(rules::Rule::to_cel).collect();
+    with_rules(KvCluster::crd(), Some(rules::name_rule()), rows)
 }
 
 fn with_rules(
     mut crd: CustomResourceDefinition,
-    name_rule: ValidationRule,
+    name_rule: Option<ValidationRule>,
     rules: Vec<ValidationRule>,
 ) -> CustomResourceDefinition {
     for version in &mut crd.spec.versions {
@@ -75,8 +123,12 @@ fn with_rules(
     crd
 }
 
-fn add_rules(root: &mut JSONSchemaProps, name_rule: ValidationRule, rules: Vec<ValidationRule>) {
-    root.x_kubernetes_validations = Some(vec![name_rule]);
+fn add_rules(
+    root: &mut JSONSchemaProps,
+    name_rule: Option<ValidationRule>,
+    rules: Vec<ValidationRule>,
+) {
+    root.x_kubernetes_validations = name_rule.map(|rule| vec![rule]);
     let spec = root
         .properties
         .as_mut()

@@ -1,11 +1,13 @@
-//! The custom resources `KvCluster` and `KvTable`.
+//! The custom resources.
 //!
+//! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
 //! - `definitions`: generates the CRDs.
 //! - [`manifest`]: reads a YAML manifest, and reports the line and path of each error.
 
+pub mod backup;
 pub mod condition;
 mod definitions;
 pub mod manifest;
@@ -27,6 +29,6 @@ pub use status::{
     STATUS_NODES_MAX, UpgradeStatus,
 };
 pub use table::{
-    BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, TableBilling,
-    TableKey, TableKeys, TableOrigin,
+    BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, PointInTimeRecovery,
+    TableBilling, TableKey, TableKeys, TableOrigin,
 };

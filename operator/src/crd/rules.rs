@@ -670,7 +670,9 @@ impl<S> Rule<S> {
 /// Returns the violations of `new`, including those of the change from `old`.
 #[must_use]
 pub fn violations(new: &KvClusterSpec, old: Option<&KvClusterSpec>) -> Vec<Violation> {
-    broken(RULES, new, old)
+    let mut all = broken(RULES, new, old);
+    all.extend(broken(super::backup::rules::CLUSTER, new, old));
+    all
 }
 
 /// Returns the violations of the given rules by `new`, including those of the change from `old`.

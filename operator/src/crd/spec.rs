@@ -8,6 +8,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::backup::BackupSettings;
 use super::status::KvClusterStatus;
 
 /// The default of `spec.replicationFactor`, if the cluster has enough nodes.
@@ -106,6 +107,11 @@ pub struct KvClusterSpec {
     /// Size, class and retention of the nodes' volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<Storage>,
+
+    /// Storage for backups and point-in-time recovery. Removing it deletes no backup. Default:
+    /// none, so requests for backups are rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupSettings>,
 
     /// Activation of a new version after an upgrade.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -48,7 +48,7 @@ pub struct KvClusterStatus {
     /// The first 100 nodes, ordered by ID.
     pub nodes: Vec<NodeStatus>,
     /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-    /// and, on Kubernetes, RestartPending.
+    /// and, on Kubernetes, RestartPending. With `spec.backup`, also BackupReady and RecoveryGap.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -63,11 +63,37 @@ pub struct KvTableSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_protection: Option<bool>,
 
+    /// Point-in-time recovery. It requires `spec.backup` in the `KvCluster`. Default: unset, which
+    /// leaves the table's setting unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point_in_time_recovery: Option<PointInTimeRecovery>,
+
     /// Effect of deleting the `KvTable`. `Retain` keeps the table. `Delete` deletes the table and
     /// all its data if the operator created it for this `KvTable`. An adopted table is always kept.
     /// Default: Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
+}
+
+/// Point-in-time recovery of a table.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PointInTimeRecovery {
+    /// Length of the recovery window in days, from 1 to 35. The value 0 disables recovery. Lowering
+    /// it discards the older part of the window. Default: 35.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub days: Option<i32>,
+}
+
+impl PointInTimeRecovery {
+    /// The longest recovery window, which is also the default.
+    pub const DAYS_MAX: i32 = 35;
+
+    /// Returns the length of the window in days, or 0 if recovery is disabled.
+    #[must_use]
+    pub fn days(self) -> i32 {
+        self.days.unwrap_or(Self::DAYS_MAX)
+    }
 }
 
 /// A primary key.

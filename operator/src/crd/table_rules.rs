@@ -5,7 +5,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::Validati
 
 use super::condition::Reason;
 use super::rules::{self, Check, NAME_CHARS_MAX, Rule, Violation};
-use super::table::{BillingMode, KvTableSpec, TableBilling, TableKey};
+use super::table::{BillingMode, KvTableSpec, PointInTimeRecovery, TableBilling, TableKey};
 
 /// The maximum length of an attribute name.
 const ATTRIBUTE_CHARS_MAX: usize = 255;
@@ -91,6 +91,17 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         check: Check::Spec(|spec| spec.time_to_live.as_deref().is_none_or(is_attribute)),
     },
     Rule {
+        field: "pointInTimeRecovery",
+        cel: "!has(self.pointInTimeRecovery) || !has(self.pointInTimeRecovery.days) || \
+              (self.pointInTimeRecovery.days >= 0 && self.pointInTimeRecovery.days <= 35)",
+        message: "days must be between 1 and 35, or 0 to disable recovery",
+        got: None,
+        check: Check::Spec(|spec| {
+            let recovery = spec.point_in_time_recovery.unwrap_or_default();
+            (0..=PointInTimeRecovery::DAYS_MAX).contains(&recovery.days())
+        }),
+    },
+    Rule {
         field: "clusterName",
         cel: "self.clusterName == oldSelf.clusterName",
         message: "is immutable: a table cannot move to another cluster; create a new KvTable",
@@ -159,12 +170,12 @@ fn is_attribute(name: &str) -> bool {
     (1..=ATTRIBUTE_CHARS_MAX).contains(&name.chars().count())
 }
 
-fn is_table_name(name: &str) -> bool {
+pub(super) fn is_table_name(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     (3..=255).contains(&name.len()) && name.bytes().all(fits)
 }
 
-fn is_cluster_name(name: &str) -> bool {
+pub(super) fn is_cluster_name(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     name.len() <= NAME_CHARS_MAX
         && name.starts_with(|first: char| first.is_ascii_lowercase())

@@ -40,6 +40,8 @@ struct Inner {
     volumes_grow: Family<Vec<(&'static str, String)>, Gauge>,
     table_reconciles: Family<Vec<(&'static str, &'static str)>, Counter>,
     tables: Gauge,
+    /// At most one series per existing schedule.
+    backups_due: Family<Vec<(&'static str, String)>, Gauge>,
     is_leader: Gauge,
 }
 
@@ -82,7 +84,7 @@ impl Default for Metrics {
         );
         registry.register(
             "status_writes",
-            "Number of status updates written to KvClusters and KvTables",
+            "Number of status updates written to custom resources",
             Clone::clone(&status_writes),
         );
         registry.register(
@@ -115,6 +117,13 @@ impl Default for Metrics {
             "Number of KvTables that this operator manages",
             Clone::clone(&tables),
         );
+        let backups_due = Family::default();
+        registry.register(
+            "backup_due_timestamp_seconds",
+            "First scheduled time after the newest verified backup of each KvBackupSchedule that \
+             is not suspended, by namespace and name, in Unix seconds",
+            Clone::clone(&backups_due),
+        );
         registry.register(
             "is_leader",
             "Whether this process is the leader (1) or a standby (0)",
@@ -134,6 +143,7 @@ impl Default for Metrics {
             volumes_grow,
             table_reconciles,
             tables,
+            backups_due,
             is_leader,
         }))
     }
@@ -217,6 +227,21 @@ impl Metrics {
     /// Adjusts the number of managed tables by a delta.
     pub fn add_tables(&self, delta: i64) {
         self.0.tables.inc_by(delta);
+    }
+
+    /// Records when a schedule's next backup is or was due. `None` removes the series.
+    pub fn set_backup_due(&self, namespace: &str, name: &str, due: Option<jiff::Timestamp>) {
+        let labels = cluster_labels(namespace, name);
+        match due {
+            Some(due) => {
+                _ = self
+                    .0
+                    .backups_due
+                    .get_or_create(&labels)
+                    .set(due.as_second())
+            }
+            None => _ = self.0.backups_due.remove(&labels),
+        }
     }
 
     /// Records whether this process is the leader.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_proto::admin::{Node, Settings};
 use kv_ring::NodeId;
 
+use super::backup::BackupPolicy;
 use super::tls::Policy;
 use super::windows::Window;
 use crate::model::{RestartSettings, Workload};
@@ -41,6 +42,8 @@ pub struct Cluster {
     pub deletes_disks: bool,
     /// The limit for automatic volume growth, if that is enabled.
     pub disk_limit_bytes: Option<u64>,
+    /// The backup settings, if the cluster has a backup location.
+    pub backup: Option<BackupPolicy>,
     /// How long all nodes must support a newer version before it is enabled.
     pub soak: Duration,
     /// The durations and the rotation of certificates.

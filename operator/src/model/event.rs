@@ -110,6 +110,20 @@ kinds! {
     TableChanged = "table_changed",
     /// A table was deleted.
     TableDeleted = "table_deleted",
+    /// The backup configuration of the nodes was written or deleted.
+    BackupConfigUpdated = "backup_config_updated",
+    /// A schedule created a `KvBackup`.
+    BackupScheduled = "backup_scheduled",
+    /// A schedule deleted a `KvBackup` that it no longer keeps.
+    BackupExpired = "backup_expired",
+    /// A backup was started.
+    BackupStarted = "backup_started",
+    /// A backup was cancelled or deleted.
+    BackupDeleted = "backup_deleted",
+    /// A restore was started.
+    RestoreStarted = "restore_started",
+    /// A restore was cancelled.
+    RestoreCancelled = "restore_cancelled",
     /// An action failed and will be retried.
     ActionFailed = "action_failed",
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kv_ring::NodeId;
 
+use super::backup::BackupConfigState;
 use super::tls::Trust;
 use crate::crd::condition::Reason;
 use crate::model::{Resources, RestartSettings};
@@ -111,6 +112,8 @@ pub struct Inventory {
     pub nodes: BTreeMap<NodeId, NodeObject>,
     /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
     pub orphaned: Option<String>,
+    /// The backup configuration of the nodes.
+    pub backup_config: BackupConfigState,
     /// The public state of the CAs, once there are any.
     pub trust: Option<Trust>,
     /// Nodes that cannot run until an administrator intervenes: their last creation or start was

@@ -3,12 +3,14 @@
 //!
 //! - Desired state: [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy,
 //!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests.
+//! - [`backup`]: the desired and the observed backup configuration.
 //! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
 //!   the nodes.
 //! - Writes: [`Action`] and [`ResourceStep`], which a platform applies. [`event`] records them
 //!   with their reasons.
 
 mod action;
+pub mod backup;
 mod cluster;
 pub mod event;
 mod inventory;

@@ -1,5 +1,6 @@
 //! The supporting resources of a cluster on Kubernetes: Secrets, Services, volume sizes and the
-//! `PodDisruptionBudget`. The local platform has none of them.
+//! `PodDisruptionBudget`. The local platform has none of them, but shares the step for the backup
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +54,8 @@ pub enum ResourceStep {
     RepairCredentials,
     /// Applies the headless Service and the client Service.
     ApplyServices,
+    /// Writes or deletes the backup configuration of the nodes.
+    ApplyBackupConfig,
     /// Scales a node's `StatefulSet` back to one pod.
     ScaleToOne(NodeId),
     /// Makes the `StatefulSet` controller try again to create a node's pod.

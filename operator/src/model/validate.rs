@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_proto::admin::Settings;
 use kv_ring::Token;
 
+use super::backup::BackupPolicy;
 use super::tls::Policy;
 use super::{
     Cluster, Defaults, GROUP_DEFAULT, GroupSettings, RestartSettings, WEIGHT_DEFAULT, Workload,
@@ -70,6 +71,7 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
             .unwrap_or(false),
         deletes_disks: policy == Some(StoragePolicy::Delete),
         disk_limit_bytes: growth.and_then(|growth| growth.limit.get()),
+        backup: spec.backup.as_ref().map(BackupPolicy::of),
         soak: time(
             spec.upgrade
                 .as_ref()
@@ -164,6 +166,13 @@ fn revision_parts(
     if let Some(image) = &spec.image {
         parts["image"] = serde_json::json!(image);
     }
+    if let Some(claim) = spec
+        .backup
+        .as_ref()
+        .and_then(|backup| backup.claim_name.as_ref())
+    {
+        parts["backup.claimName"] = serde_json::json!(claim);
+    }
     // A running node has already pulled its image.
     let pod = spec.pod.clone().map(|pod| Pod {
         image_pull_secrets: None,
@@ -206,6 +215,7 @@ mod tests {
                 allow_unavailable,
                 deletes_disks,
                 disk_limit_bytes,
+                backup,
                 soak,
                 tls,
                 windows,
@@ -241,6 +251,7 @@ mod tests {
             );
             assert_eq!((tls.rotated_at, tls.secret_name), (None, None));
             assert_eq!(windows, []);
+            assert_eq!(backup, None);
             assert_eq!((workload.size.as_str(), workload.growth), ("10Gi", None));
         }
         assert_eq!(valid("nodes: 2", kubernetes).replication_factor(), 2);
@@ -263,6 +274,7 @@ mod tests {
             "{nodes: 3, service: {type: NodePort}}",
             "{nodes: 3, monitoring: {annotations: true}}",
             "{nodes: 3, tls: {rotatedAt: now}}",
+            "{nodes: 3, backup: {location: {url: 's3://bucket', secretName: s3}}}",
             "{nodes: 3, maintenance: {windows: [{start: \"03:00\", duration: 1h}]}}",
             "{nodes: 3, nodeGroups: [{name: default, weight: 2}]}",
             "{nodes: 3, pod: {imagePullSecrets: [{name: registry}]}}",
@@ -273,6 +285,7 @@ mod tests {
         for other in [
             "{nodes: 3, restartedAt: now}",
             "{nodes: 3, image: other}",
+            "{nodes: 3, backup: {location: {url: 'file:///backups'}, claimName: shared}}",
             "{nodes: 3, auth: {mode: None}}",
             "{nodes: 3, resources: {requests: {cpu: 500m}}}",
             "{nodes: 3, nodeGroups: [{name: default, resources: {requests: {cpu: 200m}}}]}",

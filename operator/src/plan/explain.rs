@@ -141,6 +141,11 @@ pub fn resource_step(input: &PlanInput<'_>, step: ResourceStep) -> Option<Event>
             "updating the Services",
             "they are missing or differ from the spec",
         ),
+        ResourceStep::ApplyBackupConfig => Event::new(
+            Kind::BackupConfigUpdated,
+            "updating the backup configuration of the nodes",
+            "it differs from spec.backup or its Secrets",
+        ),
         ResourceStep::ScaleToOne(id) => on_node(
             input,
             id,

@@ -19,7 +19,7 @@
 //! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
 //! - [`explain`]: the action and the reason of each step, for logs and Kubernetes Events.
 //! - [`preview`]: the output of the `plan` command.
-//! - [`table`]: the planner for a `KvTable`.
+//! - [`table`], [`schedule`]: the planners for a `KvTable` and a `KvBackupSchedule`.
 //!
 //! # Invariants
 //! - `Bootstrap` is planned only if the identity is stored, is marked as formed before the call,
@@ -39,6 +39,7 @@ pub mod preview;
 pub mod resources;
 mod restart;
 mod rotation;
+pub mod schedule;
 pub mod space;
 mod step;
 pub mod table;

@@ -10,7 +10,8 @@ use super::budget::Budget;
 use super::growth::{self, DiskUsage};
 use crate::model::{ResourceStep, Resources, volume};
 
-/// The plan for the supporting resources. It is empty on a platform that has none.
+/// The plan for the supporting resources. On a platform that has none, it can only update the
+/// backup configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourcePlan {
     /// The steps that precede the node steps, in order. Repairs of the identity come first.
@@ -27,7 +28,10 @@ pub struct ResourcePlan {
 #[must_use]
 pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
     let Some(resources) = &input.inventory.resources else {
-        return ResourcePlan::default();
+        return ResourcePlan {
+            steps: backup_config(input).into_iter().collect(),
+            ..ResourcePlan::default()
+        };
     };
     let growth = input.cluster.workload.growth;
     let mut claims = resources.claims.values();
@@ -46,12 +50,22 @@ pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
         plan.steps.push(ResourceStep::RepairCredentials);
     }
     plan.steps.push(ResourceStep::ApplyServices);
+    plan.steps.extend(backup_config(input));
     let overscaled = resources.overscaled.iter().copied();
     plan.steps.extend(overscaled.map(ResourceStep::ScaleToOne));
     let retries = resources.pod_retries_due.iter().copied();
     plan.steps.extend(retries.map(ResourceStep::RetryPod));
     plan_volumes(input, resources, &mut plan);
     plan
+}
+
+/// Without `spec.backup`, a platform need not look for a leftover configuration. The nodes report
+/// it.
+fn backup_config(input: &PlanInput<'_>) -> Option<ResourceStep> {
+    let mut reports = input.view.members().flat_map(|(_, node)| &node.status);
+    let is_left_over = input.cluster.backup.is_none() && reports.any(|node| node.backup.is_some());
+    let is_due = input.inventory.backup_config.is_outdated || is_left_over;
+    is_due.then_some(ResourceStep::ApplyBackupConfig)
 }
 
 fn plan_volumes(input: &PlanInput<'_>, resources: &Resources, plan: &mut ResourcePlan) {

@@ -28,6 +28,8 @@ pub struct Declared {
     pub time_to_live: Option<String>,
     /// Deletion protection, if declared.
     pub deletion_protection: Option<bool>,
+    /// The days of point-in-time recovery, if declared. 0 means disabled.
+    pub recovery_days: Option<i32>,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
 }
@@ -65,6 +67,8 @@ pub struct ObservedTable {
     pub owner: Option<String>,
     /// The TTL attribute. It is observed only if one is declared.
     pub time_to_live: Option<String>,
+    /// The days of point-in-time recovery, or 0 if it is disabled or not declared.
+    pub recovery_days: i32,
 }
 
 /// A change of one setting.
@@ -72,6 +76,8 @@ pub struct ObservedTable {
 pub enum Change {
     /// Sets the billing mode and the provisioned throughput.
     Billing(TableBilling),
+    /// Sets the days of point-in-time recovery. 0 disables it.
+    Recovery(i32),
     /// Enables or disables deletion protection.
     Protection(bool),
     /// Disables TTL on this attribute. The API requires that before TTL is enabled on another one.
@@ -119,6 +125,7 @@ impl Declared {
             billing: spec.billing,
             time_to_live: spec.time_to_live.clone(),
             deletion_protection: spec.deletion_protection,
+            recovery_days: spec.point_in_time_recovery.map(|recovery| recovery.days()),
             owner: object.uid().unwrap_or_default(),
         }
     }
@@ -181,7 +188,13 @@ impl Declared {
                 Some(Change::StopExpiry(existing.clone()))
             }
             (Some(wanted), None) => Some(Change::StartExpiry(wanted.clone())),
-            _ => None,
+            // Recovery comes last, because a cluster without a backup location rejects it.
+            _ => {
+                let wanted = self
+                    .recovery_days
+                    .filter(|days| *days != found.recovery_days);
+                wanted.map(Change::Recovery)
+            }
         }
     }
 
@@ -221,6 +234,8 @@ impl std::fmt::Display for Change {
                 billing.read_units.unwrap_or_default(),
                 billing.write_units.unwrap_or_default()
             ),
+            Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
+            Self::Recovery(days) => write!(f, "point-in-time recovery to {days} days"),
             Self::Protection(true) => f.write_str("deletion protection to on"),
             Self::Protection(false) => f.write_str("deletion protection to off"),
             Self::StopExpiry(attribute) => {
@@ -283,6 +298,7 @@ mod tests {
             billing: None,
             time_to_live: None,
             deletion_protection: None,
+            recovery_days: None,
             owner: "uid-1".into(),
         }
     }
@@ -297,6 +313,21 @@ mod tests {
             deletion_protection: false,
             owner: owner.map(String::from),
             time_to_live: None,
+            recovery_days: 0,
+        }
+    }
+
+    #[test]
+    fn changes_recovery_only_if_it_is_declared() {
+        for (wanted, days, expected) in [
+            (None, 7, Step::Done),
+            (Some(7), 7, Step::Done),
+            (Some(35), 0, Step::Change(Change::Recovery(35))),
+            (Some(0), 7, Step::Change(Change::Recovery(0))),
+        ] {
+            let (mut declared, mut found) = (declared(), found(State::Active, None));
+            (declared.recovery_days, found.recovery_days) = (wanted, days);
+            assert_eq!(declared.step(Some(&found)), expected);
         }
     }
 

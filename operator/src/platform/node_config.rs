@@ -27,6 +27,9 @@ pub struct NodeConfig {
     pub advertise: Advertise,
     /// The paths of the TLS files.
     pub tls: Tls,
+    /// The file with the backup configuration. It exists only while the cluster has a location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_config: Option<PathBuf>,
     /// The nodes of the cluster, including this one.
     pub seeds: Vec<Seed>,
     /// The authentication settings of the DynamoDB API.

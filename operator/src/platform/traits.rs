@@ -24,7 +24,8 @@ pub trait Platform: Observe {
     /// Performs one action.
     fn apply(&mut self, action: &Action) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Writes one supporting resource. It is called only if [`Inventory::resources`] is set.
+    /// Writes one supporting resource. Without [`Inventory::resources`], the only step is
+    /// [`ResourceStep::ApplyBackupConfig`].
     fn apply_resource(
         &mut self,
         _step: ResourceStep,

@@ -1,6 +1,8 @@
 //! An in-memory model of the data plane: nodes, a ring, partitions that move one replica at a time,
 //! and the restart lock. It rejects the calls that real nodes reject, and panics on calls that the
-//! operator must never make.
+//! operator must never make. [`backups`] models backups and restores.
+
+pub mod backups;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,6 +48,8 @@ pub struct Model {
     pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Partition>,
+    #[serde(skip)]
+    pub jobs: backups::Jobs,
     /// The restart lock: the node's ID, its incarnation, and the expiry in Unix milliseconds.
     pub restart_lock: Option<(u64, u64, u64)>,
     /// Nodes that are running but have not caught up with their peers.

@@ -6,9 +6,8 @@ import subprocess
 
 from harness.wait import eventually
 
-from .kind import Kubernetes, versions
+from .kind import CRDS, Kubernetes, versions
 
-CRDS = ("kvclusters.ringkv.dev", "kvtables.ringkv.dev")
 NAMESPACE = "ringkv-system"
 
 

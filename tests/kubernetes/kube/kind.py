@@ -17,6 +17,7 @@ CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ring
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target")
 #: The directory of the programs under test.
 BIN = Path(os.environ.get("RINGKV_BIN") or TARGET / "release")
+CRDS = tuple(sorted(f"{path.stem.partition('_')[2]}.ringkv.dev" for path in (ROOT / "crds").glob("*.yaml")))
 SERVICES = "10.96.0.0/16"
 
 
@@ -79,7 +80,7 @@ class Kubernetes:
             conditions = self.find("customresourcedefinition", name, None)["status"].get("conditions") or []
             return any((one["type"], one["status"]) == ("Established", "True") for one in conditions)
 
-        eventually("the CRDs to be established", lambda: all(map(is_established, ("kvclusters.ringkv.dev", "kvtables.ringkv.dev"))), 60)
+        eventually("the CRDs to be established", lambda: all(map(is_established, CRDS)), 60)
 
     def apply(self, *objects, namespace=None, seconds=60):
         scope = ["-n", namespace] if namespace else []

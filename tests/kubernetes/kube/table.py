@@ -4,6 +4,8 @@ from harness.wait import eventually
 
 
 class KvTable:
+    resource = "KvTable"
+
     def __init__(self, cluster, name, **spec):
         self.kind, self.namespace, self.name = cluster.kind, cluster.namespace, name
         self.spec = {"clusterName": cluster.name, "keys": {"partition": {"name": "id", "type": "String"}}} | spec
@@ -15,10 +17,10 @@ class KvTable:
         return self
 
     def object(self):
-        return {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvTable", "metadata": {"name": self.name}, "spec": self.spec}
+        return {"apiVersion": "ringkv.dev/v1alpha1", "kind": self.resource, "metadata": {"name": self.name}, "spec": self.spec}
 
     def get(self):
-        return self.kind.find("kvtable", self.name, self.namespace)
+        return self.kind.find(self.resource.lower(), self.name, self.namespace)
 
     def status(self):
         return (self.get() or {}).get("status", {})
@@ -44,14 +46,14 @@ class KvTable:
         return self
 
     def delete(self, seconds=60):
-        """Deletes the KvTable and waits until it is gone."""
-        self.kind.kubectl("delete", "kvtable", self.name, "-n", self.namespace, "--wait=false", seconds=seconds)
+        """Deletes the object and waits until it is gone."""
+        self.kind.kubectl("delete", self.resource.lower(), self.name, "-n", self.namespace, "--wait=false", seconds=seconds)
         eventually(f"{self.name} to go, {self.status()}", lambda: self.get() is None, seconds, every=0.2)
 
     def events(self):
-        """Returns the reasons of the KvTable's events."""
+        """Returns the reasons of the object's events."""
         events = self.kind.get("events", self.namespace)
-        return [event["reason"] for event in events if event["involvedObject"]["name"] == self.name and event["involvedObject"]["kind"] == "KvTable"]
+        return [event["reason"] for event in events if event["involvedObject"]["name"] == self.name and event["involvedObject"]["kind"] == self.resource]
 
     def wait_event(self, reason):
         eventually(f"an event {reason} of {self.name}", lambda: reason in self.events(), 30, every=0.5)

@@ -16,6 +16,13 @@ pub fn start() {
     START.set(Some((now, Instant::now())));
 }
 
+/// Restarts the clock at the next whole minute, so that a schedule fires at the same points of
+/// every run.
+pub fn start_at_minute() {
+    let minute = Timestamp::from_second((Timestamp::now().as_second() / 60 + 1) * 60);
+    START.set(Some((minute.unwrap_or_default(), Instant::now())));
+}
+
 /// Returns the current simulated time.
 pub fn now() -> Timestamp {
     if START.get().is_none() {

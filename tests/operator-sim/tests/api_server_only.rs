@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use kv_operator::admin_client::backups::{BackupCall, Backups, RestoreCall};
 use kv_operator::admin_client::{Call as NodeCall, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::controller::http::Readiness;
 use kv_operator::controller::{self, Environment, Options};
@@ -18,7 +19,9 @@ use kv_operator_sim::api::{
     Call, Delivery, Interceptor, Key, NoFaults, Rejection, Server, Writer, kinds,
 };
 use kv_operator_sim::clock;
-use kv_proto::admin::{AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest};
+use kv_proto::admin::{
+    AcquireRestartLockRequest, AcquireRestartLockResponse, Backup, BootstrapRequest, Restore,
+};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -56,6 +59,24 @@ impl DataPlane for NoNodes {
         _addresses: &[String],
         _request: AcquireRestartLockRequest,
     ) -> Result<AcquireRestartLockResponse, Error> {
+        Err(Error::NoNodes)
+    }
+}
+
+impl Backups for NoNodes {
+    async fn backup(&mut self, _addresses: &[String], _call: BackupCall) -> Result<Backup, Error> {
+        Err(Error::NoNodes)
+    }
+
+    async fn delete_backup(&mut self, _addresses: &[String], _id: &str) -> Result<(), Error> {
+        Err(Error::NoNodes)
+    }
+
+    async fn restore(
+        &mut self,
+        _addresses: &[String],
+        _call: RestoreCall,
+    ) -> Result<Restore, Error> {
         Err(Error::NoNodes)
     }
 }
@@ -246,6 +267,52 @@ async fn a_recreated_cluster_gets_a_fresh_status() {
             assert!(is_reported, "{reason}: {events:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_leaves_the_backups_of_an_earlier_cluster_alone() {
+    let fixture = Fixture::start();
+    fixture.apply("rides", &json!({"nodes": 3}));
+    sleep(Duration::from_secs(20)).await;
+    let current = fixture.status("rides").cluster_id.expect("an ID");
+    let writer = |subresource: &str| Writer {
+        manager: "test".to_owned(),
+        subresource: subresource.to_owned(),
+    };
+    let backups = [
+        ("a", "earlier"),
+        ("b", "earlier"),
+        ("c", &current),
+        ("d", &current),
+    ];
+    fixture.server.change(|store| {
+        for (name, cluster_id) in backups {
+            let metadata = json!({"name": name, "labels": {"ringkv.dev/schedule": "nightly"}});
+            let object = json!({"metadata": metadata, "spec": {"clusterName": "rides"}});
+            let key = key(&kinds::BACKUP, name);
+            store.create(&key, object, &writer("")).expect("created");
+            let ready = json!({
+                "type": "Ready", "status": "True", "reason": "BackupVerified", "message": "",
+                "lastTransitionTime": clock::text(),
+            });
+            let status = json!({"backupId": name, "clusterId": cluster_id, "conditions": [ready]});
+            store
+                .merge(&key, &json!({"status": status}), &writer("status"))
+                .expect("merged");
+        }
+        let spec = json!({"clusterName": "rides", "schedule": "0 0 29 2 *", "keep": 1});
+        let object = json!({"metadata": {"name": "nightly"}, "spec": spec});
+        store
+            .create(&key(&kinds::SCHEDULE, "nightly"), object, &writer(""))
+            .expect("created");
+    });
+    sleep(Duration::from_secs(60)).await;
+    let all = fixture.server.store().list(&kinds::BACKUP, Some(NAMESPACE));
+    // No node responds, so the finalizer keeps the expired backup visible.
+    let expired = all
+        .iter()
+        .map(|(_, one)| !one["metadata"]["deletionTimestamp"].is_null());
+    assert_eq!(expired.collect::<Vec<_>>(), [false, false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]

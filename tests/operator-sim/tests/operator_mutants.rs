@@ -13,6 +13,7 @@ const SEEDS_MAX: u64 = 200;
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::ActsOnStaleCache => 102,
+        Mutant::CountsFailedBackups => 4,
         _ => 1,
     }
 }

@@ -241,6 +241,32 @@ groups:
         repeatedly. Look for a node that is slow or keeps restarting.
       condition: Progressing Rebalancing
       runbook_url: docs/runbooks/alerts.md#ringkvfrequentsnapshots
+  - alert: RingkvBackupLagging
+    # The threshold is twice the longest spec.backup.interval.
+    expr: max by (namespace, ringkv_cluster) (ringkv_backup_lag_seconds) > 600
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Point-in-time recovery of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} is {{ $value | humanizeDuration }} behind
+      description: >-
+        A disaster would lose the writes since the latest restorable time. Find the table with
+        `kubectl ringkv backup list -n {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}`, and
+        read the BackupReady condition of the KvCluster.
+      condition: BackupReady LocationUnavailable
+      runbook_url: docs/runbooks/alerts.md#ringkvbackuplagging
+  - alert: RingkvRecoveryGap
+    # The RecoveryGap condition stays True for as long as the gap is in a recovery window.
+    expr: sum by (namespace, ringkv_cluster) (increase(ringkv_backup_gaps_total[1h])) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: A recovery window of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} has a new gap
+      description: >-
+        Nodes dropped changes that they could not archive, so some times cannot be restored. The
+        RecoveryGap condition of the KvCluster lists them. Repair the backup location to end the
+        gap.
+      condition: RecoveryGap ChangesNotArchived
+      runbook_url: docs/runbooks/alerts.md#ringkvrecoverygap
   - alert: RingkvClockSkew
     # A node whose clock is half a second ahead leads no partitions.
     expr: abs(ringkv_clock_offset_seconds) > 1

@@ -72,6 +72,29 @@ groups:
         -n {{ $labels.namespace }} -o yaml`.
       condition: Degraded UnderReplicated
       runbook_url: docs/runbooks/alerts.md#ringkvclusterdegraded
+  - alert: RingkvBackupLocationNotReady
+    expr: min by (namespace, name) (ringkv_operator_cluster_condition{type="BackupReady"}) == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: KvCluster {{ $labels.namespace }}/{{ $labels.name }} cannot use its backup location
+      description: >-
+        No backups are taken and no changes are archived. Writes are not affected. The BackupReady
+        condition has the error. Read it with `kubectl ringkv status {{ $labels.name }} -n
+        {{ $labels.namespace }}`.
+      condition: BackupReady LocationUnavailable
+      runbook_url: docs/runbooks/alerts.md#ringkvbackuplocationnotready
+  - alert: RingkvBackupOverdue
+    expr: max by (namespace, name) (time() - ringkv_operator_backup_due_timestamp_seconds) > 6 * 3600
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The backup of KvBackupSchedule {{ $labels.namespace }}/{{ $labels.name }} is {{ $value | humanizeDuration }} overdue
+      description: >-
+        The schedule has no verified backup since the time at which one was due. Find the cause with
+        `kubectl get kvbackupschedule,kvbackup -n {{ $labels.namespace }}`.
+      condition: Ready BackupFailed
+      runbook_url: docs/runbooks/alerts.md#ringkvbackupoverdue
   - alert: RingkvHotKey
     expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="HotKey"}) == 1
     for: 10m

@@ -46,6 +46,17 @@ pub enum Error {
         /// Whether the request itself is invalid, so that a retry cannot succeed.
         is_invalid: bool,
     },
+    /// A backup, a verification or a restore has ended without success.
+    #[error("{subject} failed: {cause}")]
+    WorkFailed {
+        /// The work and its ID.
+        subject: String,
+        /// The cause, as the cluster reports it.
+        cause: String,
+    },
+    /// A Secret that the command names is unusable.
+    #[error("{0}")]
+    Secret(String),
     /// No node responds.
     #[error("no node of the cluster {location} responds; {advice}")]
     Unreachable {
@@ -112,8 +123,10 @@ impl Error {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            Self::InvalidManifest { .. } | Self::Invalid(_) => Exit::DataError,
-            Self::NoFile { .. } => Exit::NoInput,
+            Self::InvalidManifest { .. } | Self::Invalid(_) | Self::WorkFailed { .. } => {
+                Exit::DataError
+            }
+            Self::NoFile { .. } | Self::Secret(_) => Exit::NoInput,
             Self::Read { source, .. } => Exit::from_io(source),
             Self::Request {
                 is_invalid: false, ..

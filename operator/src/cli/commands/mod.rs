@@ -2,9 +2,11 @@
 //!
 //! - [`show`]: the `status` command.
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
+//! - [`backup`]: `backup` and `restore`.
 //! - [`plan`], [`split`], [`top`]: the commands of the same names.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
+pub mod backup;
 mod error;
 pub mod manifest_file;
 mod observed;

@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::{Error, Options, handlers};
 use crate::cli::args::{AdminCommand, AdminRequest, NoArgs, Output, Top};
+use crate::cli::commands::backup;
 use crate::error_chain::chain;
 use crate::exit::Exit;
 
@@ -72,6 +73,8 @@ enum KubectlCommand {
     },
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
+    #[command(flatten)]
+    Backup(backup::Command<NoArgs>),
 }
 
 /// Returns whether the program was started under the plugin's name.
@@ -116,6 +119,9 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
                 format,
             } = top;
             return handlers::top(&options, name.as_deref(), kind, limit, format.output).await;
+        }
+        KubectlCommand::Backup(command) => {
+            handlers::backup(&options, command.into_request().0).await?
         }
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,

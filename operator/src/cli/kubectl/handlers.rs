@@ -17,9 +17,11 @@ use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
-use crate::cli::commands::{ObservedCluster, manifest_file, plan};
+use crate::cli::commands::{self, ObservedCluster, backup, manifest_file, plan};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState};
-use crate::platform::kubernetes::{DEFAULTS, names};
+use crate::metrics::Metrics;
+use crate::platform::kubernetes::api::Reader;
+use crate::platform::kubernetes::{self, DEFAULTS, names};
 
 /// The time within which a running operator records a pod's change in the status, and the kubelet
 /// notices that a node has become ready.
@@ -177,6 +179,24 @@ pub async fn split(options: &Options, target: SplitTarget) -> Result<String, Err
     let (server, object) = cluster(options, None).await?;
     let mut observed = observe(&server, &object, ANY).await?;
     Ok(split::split(&mut observed, target).await?)
+}
+
+/// Runs a `backup` or `restore` command, and returns the text to print. It reads Secrets with the
+/// user's own permissions.
+///
+/// # Errors
+/// Fails if a Secret is unusable, no node responds, or the work is rejected or fails.
+pub async fn backup(options: &Options, request: backup::Request) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut resolved = None;
+    if let Some(location) = request.location() {
+        let reader = Reader::new(server.client.clone(), &server.namespace, Metrics::default());
+        let secrets = kubernetes::backup::secrets(&reader, &location).await?;
+        let location = secrets.resolve(&location);
+        resolved = Some(location.map_err(|error| commands::Error::Secret(error.to_string()))?);
+    }
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(backup::run(&mut observed, request, resolved).await?)
 }
 
 /// Records an operation request, and returns the message to print.

@@ -8,7 +8,7 @@ use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
-use crate::cli::commands::{ObservedCluster, manifest_file, plan};
+use crate::cli::commands::{self, ObservedCluster, backup, manifest_file, plan};
 use crate::crd::KvCluster;
 use crate::model::Phase;
 use crate::platform::Observe;
@@ -77,6 +77,21 @@ pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<
 pub async fn split(root: &Path, target: SplitTarget) -> Result<String, Error> {
     let (_, _, mut observed) = observe(root).await?;
     Ok(split::split(&mut observed, target).await?)
+}
+
+/// Runs a `backup` or `restore` command, and returns the text to print.
+///
+/// # Errors
+/// Fails if a Secret is unusable, no node responds, or the work is rejected or fails.
+pub async fn backup(root: &Path, request: backup::Request) -> Result<String, Error> {
+    let (dir, _, mut observed) = observe(root).await?;
+    let mut resolved = None;
+    if let Some(location) = request.location() {
+        let location = local::backup::secrets(&dir, &location)?.resolve(&location);
+        let unusable = |error| commands::Error::Secret(local::backup::describe(&dir, &error));
+        resolved = Some(location.map_err(unusable)?);
+    }
+    Ok(backup::run(&mut observed, request, resolved).await?)
 }
 
 /// Records an operation request, and returns the message to print.

@@ -105,8 +105,10 @@ pub(super) async fn dry_run(
 ) -> Result<KvClusterStatus, Error> {
     let mut platform = LocalPlatform::reader(dir.clone());
     let mut dataplane = AdminClients::one_shot(tls::operator_paths(dir));
+    let cluster = validate(object, local::DEFAULTS)?;
+    platform.set_desired(&cluster);
     let request = reconcile::Request {
-        cluster: &validate(object, local::DEFAULTS)?,
+        cluster: &cluster,
         object,
         operations: &operations::read(dir)?,
         rejected_spec: None,

@@ -32,8 +32,14 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
     let was = before.iter().find(|was| was.type_ == condition.type_);
     let is_new =
         was.is_none_or(|was| (&was.status, &was.reason) != (&condition.status, &condition.reason));
-    let is_bad =
-        ["Degraded", "DataLost", "HotKey", "SplitsBlocked"].contains(&condition.type_.as_str());
+    let is_bad = [
+        "Degraded",
+        "DataLost",
+        "HotKey",
+        "SplitsBlocked",
+        "RecoveryGap",
+    ]
+    .contains(&condition.type_.as_str());
     // The absence of a problem is reported only after the problem was.
     let is_quiet = is_bad || condition.type_ == "RestartPending";
     if !is_new || (was.is_none() && is_quiet && condition.status == "False") {

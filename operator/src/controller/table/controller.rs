@@ -14,6 +14,7 @@ use tracing::Instrument;
 use super::reconciler::{Error, TableReconciler};
 use crate::controller::connections::ConnectionPool;
 use crate::controller::events::Publisher;
+use crate::crd::backup::KvRestore;
 use crate::crd::{KvCluster, KvTable};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::watches::Synced;
@@ -31,6 +32,9 @@ pub struct Context {
     /// Signals that `clusters` has received its initial list.
     pub clusters_listed: Synced,
     pub tables: Store<KvTable>,
+    pub restores: Store<KvRestore>,
+    /// Signals that `restores` has received its initial list.
+    pub restores_listed: Synced,
     pub reconcilers: Mutex<HashMap<ObjectRef<KvTable>, Arc<Mutex<TableReconciler>>>>,
 }
 
@@ -60,6 +64,7 @@ pub async fn run(controller: Controller<KvTable>, context: Context) {
 async fn reconcile(object: Arc<KvTable>, context: Arc<Context>) -> Result<Action, Failure> {
     // Until the cache has synced, an existing cluster may appear to be missing.
     context.clusters_listed.wait().await;
+    context.restores_listed.wait().await;
     let reconciler = {
         let mut all = context.reconcilers.lock().await;
         if all.len() > context.tables.len() {

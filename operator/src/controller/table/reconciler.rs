@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kube::api::{Patch, PatchParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt};
-use serde_json::json;
 use tokio::time::timeout;
 
 use super::Context;
@@ -14,6 +12,7 @@ use super::status::{self, Difference, Seen};
 use crate::admin_client::tables::{self, Tables};
 use crate::controller::connections::ClusterConnection;
 use crate::controller::status::StatusWriter;
+use crate::controller::{backup, finalizer};
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
 use crate::model::event::{Event, Journal, Kind};
@@ -145,7 +144,8 @@ impl TableReconciler {
             }
         };
         let mut changes = Vec::new();
-        let result = converge(object, &target, &mut changes).await;
+        let restore = awaited_restore(context, object);
+        let result = converge(object, &target, restore, &mut changes).await;
         for change in &changes {
             self.journal.record(changed(object, change));
         }
@@ -209,7 +209,7 @@ impl TableReconciler {
         context: &Context,
         object: &KvTable,
     ) -> Result<Option<Duration>, Error> {
-        if !has_finalizer(object) {
+        if !finalizer::has(object, names::TABLE_FINALIZER) {
             return Ok(None);
         }
         // Deleting a table cannot be undone, so the object is read from the API server, not the
@@ -389,6 +389,7 @@ async fn target(
 async fn converge(
     object: &KvTable,
     target: &Target,
+    awaited_restore: Option<String>,
     changes: &mut Vec<Change>,
 ) -> Result<Option<(Seen, Duration)>, tables::Error> {
     let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
@@ -406,6 +407,14 @@ async fn converge(
         let found = tables.observe(&declared).await?;
         match (declared.step(found.as_ref()), found) {
             (Step::Create, _) => {
+                if let Some(restore) = awaited_restore {
+                    let why = format!(
+                        "KvRestore {restore} may create the table; to create an empty table \
+                         instead, delete the KvRestore"
+                    );
+                    let seen = Seen::Nothing(Reason::WaitingForRestore, why);
+                    return Ok(Some((seen, WAITING)));
+                }
                 tables.create(&declared).await?;
                 return Ok(Some((Seen::Absent, BUSY)));
             }
@@ -462,37 +471,21 @@ async fn delete(object: &KvTable, target: &Target) -> Result<Option<Finalization
     Ok(Some(end))
 }
 
-fn has_finalizer(object: &KvTable) -> bool {
-    let mut all = object.finalizers().iter();
-    all.any(|one| one == names::TABLE_FINALIZER)
-}
-
 /// Adds or removes the finalizer, provided that the object has not changed since it was read.
 async fn set_finalizer(context: &Context, object: &KvTable, is_wanted: bool) -> Result<(), Error> {
-    if has_finalizer(object) == is_wanted {
-        return Ok(());
-    }
-    let mut finalizers = object.finalizers().to_vec();
-    finalizers.retain(|one| one != names::TABLE_FINALIZER);
-    if is_wanted {
-        finalizers.push(names::TABLE_FINALIZER.to_owned());
-    }
-    let patch = json!({"metadata": {
-        "finalizers": finalizers,
-        "uid": object.uid(),
-        "resourceVersion": object.resource_version(),
-    }});
-    let params = PatchParams {
-        field_manager: Some(names::OPERATOR.to_owned()),
-        ..PatchParams::default()
-    };
-    let (name, patch) = (object.name_any(), Patch::Merge(&patch));
-    let api = api::<KvTable>(context, object);
-    let request = api.patch_metadata(&name, &params, &patch);
-    match call(&context.metrics, "patch", "KvTable", &name, request).await {
+    let access = (&context.client, &context.metrics);
+    match finalizer::set(access, object, names::TABLE_FINALIZER, is_wanted).await {
         Err(error) if error.class() == Class::NotFound => Ok(()),
-        result => Ok(result.map(|_| ())?),
+        result => Ok(result?),
     }
+}
+
+/// Returns the name of a `KvRestore` that has yet to create the table.
+fn awaited_restore(context: &Context, object: &KvTable) -> Option<String> {
+    let restores = context
+        .restores
+        .state_filter(|one| backup::will_create(one, object));
+    restores.iter().map(|restore| restore.name_any()).min()
 }
 
 fn api<K>(context: &Context, object: &KvTable) -> Api<K>

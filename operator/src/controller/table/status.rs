@@ -250,6 +250,7 @@ mod tests {
             deletion_protection: false,
             owner: owner.map(String::from),
             time_to_live: None,
+            recovery_days: 0,
         }
     }
 

@@ -70,6 +70,15 @@ impl Reader {
         let request = self.secrets.get_opt(name);
         call(&self.metrics, "get", "Secret", name, request).await
     }
+
+    /// Gets a Secret whose name a user chose. Every such read goes through this function, so that
+    /// it alone decides which Secrets a custom resource can refer to.
+    ///
+    /// # Errors
+    /// The request failed or timed out.
+    pub async fn user_secret(&self, name: &str) -> Result<Option<Secret>, Error> {
+        self.secret(name).await
+    }
 }
 
 /// Write access to the objects of one cluster.

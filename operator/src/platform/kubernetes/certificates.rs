@@ -90,7 +90,7 @@ impl Observer {
             supplied_ca.secret_name == name && supplied_ca.read.elapsed() < SECRET_CACHE_TTL
         };
         if !self.supplied_ca.as_ref().is_some_and(is_fresh) {
-            let secret = self.reader.secret(&name).await?;
+            let secret = self.reader.user_secret(&name).await?;
             self.supplied_ca = Some(SuppliedCa {
                 pair: parse_ca(&name, secret.as_ref()),
                 secret_name: name,

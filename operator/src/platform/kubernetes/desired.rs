@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::crd::{Pod, PullSecret, Service};
+use crate::model::backup::BackupPolicy;
 use crate::model::tls::Policy;
 use crate::model::{Auth, Cluster, Defaults, RestartSettings, Workload};
 
@@ -67,6 +68,8 @@ pub struct Desired {
     pub drain_seconds: u32,
     /// The durations and the rotation of certificates.
     pub tls: Policy,
+    /// The backup settings, if the cluster has a backup location.
+    pub backup: Option<BackupPolicy>,
 }
 
 impl Desired {
@@ -118,6 +121,7 @@ impl Desired {
             zones: cluster.names_zones.then(|| cluster.zones.clone()),
             drain_seconds: cluster.drain_seconds,
             tls: cluster.tls.clone(),
+            backup: cluster.backup.clone(),
         }
     }
 

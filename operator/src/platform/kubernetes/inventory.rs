@@ -40,6 +40,7 @@ impl Observer {
             });
         }
         self.seen.clone_from(&inventory.identity);
+        inventory.backup_config = self.backup_config_state();
         let members = self.members();
         self.track_failed_creates(&members);
         for (id, member) in members {

@@ -21,7 +21,7 @@ use crate::model::Auth;
 use crate::platform::node_config::{AccessKey, NodeConfig};
 
 /// The default account. It owns the tables of clients without keys or without an explicit account.
-pub const ACCOUNT: &str = "000000000000";
+pub const ACCOUNT: &str = crate::admin_client::backups::ACCOUNT_DEFAULT;
 /// The maximum number of key pairs that a node accepts, including the current one.
 const PAIRS_MAX: usize = 4;
 
@@ -87,7 +87,7 @@ impl Observer {
         let Some(name) = self.credentials_name() else {
             return self.cache_keys(&[], false);
         };
-        let secret = match self.reader.secret(&name).await {
+        let secret = match self.read_credentials(&name).await {
             Err(error) if error.class() == Class::Rejected => return self.cache_keys(&[], false),
             result => result?,
         };
@@ -97,6 +97,14 @@ impl Observer {
         // Running nodes keep their keys if the Secret is unusable. The next start reports it.
         let key = secret.and_then(|secret| access_key(&secret));
         self.cache_keys(key.as_slice(), needs_repair)
+    }
+
+    /// Gets the Secret with the access keys, which the spec may name.
+    pub(super) async fn read_credentials(&self, name: &str) -> Result<Option<Secret>, Error> {
+        match self.desired.auth {
+            Auth::Named(_) => self.reader.user_secret(name).await,
+            Auth::Generated | Auth::Open => self.reader.secret(name).await,
+        }
     }
 
     /// Caches the digest of the current keys.

@@ -15,7 +15,8 @@
 //!
 //! # Modules
 //! - Reading: `observer` and `inventory`, with [`pod_state`], `failed_create`, `pending`,
-//!   `volumes`, `keys` and `certificates`. [`caches`] and [`watches`] supply the objects.
+//!   `volumes`, `keys`, [`backup`] and `certificates`. [`caches`] and [`watches`] supply the
+//!   objects.
 //! - Writing: `apply`.
 //! - Pure builders: [`desired`], [`objects`], `affinity`, [`identity`] and [`names`].
 //! - Requests to the API server: [`api`] and [`error`].
@@ -23,6 +24,7 @@
 mod affinity;
 pub mod api;
 mod apply;
+pub mod backup;
 pub mod caches;
 mod certificates;
 pub mod desired;

@@ -55,6 +55,13 @@ pub const OPERATIONS: &str = "ringkv.dev/operations";
 /// Annotation of a pod: the certificate state that was last delivered to it. Setting it makes the
 /// kubelet refresh the mounted Secret.
 pub const CERTIFICATES: &str = "ringkv.dev/certificates";
+/// Annotation of a pod: the revision of the backup configuration that was last written. Setting it
+/// makes the kubelet refresh the mounted Secret.
+pub const BACKUP_CONFIG: &str = "ringkv.dev/backup-config";
+/// Label of a `KvBackup`: the name of the schedule that created it and will delete it.
+pub const SCHEDULE: &str = "ringkv.dev/schedule";
+/// Finalizer of a `KvBackup` or `KvRestore` whose deletion cancels work or deletes a backup.
+pub const BACKUP_FINALIZER: &str = "ringkv.dev/backup";
 /// Finalizer of a `KvTable` whose table is deleted with it.
 pub const TABLE_FINALIZER: &str = "ringkv.dev/table";
 /// Annotation of a volume: the Kubernetes node that the scheduler selected for it.
@@ -89,6 +96,12 @@ pub fn identity(cluster: &str) -> String {
 #[must_use]
 pub fn credentials(cluster: &str) -> String {
     format!("{cluster}-credentials")
+}
+
+/// Returns the name of the Secret with the backup configuration of the nodes.
+#[must_use]
+pub fn backup_config(cluster: &str) -> String {
+    format!("{cluster}-backup-config")
 }
 
 /// Returns the name of the nodes' headless Service.

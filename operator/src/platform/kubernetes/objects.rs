@@ -21,7 +21,9 @@ use super::affinity::affinity;
 use super::desired::Desired;
 use super::names::{self, port};
 use crate::crd::ServiceType;
+use crate::crd::backup::CLAIM_DIR;
 use crate::model::Auth;
+use crate::platform::backup_config::FILE_NAME;
 
 /// The user and group ID of the nodes: the conventional non-root ID, which no system account uses.
 const USER: i64 = 65532;
@@ -31,6 +33,8 @@ pub const KILL_AFTER_SECONDS: i64 = 30;
 const STARTUP_SECONDS: i32 = 1800;
 /// The mount path of the configuration and the certificates.
 pub const CONFIG_DIR: &str = "/etc/ringkv";
+/// The mount path of the backup configuration.
+const BACKUP_CONFIG_DIR: &str = "/etc/ringkv-backup";
 /// The mount path of the volume.
 pub const DATA_DIR: &str = "/data";
 
@@ -208,6 +212,64 @@ pub fn node_secret(
     }
 }
 
+/// Builds the Secret with the backup configuration of all nodes.
+pub fn backup_config(desired: &Desired, json: &str) -> Secret {
+    Secret {
+        metadata: meta(desired, names::backup_config(&desired.name)),
+        data: Some([(FILE_NAME.to_owned(), ByteString(json.into()))].into()),
+        type_: Some("Opaque".to_owned()),
+        ..Secret::default()
+    }
+}
+
+/// Returns the path at which a node finds the backup configuration.
+pub fn backup_config_path() -> String {
+    format!("{BACKUP_CONFIG_DIR}/{FILE_NAME}")
+}
+
+/// Adds the volumes for backups to a pod. Every pod mounts the configuration as an optional Secret,
+/// so that it can appear without a restart.
+fn mount_backups(desired: &Desired, template: &mut PodTemplateSpec) {
+    let config = Volume {
+        name: "backup-config".to_owned(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(names::backup_config(&desired.name)),
+            default_mode: Some(0o440),
+            optional: Some(true),
+            ..SecretVolumeSource::default()
+        }),
+        ..Volume::default()
+    };
+    let claim_name = desired
+        .backup
+        .iter()
+        .find_map(|backup| backup.claim_name.clone());
+    let shared = claim_name.map(|claim_name| Volume {
+        name: "backups".to_owned(),
+        persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
+            claim_name,
+            ..PersistentVolumeClaimVolumeSource::default()
+        }),
+        ..Volume::default()
+    });
+    let pod = template.spec.get_or_insert_default();
+    let shared = shared.map(|volume| (volume, CLAIM_DIR));
+    for (volume, path) in [(config, BACKUP_CONFIG_DIR)].into_iter().chain(shared) {
+        for container in &mut pod.containers {
+            container
+                .volume_mounts
+                .get_or_insert_default()
+                .push(VolumeMount {
+                    name: volume.name.clone(),
+                    mount_path: path.to_owned(),
+                    read_only: volume.secret.is_some().then_some(true),
+                    ..VolumeMount::default()
+                });
+        }
+        pod.volumes.get_or_insert_default().push(volume);
+    }
+}
+
 /// Builds a node's `StatefulSet`. Its one pod has a stable name, and is replaced only when it is
 /// deleted.
 pub fn stateful_set(
@@ -294,7 +356,7 @@ fn bare_template(
     all.extend(labels);
     let mut annotations = desired.pod.annotations.clone().unwrap_or_default();
     annotations.insert(names::REVISION.to_owned(), revision.to_owned());
-    PodTemplateSpec {
+    let mut template = PodTemplateSpec {
         metadata: Some(ObjectMeta {
             labels: Some(all),
             annotations: Some(annotations),
@@ -348,7 +410,9 @@ fn bare_template(
             ]),
             ..PodSpec::default()
         }),
-    }
+    };
+    mount_backups(desired, &mut template);
+    template
 }
 
 fn container(desired: &Desired, member: &NodeRef) -> Container {
@@ -616,6 +680,18 @@ mod tests {
             digest(&stateful_set(&newer, &member(), "r1", 10, 1)),
             original
         );
+    }
+
+    #[test]
+    fn only_a_shared_directory_changes_the_template() {
+        let pod = |spec| pod(&stateful_set(&desired(spec), &member(), "r1", 10, 1));
+        let bucket = "{nodes: 3, backup: {location: {url: 's3://bucket', secretName: s3}}}";
+        assert_eq!(pod(bucket), pod("nodes: 3"));
+        let shared = pod("{nodes: 3, backup: {location: {url: 'file:///backups'}, claimName: c}}");
+        let mounts = shared.containers[0].volume_mounts.iter().flatten();
+        let paths: Vec<&str> = mounts.map(|mount| mount.mount_path.as_str()).collect();
+        assert_eq!(paths, [DATA_DIR, CONFIG_DIR, BACKUP_CONFIG_DIR, CLAIM_DIR]);
+        assert_eq!(shared.volumes.expect("volumes").len(), 4);
     }
 
     #[test]

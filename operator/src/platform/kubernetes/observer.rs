@@ -18,7 +18,7 @@ use super::failed_create::FailedCreate;
 use super::identity::IdentitySecret;
 use super::inventory::id_of;
 use super::objects::NodeRef;
-use super::{Cache, Caches, Error, certificates, keys, names};
+use super::{Cache, Caches, Error, backup, certificates, keys, names};
 use crate::model::{ClusterIdentity, Inventory};
 
 /// How long the content of a Secret is cached. Secrets are not watched.
@@ -53,6 +53,7 @@ pub struct Observer {
     /// The volumes on which the plan of this reconcile is based.
     pub(super) volumes: BTreeMap<NodeId, Arc<PersistentVolumeClaim>>,
     pub(super) keys: Option<keys::Seen>,
+    pub(super) backup: Option<backup::Seen>,
     pub(super) supplied_ca: Option<certificates::SuppliedCa>,
     /// The digests of the desired pod templates, cached until the desired state changes.
     pub(super) digests: BTreeMap<NodeId, String>,
@@ -77,6 +78,7 @@ impl Observer {
             volume_deleted: BTreeSet::new(),
             volumes: BTreeMap::new(),
             keys: None,
+            backup: None,
             supplied_ca: None,
             digests: BTreeMap::new(),
         }
@@ -116,6 +118,7 @@ impl Observer {
             self.read_supplied_ca().await?;
             self.read_keys().await?;
         }
+        self.read_backup_config().await?;
         Ok(self.inventory())
     }
 

@@ -5,6 +5,8 @@
 //! DIR/cluster.json     the cluster's identity, written before any node learns it
 //! DIR/status.json      the KvCluster with its applied spec and its status
 //! DIR/operations.json  the operation requests
+//! DIR/backup.json      the backup configuration, which all nodes read
+//! DIR/secrets/<name>/  a Secret that the user provides, with one file per entry
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
 //! DIR/tls/             the CA and the operator's certificate
 //! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
@@ -81,6 +83,18 @@ impl Dir {
     #[must_use]
     pub fn operations(&self) -> PathBuf {
         self.root.join("operations.json")
+    }
+
+    /// The file with the backup configuration.
+    #[must_use]
+    pub fn backup_config(&self) -> PathBuf {
+        self.root.join(crate::platform::backup_config::FILE_NAME)
+    }
+
+    /// The parent of the directories that stand in for Secrets.
+    #[must_use]
+    pub fn secrets(&self) -> PathBuf {
+        self.root.join("secrets")
     }
 
     /// The lock file that serializes updates of the operation requests.
@@ -206,6 +220,7 @@ impl Dir {
         }
         let mut files = tls::files(self).to_vec();
         files.extend([
+            self.backup_config(),
             self.operations_lock(),
             self.operations(),
             self.identity(),

@@ -6,10 +6,11 @@
 //!
 //! - `platform`: [`LocalPlatform`]. `supervisor` supervises one node, with a restart [`backoff`].
 //! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
-//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`] and `log`
-//!   each manage one kind of file in it.
+//! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`],
+//!   [`backup`] and `log` each manage one kind of file in it.
 
 pub mod backoff;
+pub mod backup;
 pub mod dir;
 mod error;
 pub mod identity;

@@ -15,11 +15,12 @@ use super::launch::Binaries;
 use super::node_meta::NodeMeta;
 use super::ports::{Ports, Preference};
 use super::supervisor::Supervisor;
-use super::{Error, Event, dir, identity, launch, log, node_config, ports, tls};
+use super::{Error, Event, backup, dir, identity, launch, log, node_config, ports, tls};
+use crate::model::backup::BackupPolicy;
 use crate::model::tls::Policy;
 use crate::model::{
     Action, Addresses, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, GroupSettings,
-    Inventory, NodeObject, Phase, RotationStep,
+    Inventory, NodeObject, Phase, ResourceStep, RotationStep,
 };
 use crate::platform::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
@@ -54,6 +55,7 @@ pub struct LocalPlatform {
     dir: Dir,
     options: Option<Options>,
     policy: Option<Policy>,
+    backup: Option<BackupPolicy>,
     groups: Vec<GroupSettings>,
     supervisors: BTreeMap<NodeId, Supervisor>,
     events: Vec<Event>,
@@ -67,6 +69,7 @@ impl LocalPlatform {
             dir,
             options: Some(options),
             policy: None,
+            backup: None,
             groups: Vec::new(),
             supervisors: BTreeMap::new(),
             events: Vec::new(),
@@ -80,15 +83,17 @@ impl LocalPlatform {
             dir,
             options: None,
             policy: None,
+            backup: None,
             groups: Vec::new(),
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
     }
 
-    /// Sets the certificate policy and the node groups for the next reconcile.
+    /// Sets the certificate policy, the backup policy and the node groups for the next reconcile.
     pub fn set_desired(&mut self, cluster: &Cluster) {
         self.policy = Some(cluster.tls.clone());
+        self.backup.clone_from(&cluster.backup);
         self.groups.clone_from(&cluster.groups);
     }
 
@@ -333,6 +338,7 @@ impl LocalPlatform {
                     cert: node.cert(),
                     key: node.key(),
                 },
+                backup_config: Some(self.dir.backup_config()),
                 seeds: seeds.clone(),
                 auth: AuthConfig::default(),
                 drain_seconds: existing
@@ -395,6 +401,7 @@ impl LocalPlatform {
         }
         // The directory may have been moved since.
         config.data_dir = node.data();
+        config.backup_config = Some(self.dir.backup_config());
         config.tls = Tls {
             ca: tls::ca_path(&self.dir),
             cert: node.cert(),
@@ -505,6 +512,7 @@ impl Observe for LocalPlatform {
             ),
             nodes: BTreeMap::new(),
             orphaned: None,
+            backup_config: backup::observe(&self.dir, self.backup.as_ref()),
             trust: tls::trust(&self.dir)?,
             unstartable: BTreeSet::new(),
             volume_deleted: BTreeSet::new(),
@@ -557,6 +565,13 @@ impl Platform for LocalPlatform {
             Action::MarkFormed { initial_members } => self.mark_formed(initial_members),
             Action::RotationStep(step) => self.certify(step),
         }
+    }
+
+    async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
+        if step != ResourceStep::ApplyBackupConfig || self.options.is_none() {
+            return Ok(());
+        }
+        backup::apply(&self.dir, self.backup.as_ref())
     }
 }
 

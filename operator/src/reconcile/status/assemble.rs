@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use super::backup::backup;
 use super::degraded::degraded;
 use super::inputs::{Facts, Inputs};
 use super::nodes::{endpoints, node_status};
@@ -132,7 +133,8 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
     let ready = ready(inputs, facts);
     let progressing = progressing(inputs, &ready, before);
     let ready = with_pod_readiness(inputs, ready, before);
-    let degraded = degraded(inputs, facts, before);
+    let mut degraded = degraded(inputs, facts, before);
+    let backup = backup(inputs, before, &mut degraded);
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
             ConditionType::DataLost,
@@ -149,6 +151,7 @@ fn updates(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Vec<
     let hot_key = progress::hot_key(inputs.observed.view());
     let splits_blocked = progress::splits_blocked(inputs.observed.view());
     let mut updates = vec![ready, progressing, degraded, lost, hot_key, splits_blocked];
+    updates.extend(backup);
     let inventory = inputs.observed.inventory();
     if let Some(resources) = &inventory.resources {
         updates.push(restart_pending(inputs.cluster, inventory, resources));

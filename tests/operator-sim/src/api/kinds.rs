@@ -54,8 +54,17 @@ pub static LEASE: Kind = kind("leases", "Lease", "coordination.k8s.io/v1", false
 pub static EVENT: Kind = kind("events", "Event", "events.k8s.io/v1", false, false);
 pub static CLUSTER: Kind = kind("kvclusters", "KvCluster", "ringkv.dev/v1alpha1", true, true);
 pub static TABLE: Kind = kind("kvtables", "KvTable", "ringkv.dev/v1alpha1", true, true);
+pub static BACKUP: Kind = kind("kvbackups", "KvBackup", "ringkv.dev/v1alpha1", true, true);
+pub static SCHEDULE: Kind = kind(
+    "kvbackupschedules",
+    "KvBackupSchedule",
+    "ringkv.dev/v1alpha1",
+    true,
+    true,
+);
+pub static RESTORE: Kind = kind("kvrestores", "KvRestore", "ringkv.dev/v1alpha1", true, true);
 
-static ALL: [&Kind; 11] = [
+static ALL: [&Kind; 14] = [
     &CONFIG_MAP,
     &SECRET,
     &SERVICE,
@@ -67,6 +76,9 @@ static ALL: [&Kind; 11] = [
     &EVENT,
     &CLUSTER,
     &TABLE,
+    &BACKUP,
+    &SCHEDULE,
+    &RESTORE,
 ];
 
 /// Returns the kind that a URL path names.

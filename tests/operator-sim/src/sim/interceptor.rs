@@ -150,7 +150,8 @@ impl Interceptor for OperatorInterceptor {
 }
 
 fn describe(call: &Call) -> String {
-    let name = if call.kind == &kinds::EVENT {
+    // The names of these kinds contain the time, which differs between runs.
+    let name = if [&kinds::EVENT, &kinds::BACKUP].contains(&call.kind) {
         ""
     } else {
         &call.name
@@ -200,7 +201,8 @@ impl OperatorInterceptor {
         before: Option<&Value>,
         after: &Value,
     ) -> Option<String> {
-        if [&kinds::CLUSTER, &kinds::EVENT].contains(&call.kind) {
+        // `backups` checks the effects of the writes to the other custom resources.
+        if call.kind.api_version == kinds::CLUSTER.api_version || call.kind == &kinds::EVENT {
             return None;
         }
         let before = before?;

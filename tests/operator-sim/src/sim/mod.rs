@@ -2,12 +2,14 @@
 //!
 //! - `run`: the phases of a run, the operator processes and the final check.
 //! - `scenario`: spec changes and failures that happen during a run.
+//! - `backups`: the backups and restores of some runs, and their invariants.
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.
 //! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
 //! - `panics`: detects the panics that the operator catches.
 //! - `state`, `counts` and `trace`: the shared state, coverage counters and the event trace.
 
+mod backups;
 mod counts;
 mod interceptor;
 mod nodes;
@@ -56,9 +58,14 @@ pub fn run(options: Options) -> Outcome {
     fastrand::seed(options.seed);
     panics::watch();
     runtime.block_on(async {
-        crate::clock::start();
+        let has_backups = backups::are_in_run(options.seed);
+        if has_backups {
+            crate::clock::start_at_minute();
+        } else {
+            crate::clock::start();
+        }
         let shared = state::Shared::new(options.seed, options.with_text);
-        run::Run::execute(shared.clone()).await;
+        run::Run::execute(shared.clone(), has_backups).await;
         let mut state = shared.get();
         Outcome {
             counts: state.counts,

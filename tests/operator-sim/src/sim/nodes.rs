@@ -3,15 +3,17 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use kv_operator::admin_client::backups::{BackupCall, Backups, RestoreCall};
 use kv_operator::admin_client::{Call, DataPlane, Error, ObserveNodes, Targets};
 use kv_operator::model::{ClusterView, NodeView};
 use kv_proto::admin::{
-    AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, GetIdentityResponse,
-    GetNodeStatusResponse,
+    AcquireRestartLockRequest, AcquireRestartLockResponse, Backup, BootstrapRequest,
+    GetIdentityResponse, GetNodeStatusResponse, Restore, RestoreState,
 };
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
+use super::backups;
 use super::state::{Shared, State};
 use crate::clock;
 use kv_fake_dataplane::Model;
@@ -118,6 +120,7 @@ impl ObserveNodes for Nodes {
         let silent = state.faults.silent;
         let now = Instant::now();
         let is_bootstrapped = state.model.is_bootstrapped();
+        let backup = backups::node_status(&self.shared.server.store());
         let mut view = ClusterView::default();
         let up = state.up();
         for id in targets.addresses.keys().filter(|id| up.contains(&id.0)) {
@@ -141,6 +144,7 @@ impl ObserveNodes for Nodes {
             let status = identity.joined.then(|| GetNodeStatusResponse {
                 ready: is_ready,
                 node_id: id.0,
+                backup: backup.clone(),
                 disk_total_bytes: 1 << 33,
                 disk_free_bytes: 1 << 32,
                 ..GetNodeStatusResponse::default()
@@ -205,6 +209,45 @@ impl DataPlane for Nodes {
             state.counts.restart_locks_denied += 1;
         }
         Ok(reply)
+    }
+}
+
+impl Backups for Nodes {
+    async fn backup(&mut self, _addresses: &[String], call: BackupCall) -> Result<Backup, Error> {
+        let invoke = |model: &mut Model, context: &CallContext| {
+            let mut backup = model.jobs.call_backup(call, context.now_ms)?;
+            backup.cluster_id.clone_from(&model.cluster_id);
+            Ok(backup)
+        };
+        self.invoke("backup", invoke).await
+    }
+
+    async fn delete_backup(&mut self, _addresses: &[String], id: &str) -> Result<(), Error> {
+        // The deletion is checked even if its response is lost.
+        let mut deleted = None;
+        let invoke = |model: &mut Model, context: &CallContext| {
+            deleted = model.jobs.delete_backup(id, context.now_ms);
+            Ok(())
+        };
+        let result = self.invoke("delete backup", invoke).await;
+        if let Some(deleted) = deleted {
+            backups::check_deletion(&mut self.shared.get(), &deleted);
+        }
+        result
+    }
+
+    async fn restore(
+        &mut self,
+        _addresses: &[String],
+        call: RestoreCall,
+    ) -> Result<Restore, Error> {
+        let invoke = |model: &mut Model, context: &CallContext| {
+            model.jobs.call_restore(call, context.now_ms)
+        };
+        let restore = self.invoke("restore", invoke).await?;
+        let is_cancelled = restore.state() == RestoreState::Cancelled;
+        self.shared.get().counts.restores_cancelled += u64::from(is_cancelled);
+        Ok(restore)
     }
 }
 

@@ -15,7 +15,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::{panics, world};
+use super::{backups, panics, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -246,12 +246,16 @@ impl Run {
     }
 
     /// Executes a run until an invariant is violated or the cluster is idle.
-    pub async fn execute(shared: Shared) {
+    pub async fn execute(shared: Shared, has_backups: bool) {
         let mut run = Self::new(shared);
         let faults = run.faults();
         scenario::create_foreign_objects(&run.shared);
         run.shared.get().faults = faults;
-        let spec = run.spec();
+        let mut spec = run.spec();
+        if has_backups {
+            spec["backup"] = backups::settings();
+            backups::begin(&run.shared);
+        }
         scenario::create_cluster(&run.shared, &spec);
         let first = run.shared.get().between(5_000, 60_000);
         run.advance(first).await;
@@ -265,6 +269,9 @@ impl Run {
                 .get()
                 .between(500, if is_soon { 10_000 } else { 90_000 });
             run.advance(pause).await;
+        }
+        if has_backups {
+            backups::execute(&mut run).await;
         }
         run.settle().await;
     }
@@ -321,6 +328,9 @@ impl Run {
             .is_none_or(|progressing| progressing.status == "True")
         {
             return Some(format!("progressing: {conditions:?}"));
+        }
+        if let Some(why) = backups::divergence(&self.shared) {
+            return Some(why);
         }
         let wanted = usize::try_from(cluster.spec.nodes).unwrap_or(0);
         let replicas = usize::try_from(cluster.spec.replication_factor()).unwrap_or(0);

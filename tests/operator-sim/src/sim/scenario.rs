@@ -50,7 +50,7 @@ pub fn draw(run: &Run) -> Event {
     }
 }
 
-fn kubectl() -> Writer {
+pub fn kubectl() -> Writer {
     Writer {
         manager: "kubectl".to_owned(),
         subresource: String::new(),

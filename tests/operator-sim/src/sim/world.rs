@@ -261,6 +261,7 @@ fn has_volumes_and_secrets(store: &Store, pod: &Value) -> bool {
         })
     };
     let volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+    let volumes = volumes.filter(|volume| volume["secret"]["optional"] != true);
     let mut secrets = volumes.filter_map(|volume| volume["secret"]["secretName"].as_str());
     claims(pod).iter().all(bound)
         && secrets.all(|name| store.get(&key(&kinds::SECRET, name)).is_some())

@@ -38,7 +38,7 @@ impl KubernetesPlatform {
 
     async fn ensure_access_key(&self, name: String) -> Result<AccessKey, Error> {
         let is_generated = self.observer.desired.auth == Auth::Generated;
-        let secret = match self.observer.reader.secret(&name).await? {
+        let secret = match self.observer.read_credentials(&name).await? {
             Some(secret) if is_generated => self.correct_owner(secret).await?,
             Some(secret) => secret,
             None if is_generated => self.create_credentials(&name).await?,

@@ -8,8 +8,10 @@
 //! | `volumes` | `PersistentVolumeClaim`s. |
 //! | `identity` | The identity Secret. |
 //! | `credentials` | The generated access keys. |
+//! | `backup` | The Secret with the backup configuration. |
 //! | `certificates` | The steps of a certificate rotation. |
 
+mod backup;
 mod canary;
 mod certificates;
 mod credentials;

@@ -152,6 +152,7 @@ impl KubernetesPlatform {
                 cert: file("tls.crt"),
                 key: file("tls.key"),
             },
+            backup_config: Some(objects::backup_config_path().into()),
             seeds: seeds
                 .into_iter()
                 .map(|(id, address)| Seed { id, address })

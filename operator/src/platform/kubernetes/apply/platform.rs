@@ -58,6 +58,7 @@ impl KubernetesPlatform {
             observer.desired = desired;
             observer.identity = None;
             observer.keys = None;
+            observer.backup = None;
             observer.digests.clear();
             self.set_up.clear();
         }
@@ -167,6 +168,10 @@ impl Platform for KubernetesPlatform {
             ResourceStep::RepairIdentity => self.repair_identity().await,
             ResourceStep::RepairCredentials => self.repair_credentials().await,
             ResourceStep::ApplyServices => self.apply_services().await,
+            ResourceStep::ApplyBackupConfig => {
+                let applied = self.apply_backup_config().await;
+                self.tolerate_rejection(applied)
+            }
             ResourceStep::ScaleToOne(id) => {
                 let scaled = self.scale_to_one(id).await;
                 self.tolerate_rejection(scaled)

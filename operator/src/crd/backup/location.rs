@@ -1,0 +1,84 @@
+//! `spec.backup` of a `KvCluster`.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The directory at which the nodes mount `spec.backup.claimName`.
+pub const CLAIM_DIR: &str = "/backups";
+
+/// Storage for backups and point-in-time recovery.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupSettings {
+    /// Bucket or shared directory that holds the backups. Several clusters can share one, because
+    /// each writes under its own ID. A change restarts no nodes and moves no backups. Required.
+    pub location: BackupLocation,
+    /// Name of a PersistentVolumeClaim that every node mounts at `/backups`, for a location with
+    /// the URL `file:///backups`. It must have the access mode ReadWriteMany. A change restarts the
+    /// nodes. Kubernetes only. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub claim_name: Option<String>,
+    /// How often changes are archived for point-in-time recovery, from `1s` to `5m`. A shorter
+    /// interval loses fewer writes in a disaster and creates more objects. Default: 30s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub interval: Option<String>,
+    /// Share of each node's volume that changes may fill while they cannot be archived, from `1%`
+    /// to `50%`. Beyond it, they are dropped, which leaves a gap in the recovery window. Default:
+    /// 10%.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub max_backlog: Option<String>,
+    /// Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and
+    /// import tables from. The nodes reach them with the endpoint and the credentials of
+    /// `location`. Every client can read all data under them, so they must not contain the backups.
+    /// At most 20 entries. Default: none, which disables export and import.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 20), inner(length(max = 512)))]
+    pub transfer_urls: Option<Vec<String>>,
+}
+
+/// A prefix in an S3-compatible bucket, or a directory that all nodes share.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BackupLocation {
+    /// `s3://bucket`, `s3://bucket/prefix` or `file:///directory`, at most 512 characters. The
+    /// bucket or directory must exist. Required.
+    #[schemars(length(max = 512))]
+    pub url: String,
+    /// URL of an S3-compatible service, such as `https://s3.example.com`. Default: Amazon S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub endpoint: Option<String>,
+    /// Region of the bucket. Default: `AWS_REGION` in the nodes' environment, or else us-east-1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub region: Option<String>,
+    /// Name of a Secret in the same namespace with the entries `AWS_ACCESS_KEY_ID`,
+    /// `AWS_SECRET_ACCESS_KEY` and, optionally, `AWS_SESSION_TOKEN`. The nodes follow changes to it
+    /// without a restart. Default: the nodes' workload identity (see `pod.serviceAccountName`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub secret_name: Option<String>,
+    /// Name of a Secret in the same namespace whose entry `ca.crt` holds the CA of the endpoint.
+    /// Default: only public CAs are trusted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub ca_secret_name: Option<String>,
+}
+
+impl BackupLocation {
+    /// Returns the names of the Secrets that the location refers to.
+    pub fn secret_names(&self) -> impl Iterator<Item = &String> {
+        self.secret_name.iter().chain(&self.ca_secret_name)
+    }
+}
+
+/// Parses a percentage such as `10%`.
+#[must_use]
+pub fn percent(text: &str) -> Option<u32> {
+    let digits = text.strip_suffix('%')?;
+    let is_plain = digits.starts_with(|first: char| ('1'..='9').contains(&first));
+    is_plain.then(|| digits.parse().ok())?
+}
