@@ -20,6 +20,7 @@ TUTORIALS = [
     "README.md",
     "docs/getting-started/laptop.md",
     "docs/getting-started/testing.md",
+    "docs/getting-started/recovery.md",
     "docs/data-modelling.md",
 ]
 #: In namespaces of their own, pages can use fixed ports, and no process outlives the shell.
