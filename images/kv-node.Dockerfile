@@ -1,9 +1,11 @@
 # Builds ringkv/kv-node from a release binary. The base image's glibc must be at least as new as
-# that of the machine that built the binary.
+# that of the machine that built the binary. The node verifies S3 servers with the CA certificates.
+#   cp /etc/ssl/certs/ca-certificates.crt <folder with kv-node>
 #   docker build -f images/kv-node.Dockerfile --build-arg BASE=debian:bookworm-slim \
 #     -t ringkv/kv-node:0.1.0 <folder with kv-node>
 ARG BASE=debian:bookworm-slim
 FROM ${BASE}
+COPY ca-certificates.crt /etc/ssl/certs/
 COPY kv-node /usr/local/bin/kv-node
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/kv-node"]

@@ -27,6 +27,9 @@ pub struct NodeConfig {
     /// nodes.
     #[serde(default)]
     pub drain_seconds: u64,
+    /// The file with the backup configuration. It may appear and change while the node runs.
+    #[serde(default)]
+    pub backup_config: Option<PathBuf>,
 }
 
 /// The addresses on which the node listens.

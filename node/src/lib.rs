@@ -13,11 +13,13 @@
 //! Operation:
 //! - [`server`]: assembles, starts and stops a node.
 //! - [`admin`]: the operator's gRPC service.
+//! - [`backup`]: the workers for backups, restores, exports and imports.
 //! - [`config`], [`machine`] and [`exit`]: the configuration file, resource limits and exit
 //!   statuses.
 //! - [`telemetry`]: logs, metrics and traces.
 
 pub mod admin;
+pub mod backup;
 pub mod config;
 pub mod exit;
 pub mod machine;

@@ -1,5 +1,5 @@
 //! The `kv-node` binary. `run` starts a cluster node, and `dev` starts a single-node cluster for
-//! development and tests.
+//! development and tests. `backup verify` checks backups without a cluster.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 use clap::{Args, Parser, Subcommand, value_parser};
+use kv_node::backup::verify;
 use kv_node::config::{AccessKey, NodeConfig, default_account};
 use kv_node::exit::ExitStatus;
 use kv_node::router::DEADLINE_MAX;
@@ -38,7 +39,16 @@ struct Cli {
     #[arg(long, global = true, env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
     #[command(subcommand)]
-    command: Command,
+    command: AnyCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum AnyCommand {
+    #[command(flatten)]
+    Node(Command),
+    /// Work with backups in their location, without a cluster.
+    #[command(subcommand)]
+    Backup(Backup),
 }
 
 const EXIT_HELP: &str = "Exit statuses: 0 clean shutdown; 64 usage; 65 corrupt data; 68 address in use; 69 directory in use; 70 internal error; \
@@ -52,6 +62,16 @@ enum Command {
     /// Run a node of a cluster. The operator uses this command.
     Run(Run),
 }
+
+#[derive(Debug, Subcommand)]
+enum Backup {
+    /// Read backups back, and check that they can be restored.
+    #[command(after_help = VERIFY_EXIT_HELP)]
+    Verify(verify::Options),
+}
+
+const VERIFY_EXIT_HELP: &str = "Exit statuses: 0 all backups are intact; 65 an object is missing or corrupt; \
+75 the location cannot be read; 78 an option is invalid, or there is no such backup.";
 
 #[derive(Debug, Args)]
 struct Cors {
@@ -84,6 +104,10 @@ struct Dev {
     /// Keep data in memory. It is lost when the process exits.
     #[arg(long)]
     in_memory: bool,
+    /// Directory whose subdirectories stand in for S3 buckets in exports and imports [default:
+    /// "buckets" in the data directory].
+    #[arg(long)]
+    buckets_dir: Option<PathBuf>,
     /// Share one set of tables among all clients. Otherwise, unless --access-key is set, each
     /// access key and region has its own tables, as in DynamoDB Local.
     #[arg(long)]
@@ -191,10 +215,10 @@ fn main() -> ExitCode {
     }));
     machine::raise_open_files();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if let Command::Run(Run {
+    if let AnyCommand::Node(Command::Run(Run {
         threads: Some(threads),
         ..
-    }) = &cli.command
+    })) = &cli.command
     {
         runtime.worker_threads(threads.get());
     }
@@ -206,7 +230,13 @@ fn main() -> ExitCode {
             return ExitCode::from(ExitStatus::System.code());
         }
     };
-    match runtime.block_on(run(cli.command, cli.otlp_endpoint)) {
+    let command = match cli.command {
+        AnyCommand::Node(command) => command,
+        AnyCommand::Backup(Backup::Verify(options)) => {
+            return ExitCode::from(runtime.block_on(verify::run(options)).code());
+        }
+    };
+    match runtime.block_on(run(command, cli.otlp_endpoint)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             telemetry::log_exit(format_args!("{failure}. {}", failure.status.advice()));
@@ -323,6 +353,7 @@ async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
         grpc: dev.grpc_listen,
         metrics: dev.metrics_listen,
         data_dir: (!dev.in_memory).then_some(dev.data_dir),
+        buckets_dir: dev.buckets_dir,
         keys,
         deadline: Duration::from_secs(dev.request_timeout),
         ttl_interval: Duration::from_secs(dev.ttl_interval.max(1)),

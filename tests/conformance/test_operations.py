@@ -15,11 +15,8 @@ HERE = Path(__file__).parent
 OPERATIONS = json.loads((HERE / "operations.json").read_text())
 TABLE = "rides"
 NOT_OFFERED = ("is not offered here", "global tables version 2017.11.29 is not supported")
-#: The resource type in each ARN parameter that names a subresource of a table.
-ARN_TYPES = {"BackupArn": "backup", "ExportArn": "export", "ImportArn": "import"}
 #: Parts of the errors for a resource that does not exist or a feature that is disabled.
 NOT_FOUND = ("NotFoundException", "Bulk operation:", "Kinesis Streaming Destination:")
-UNAVAILABLE = ("PointInTimeRecoveryUnavailableException",)
 
 
 def test_every_operation_is_listed_once():
@@ -36,6 +33,12 @@ def outcome(server, operation, parameters):
     return "ok", ""
 
 
+#: `test_backups.py` calls these.
+BACKUP_OPERATIONS = {
+    *("CreateBackup", "DescribeBackup", "ListBackups", "DeleteBackup", "RestoreTableFromBackup"),
+    *("UpdateContinuousBackups", "DescribeContinuousBackups", "RestoreTableToPointInTime"),
+    *("ExportTableToPointInTime", "DescribeExport", "ListExports", "ImportTable", "DescribeImport", "ListImports"),
+}
 KEY = {"id": {"S": "1"}}
 ON_TABLE = {"TableName": TABLE}
 STATEMENT = {"Statement": f"SELECT * FROM {TABLE} WHERE id = '1'"}
@@ -121,7 +124,7 @@ def test_supported_operations_work(dev):
     assert "Records" in streams.call("GetRecords", ShardIterator=iterator["ShardIterator"])
     called_directly = {"TagResource", "ListTagsOfResource", "UntagResource", "DeleteTable", "ListStreams", "DescribeStream", "GetShardIterator", "GetRecords"}
     policy_operations = {"PutResourcePolicy", "GetResourcePolicy", "DeleteResourcePolicy"}
-    assert listed == set(REQUESTS) | called_directly | policy_operations
+    assert listed == set(REQUESTS) | called_directly | policy_operations | BACKUP_OPERATIONS
     tables.close()
     streams.close()
 
@@ -140,20 +143,14 @@ def test_unsupported_operations_respond_as_documented(dev):
                 continue
             parameters = shapes.base(shapes.input(operation))
             members = shapes.shapes[shapes.input(operation)]["members"]
-            parameters |= {name: TABLE for name in ("TableName", "SourceTableName", "GlobalTableName") if name in members}
+            parameters |= {name: TABLE for name in ("TableName", "GlobalTableName") if name in members}
             parameters |= {name: arn for name in ("TableArn", "ResourceArn") if name in parameters}
-            parameters |= {name: f"{arn}/{kind}/01" for name, kind in ARN_TYPES.items() if name in parameters}
-            if operation == "ImportTable":
-                parameters["TableCreationParameters"]["BillingMode"] = "PAY_PER_REQUEST"
-            if operation == "UpdateContinuousBackups":
-                parameters["PointInTimeRecoverySpecification"] = {"PointInTimeRecoveryEnabled": True}
             name, message = outcome(connection, operation, parameters)
             rejected = any(text in message for text in NOT_OFFERED)
             not_found = any(word in name + message for word in NOT_FOUND)
             as_documented = {
                 "disabled": name == "ok",
                 "not found": not_found and not rejected,
-                "recovery unavailable": name in UNAVAILABLE,
                 "rejected": rejected,
             }[entry["support"]]
             if not as_documented:

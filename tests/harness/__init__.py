@@ -2,6 +2,7 @@
 
 - Programs: `binaries`, `process`, `dev` (one node) and `cluster` (a local cluster).
 - Clients: `client` (boto3 and raw HTTP) and `suites` (SDK tests in other languages).
+- Backups: `s3` (an S3 server), `backups` (requests and waits) and `ledger` (checked transfers).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
 - Fault injection: `disk`, `netns`, `cgroup` and `shim`.
 - Inspection: `metrics`, `certificates` and `markdown` (the commands in the documentation).

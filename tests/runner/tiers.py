@@ -23,12 +23,13 @@ TEST_SEEDS = {
     "LYING_SEEDS": "24",
     "GROWTH_SEEDS": "4",
     "BACKFILL_SEEDS": "24",
+    "BACKUP_SEEDS": "16",
     "CONTENTION_SEEDS": "6",
     "SCALE_OUT_SEEDS": "8",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }
-FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000"}
+FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000", "BACKUP_SEEDS": "200"}
 
 #: The names of the simulator tests contain this string.
 SIMULATION = "simulation_"
@@ -138,6 +139,7 @@ PARTS = {
         cargo_test("mutants (nodes)", (*NODE_SIMULATOR, "--test", "mutants"), "--nocapture"),
         cargo_test("mutants (operator)", (*WORKSPACE, *OPERATOR_MUTANTS), "--nocapture"),
     ],
+    "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "processes": [
         BUILD_PROGRAMS,
         pytest("processes", "e2e", "processes"),
@@ -149,6 +151,7 @@ PARTS = {
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
+    "kubernetes-backup": on_kind("kubernetes-backup"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
     "thousand-clusters": [
         BUILD_PROGRAMS,

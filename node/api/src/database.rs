@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 
+use crate::backups::Backups;
 use crate::tables::{NewTable, Table, TableChange};
 use crate::{
     Caller, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse, TransactError,
@@ -68,6 +69,11 @@ pub trait Database: Send + Sync + 'static {
         name: &str,
         deadline: Instant,
     ) -> Result<Arc<Table>, Error>;
+
+    /// Returns the interface for backups, or `None` if this database has none.
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        None
+    }
 
     /// Puts, updates or deletes one item.
     async fn write(

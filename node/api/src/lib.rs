@@ -2,9 +2,10 @@
 //! depend on this crate and not on each other, so an edit of one does not rebuild the other.
 //!
 //! - [`Database`]: the trait through which a front end uses the cluster.
-//! - `requests`, `transactions`, `error`: its requests, responses and errors, which are exported
-//!   here.
+//! - `requests`, `archive`, `transactions`, `error`: its requests, responses and errors, which are
+//!   exported here.
 //! - [`tables`], [`table_settings`]: table descriptions and table changes.
+//! - [`backups`]: the trait for backups, restores, exports and imports.
 //! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
 //! - [`counts`]: the item counts of a partition.
 //! - [`ids`], [`time`]: identifiers and timestamps.
@@ -14,6 +15,8 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
+pub mod backups;
 pub mod change_log;
 pub mod counts;
 mod database;
@@ -25,6 +28,7 @@ pub mod tables;
 pub mod time;
 mod transactions;
 
+pub use archive::{ArchiveRequest, Uploaded};
 pub use database::Database;
 pub use error::{Error, ThrottleReason};
 pub use requests::*;

@@ -83,7 +83,6 @@ impl WarmStatus<'_> {
 /// Writes the members of a `TableDescription`.
 pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     let region = view.region;
-    let keys = || std::iter::once(&table.schema.hash).chain(&table.schema.range);
     // DynamoDB sorts the definitions by name, regardless of their order in the request.
     let mut defined = table.attribute_definitions();
     defined.sort_unstable_by(|a, b| a.name.cmp(&b.name));
@@ -94,16 +93,7 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
         });
     });
     o.string("TableName", &table.name);
-    o.array(
-        "KeySchema",
-        keys().zip(["HASH", "RANGE"]),
-        |(key, role), out| {
-            output::object(out, |o| {
-                o.string("AttributeName", &key.name);
-                o.string("KeyType", role);
-            });
-        },
-    );
+    key_schema(o, table);
     o.string("TableStatus", status(table.status));
     o.float("CreationDateTime", seconds(table.created_ms));
     billing(o, table, view);
@@ -115,6 +105,21 @@ pub fn table(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     stream(o, table, region);
     o.bool("DeletionProtectionEnabled", table.deletion_protection);
     write_settings(o, table, view);
+}
+
+/// Writes the `KeySchema` of a table.
+pub fn key_schema(o: &mut Object<'_>, table: &Table) {
+    let keys = || std::iter::once(&table.schema.hash).chain(&table.schema.range);
+    o.array(
+        "KeySchema",
+        keys().zip(["HASH", "RANGE"]),
+        |(key, role), out| {
+            output::object(out, |o| {
+                o.string("AttributeName", &key.name);
+                o.string("KeyType", role);
+            });
+        },
+    );
 }
 
 /// Writes the members of the `TableDescription` of a table that is being deleted. DynamoDB omits
@@ -164,7 +169,12 @@ fn write_settings(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
         effective_warm(table.billing, settings.warm),
         view.warm.of(""),
     );
-    if let Some(encryption) = &settings.encryption {
+    encryption(o, table);
+}
+
+/// Writes the `SSEDescription` of a table that has one.
+pub fn encryption(o: &mut Object<'_>, table: &Table) {
+    if let Some(encryption) = &table.settings.encryption {
         o.object("SSEDescription", |o| {
             o.string("Status", "ENABLED");
             o.string("SSEType", "KMS");
@@ -174,7 +184,7 @@ fn write_settings(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
 }
 
 /// Writes the on-demand throughput limits. A limit of 0 is unset and is omitted.
-fn on_demand(o: &mut Object<'_>, limits: Option<OnDemandThroughput>) {
+pub fn on_demand(o: &mut Object<'_>, limits: Option<OnDemandThroughput>) {
     let OnDemandThroughput {
         read_max,
         write_max,
@@ -244,8 +254,8 @@ fn indexes(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
     }
 }
 
-fn vector_index(o: &mut Object<'_>, index: &Index, vector: &VectorSchema, table: &str) {
-    let schema = &index.schema;
+/// Writes the members that define a vector index.
+pub fn vector_schema(o: &mut Object<'_>, schema: &IndexSchema, vector: &VectorSchema) {
     o.string("IndexName", &schema.name);
     o.object("VectorAttribute", |o| {
         o.string("AttributeName", &vector.attribute)
@@ -266,6 +276,11 @@ fn vector_index(o: &mut Object<'_>, index: &Index, vector: &VectorSchema, table:
     projection(o, schema);
     o.number("Dimensions", u64::from(vector.dimensions));
     o.string("DistanceFunction", vector.distance.name());
+}
+
+fn vector_index(o: &mut Object<'_>, index: &Index, vector: &VectorSchema, table: &str) {
+    let schema = &index.schema;
+    vector_schema(o, schema, vector);
     o.string("IndexStatus", status(index.status));
     // DynamoDB omits this for indexes that are active or were created with their table.
     if index.backfilling {
@@ -300,8 +315,8 @@ fn projection(o: &mut Object<'_>, schema: &IndexSchema) {
     });
 }
 
-fn index(o: &mut Object<'_>, index: &Index, table: &str) {
-    let schema = &index.schema;
+/// Writes the members that define a local or global index.
+pub fn index_schema(o: &mut Object<'_>, schema: &IndexSchema) {
     o.string("IndexName", &schema.name);
     let roles = schema.hash.iter().map(|key| (key, "HASH"));
     let roles = roles.chain(schema.range.iter().map(|key| (key, "RANGE")));
@@ -312,6 +327,11 @@ fn index(o: &mut Object<'_>, index: &Index, table: &str) {
         });
     });
     projection(o, schema);
+}
+
+fn index(o: &mut Object<'_>, index: &Index, table: &str) {
+    let schema = &index.schema;
+    index_schema(o, schema);
     if !schema.is_local() {
         o.string("IndexStatus", status(index.status));
         if index.backfilling {
@@ -434,6 +454,6 @@ fn billing(o: &mut Object<'_>, table: &Table, view: &View<'_>) {
 }
 
 /// Converts milliseconds to seconds. Timestamps fit into 53 bits for 280,000 years.
-fn seconds(ms: u64) -> f64 {
+pub fn seconds(ms: u64) -> f64 {
     ms as f64 / 1000.0
 }

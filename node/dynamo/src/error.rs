@@ -22,6 +22,11 @@ pub enum Error {
     /// A DynamoDB operation that ringkv does not support. Clients see `UnknownOperationException`.
     #[error("The operation {0} is not offered here")]
     Unsupported(&'static str),
+    /// An operation that needs a backup location. Clients see `UnknownOperationException`.
+    #[error(
+        "The operation {0} is not offered here, because the cluster has no backup location. Set spec.backup.location."
+    )]
+    NoBackupLocation(&'static str),
     #[error("Request is missing Authentication Token")]
     MissingAuthenticationToken,
     #[error("{0}")]
@@ -186,7 +191,9 @@ impl Error {
             Error::Serialization(_) | Error::SerializationDetail(_) => {
                 (CORAL, "SerializationException")
             }
-            Error::UnknownOperation | Error::Unsupported(_) => (CORAL, "UnknownOperationException"),
+            Error::UnknownOperation | Error::Unsupported(_) | Error::NoBackupLocation(_) => {
+                (CORAL, "UnknownOperationException")
+            }
             Error::MissingAuthenticationToken => (CORAL, "MissingAuthenticationTokenException"),
             Error::IncompleteSignature(_) => (CORAL, "IncompleteSignatureException"),
             Error::InvalidSignature(_) => (CORAL, "InvalidSignatureException"),

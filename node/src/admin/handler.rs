@@ -1,6 +1,7 @@
 //! The trait that implements the admin service, and its errors.
 
 use std::future::Future;
+use std::sync::Arc;
 
 use kv_core::ids::NodeId;
 use kv_proto::admin::{
@@ -13,6 +14,8 @@ use kv_proto::admin::{
     RemoveNodeResponse, ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
 use tonic::Status;
+
+use crate::backup;
 
 /// The admin operations of a node, one method per RPC. All are idempotent, because the operator
 /// retries calls that get no response.
@@ -109,6 +112,11 @@ pub trait Control: Send + Sync + 'static {
 
     /// Returns the pending moves and index builds, as far as this node knows them.
     fn progress(&self) -> impl Future<Output = Result<GetProgressResponse, ControlError>> + Send;
+
+    /// Returns the service to which all calls for backups and restores go.
+    fn backup_service(&self) -> Result<Arc<backup::Service>, ControlError> {
+        Err(ControlError::NotJoined)
+    }
 }
 
 /// An error from an admin operation. Each variant maps to one gRPC code.

@@ -5,7 +5,9 @@
 //!
 //! - `handler`: the [`Control`] trait, to which the service delegates every call.
 //! - [`control`]: its implementation on a running node.
+//! - `backups`: the calls for backups and restores.
 
+mod backups;
 pub mod control;
 mod handler;
 
@@ -14,6 +16,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use kv_proto::admin as proto;
 use kv_proto::admin::admin_server::{Admin, AdminServer};
 use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, BootstrapResponse,
@@ -32,6 +35,7 @@ use tonic::{Request, Response, Status};
 
 pub use handler::{Control, ControlError};
 
+use self::backups::Backups;
 use crate::transport::Caller;
 
 /// Large enough for the `Bootstrap` request of 10,000 nodes with their tokens.
@@ -71,6 +75,12 @@ fn authorize(cluster_id: &str, request: Request<()>) -> Result<Request<()>, Stat
 
 struct Service<C> {
     control: Arc<C>,
+}
+
+impl<C: Control> Service<C> {
+    async fn backups(&self) -> Result<Backups, Status> {
+        Backups::open(self.control.backup_service()?).await
+    }
 }
 
 #[tonic::async_trait]
@@ -114,6 +124,81 @@ impl<C: Control> Admin for Service<C> {
             )));
         }
         respond(self.control.reserve_node(request).await)
+    }
+
+    async fn create_backup(
+        &self,
+        request: Request<proto::CreateBackupRequest>,
+    ) -> Result<Response<proto::Backup>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(backups.create(request.into_inner()).await?))
+    }
+
+    async fn get_backup(
+        &self,
+        request: Request<proto::GetBackupRequest>,
+    ) -> Result<Response<proto::Backup>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(backups.get(&request.get_ref().id)?))
+    }
+
+    async fn list_backups(
+        &self,
+        request: Request<proto::ListBackupsRequest>,
+    ) -> Result<Response<proto::ListBackupsResponse>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(backups.list(request.into_inner()).await?))
+    }
+
+    async fn verify_backup(
+        &self,
+        request: Request<proto::VerifyBackupRequest>,
+    ) -> Result<Response<proto::Backup>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(backups.verify(&request.get_ref().id).await?))
+    }
+
+    async fn delete_backup(
+        &self,
+        request: Request<proto::DeleteBackupRequest>,
+    ) -> Result<Response<proto::DeleteBackupResponse>, Status> {
+        self.backups().await?.delete(&request.get_ref().id).await?;
+        Ok(Response::new(proto::DeleteBackupResponse {}))
+    }
+
+    async fn start_restore(
+        &self,
+        request: Request<proto::StartRestoreRequest>,
+    ) -> Result<Response<proto::Restore>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(
+            backups.start_restore(request.into_inner()).await?,
+        ))
+    }
+
+    async fn get_restore(
+        &self,
+        request: Request<proto::GetRestoreRequest>,
+    ) -> Result<Response<proto::Restore>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(backups.get_restore(&request.get_ref().id)?))
+    }
+
+    async fn list_restores(
+        &self,
+        _: Request<proto::ListRestoresRequest>,
+    ) -> Result<Response<proto::ListRestoresResponse>, Status> {
+        Ok(Response::new(self.backups().await?.list_restores()))
+    }
+
+    async fn cancel_restore(
+        &self,
+        request: Request<proto::CancelRestoreRequest>,
+    ) -> Result<Response<proto::Restore>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(
+            backups.cancel_restore(&request.get_ref().id).await?,
+        ))
     }
 
     async fn describe_node(

@@ -1,14 +1,16 @@
 //! The [`Database`] of a running node. It serves reads from the local engine when that is safe, and
 //! sends all other requests to the reactors.
 //!
+//! - `background`: the requests of the node's own background work.
 //! - `tables`: converts between the API's table types and metadata records.
 //! - `transactions`: submits transactions to a coordinator.
 
+mod background;
 mod tables;
 mod transactions;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use kv_core::admission::{MemoryKind, Throttle};
@@ -27,11 +29,13 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
+pub(crate) use self::tables::{create as create_table_of, table_of};
 use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;
 use kv_api::Database;
+use kv_api::backups::Backups;
 use kv_dynamo::WallClock;
 
 /// The maximum time for which a request is retried. Leaders keep request ids until the deadline, so
@@ -58,6 +62,8 @@ pub struct Client {
     barrier: Mutex<Option<(Instant, u64)>>,
     table_cache: RwLock<TableCache>,
     render_queue: RenderQueue,
+    /// Set before the node serves clients. It is weak, because the backup workers use this client.
+    pub(crate) backups: OnceLock<Weak<dyn Backups>>,
 }
 
 /// Caches the API form of tables for one metadata revision. Every request looks up its table, and
@@ -115,6 +121,7 @@ impl Client {
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
             render_queue: RenderQueue::default(),
+            backups: OnceLock::new(),
         }
     }
 
@@ -426,6 +433,10 @@ impl Database for Client {
         let mut table = (*table).clone();
         table.status = TableStatus::Deleting;
         Ok(Arc::new(table))
+    }
+
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        self.backups.get()?.upgrade()
     }
 
     async fn write(

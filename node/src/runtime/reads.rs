@@ -187,7 +187,10 @@ pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<
             ReadResult::Records(found.collect::<Result<_>>()?)
         }
         Operation::Rows(rows) => ReadResult::Response(Response::Rows(read::rows(reader, rows)?)),
-        Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
+        Operation::Write(_)
+        | Operation::Prepare(_)
+        | Operation::Finish(_)
+        | Operation::Archive(_) => {
             ReadResult::Failed("the operation is a write, not a read".into())
         }
     })

@@ -16,6 +16,7 @@ use super::hooks::{on_fatal, on_full, on_version};
 use super::peers::{PeerInbound, Peers, start_gossip};
 use super::serve::{Listeners, Parts, keys_of, listen};
 use crate::admin::control::NodeControl;
+use crate::backup;
 use crate::config::NodeConfig;
 use crate::exit::ExitStatus;
 use crate::runtime::{self, Hooks, Prepared};
@@ -77,6 +78,7 @@ impl Node {
             transport: OnceLock::new(),
             gossip: OnceLock::new(),
             database: OnceLock::new(),
+            backups: OnceLock::new(),
             scheduler_status: Default::default(),
         });
         let tls = TlsFiles {
@@ -147,6 +149,7 @@ impl Node {
             transport: Some((transport, transport_metrics)),
             dir,
             memory_dir: None,
+            backup_source: backup::Source::File(config.backup_config.clone()),
             drain,
             listeners: Listeners {
                 dynamo: listener,

@@ -18,6 +18,7 @@ use super::failure::{Failure, retire, start_failure};
 use super::hooks::{on_fatal, on_full, on_version};
 use super::serve::{Listeners, Parts, keys_of, listen};
 use crate::admin::control::NodeControl;
+use crate::backup;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
 use crate::runtime::mailbox::Event;
@@ -35,6 +36,9 @@ pub struct DevConfig {
     pub metrics: Option<SocketAddr>,
     /// `None` selects a directory in memory, which is lost when the process exits.
     pub data_dir: Option<PathBuf>,
+    /// The directory whose subdirectories stand in for S3 buckets. `None` selects `buckets` in the
+    /// data directory.
+    pub buckets_dir: Option<PathBuf>,
     pub keys: Vec<AccessKey>,
     /// See [`kv_dynamo::Config::cors_origins`].
     pub cors_origins: Vec<String>,
@@ -146,14 +150,20 @@ impl Node {
             transport: OnceLock::new(),
             gossip: OnceLock::new(),
             database: OnceLock::new(),
+            backups: OnceLock::new(),
             scheduler_status: Default::default(),
         });
+        let backup_source = backup::Source::BuiltIn {
+            backups: dir.path().join("backups"),
+            buckets: (config.buckets_dir.clone()).unwrap_or_else(|| dir.path().join("buckets")),
+        };
         let parts = Parts {
             runtime,
             control,
             transport: None,
             dir,
             memory_dir,
+            backup_source,
             drain: Duration::ZERO,
             listeners: Listeners {
                 dynamo: listener,

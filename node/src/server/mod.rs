@@ -52,6 +52,7 @@ pub struct Node {
     frontend_shutdown: CancellationToken,
     frontend_tasks: Vec<tokio::task::JoinHandle<()>>,
     monitor_task: tokio::task::JoinHandle<()>,
+    backup_workers: crate::backup::Workers,
     /// The address of the DynamoDB API.
     pub dynamo: SocketAddr,
     /// The address of the gRPC API.
@@ -102,6 +103,7 @@ impl Node {
             frontend_shutdown,
             frontend_tasks,
             monitor_task,
+            backup_workers,
             drain,
             is_stopping,
             ..
@@ -135,6 +137,7 @@ impl Node {
             let _ = task.await;
         }
         monitor_task.abort();
+        backup_workers.stop().await;
         if let Some(transport) = transport {
             transport.shutdown().await;
         }
@@ -161,6 +164,7 @@ mod tests {
             grpc: None,
             metrics: None,
             data_dir: Some(dir.to_owned()),
+            buckets_dir: None,
             keys: Vec::new(),
             deadline: Duration::from_secs(10),
             ttl_interval: Duration::ZERO,

@@ -17,6 +17,7 @@ use super::bounds::Bounds;
 use super::failure::{Failure, error_chain, terminate};
 use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
+use crate::backup;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
 use crate::router::Client;
@@ -63,6 +64,7 @@ pub(super) struct Parts {
     pub(super) transport: Option<(Arc<Transport>, transport::Metrics)>,
     pub(super) dir: DataDir,
     pub(super) memory_dir: Option<MemoryDir>,
+    pub(super) backup_source: backup::Source,
     pub(super) drain: Duration,
     pub(super) listeners: Listeners,
     pub(super) keys: Vec<kv_dynamo::AccessKey>,
@@ -80,6 +82,7 @@ impl Parts {
             transport,
             dir,
             memory_dir,
+            backup_source,
             drain,
             listeners,
             keys,
@@ -124,6 +127,20 @@ impl Parts {
         ));
         // This cannot fail, because nothing else sets the cell.
         let _ = control.database.set(client.clone());
+        let started = metrics.register(|registry| {
+            let (mailboxes, space) = (runtime.mailboxes.clone(), control.space.clone());
+            backup::Service::start(
+                client.clone(),
+                mailboxes,
+                space,
+                backup_source,
+                dir.path(),
+                registry,
+            )
+        });
+        let (backups, backup_workers) = started
+            .map_err(|e| Failure::new(ExitStatus::System, format!("cannot start threads: {e}")))?;
+        let _ = control.backups.set(backups);
         let frontend_shutdown = CancellationToken::new();
         let dynamo_address = listeners
             .dynamo
@@ -222,6 +239,7 @@ impl Parts {
             frontend_shutdown,
             frontend_tasks,
             monitor_task,
+            backup_workers,
             dynamo: dynamo_address,
             kv: kv_address,
             drain,

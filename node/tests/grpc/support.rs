@@ -50,6 +50,7 @@ impl Server {
             grpc: Some(any),
             metrics: None,
             data_dir: None,
+            buckets_dir: None,
             keys: keys.collect(),
             deadline: Duration::from_secs(10),
             shared: true,

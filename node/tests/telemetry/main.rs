@@ -19,6 +19,7 @@ async fn node() -> Node {
         metrics: Some(any),
         ttl_interval: Duration::from_secs(1),
         data_dir: None,
+        buckets_dir: None,
         keys: Vec::new(),
         deadline: Duration::from_secs(10),
         shared: true,

@@ -82,6 +82,8 @@ enum Part {
     Indexes,
     /// The rate of an index build beside a light load, relative to its idle rate.
     Backfill,
+    /// Backups, restores, imports and point-in-time recovery, against scans and writes.
+    Backup,
     /// Transactions of two items on three nodes, against single puts.
     Transactions,
     /// The cost of requests over many partitions, against few.
@@ -112,6 +114,9 @@ pub struct Setup {
     /// The number of items in the table on which an index is built.
     #[arg(long, default_value_t = 200_000)]
     backfill_items: u64,
+    /// The number of items of 1 KB in the table that is backed up.
+    #[arg(long, default_value_t = 1_050_000)]
+    backup_items: u64,
     /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
@@ -124,6 +129,9 @@ pub struct Setup {
     /// The etcd binary.
     #[arg(long)]
     etcd: Option<PathBuf>,
+    /// The SeaweedFS binary.
+    #[arg(long)]
+    seaweedfs: Option<PathBuf>,
     /// An empty directory on a real disk.
     #[arg(long)]
     data: PathBuf,
@@ -237,6 +245,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         cases::backfill::run(setup, &mut report)
             .await
             .context("backfill")?;
+    }
+    if setup.wants(Part::Backup) {
+        cases::backup::run(setup, &mut report)
+            .await
+            .context("backup")?;
     }
     if setup.wants(Part::Transactions) {
         cases::transactions::run(setup, &mut report)

@@ -1,5 +1,4 @@
-//! Parses ARNs, and returns DynamoDB's errors for the ARNs of backups, exports and imports, none of
-//! which exist in ringkv.
+//! Parses ARNs, and validates those of backups, exports and imports.
 
 use super::Context;
 use super::global_tables::REGIONS;
@@ -39,6 +38,13 @@ impl<'a> Arn<'a> {
         is_valid.then_some(arn)
     }
 
+    /// Returns the name of the table and the id of the subresource.
+    pub fn table_and_id(&self) -> (&'a str, &'a str) {
+        let mut parts = self.resource.split('/');
+        let table = parts.nth(1).unwrap_or_default();
+        (table, parts.nth(1).unwrap_or_default())
+    }
+
     /// Returns whether the ARN is in `region`. An empty `region` matches every ARN.
     pub fn is_in_region(&self, region: &str) -> bool {
         region.is_empty() || self.region == region
@@ -74,14 +80,25 @@ pub fn check_backup<'t>(context: &Context<'_>, text: &'t str) -> Result<Arn<'t>,
 ///
 /// # Errors
 /// Fails if the ARN is not a backup's, or if it is in another region.
-pub fn check_start(region: &str, text: &str) -> Result<(), Error> {
+pub fn check_start<'t>(region: &str, text: &'t str) -> Result<Arn<'t>, Error> {
     match Arn::parse_subresource(text, "backup") {
         None => Err(Error::validation("Invalid Backup ARN")),
         Some(arn) if !arn.is_in_region(region) => Err(Error::validation(
             "Invalid Request: The supplied ExclusiveStartBackupArn does not match the region",
         )),
-        Some(_) => Ok(()),
+        Some(arn) => Ok(arn),
     }
+}
+
+/// Returns the table's name and the id in the ARN of an export or an import, if the ARN belongs to
+/// the caller's account and region.
+pub fn own_transfer<'t>(
+    context: &Context<'_>,
+    text: &'t str,
+    kind: &str,
+) -> Option<(&'t str, &'t str)> {
+    let arn = Arn::parse_subresource(text, kind)?;
+    (arn.is_own(context) && arn.is_in_region(context.region)).then(|| arn.table_and_id())
 }
 
 /// Returns the error for an export ARN. DynamoDB repeats the prefix of the message (ack-api-quirks,

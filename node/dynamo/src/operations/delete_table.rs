@@ -1,9 +1,9 @@
 //! `DeleteTable`.
 
-use kv_api::tables::{Index, TableStatus};
+use kv_api::tables::{Index, Table, TableStatus};
 
 use super::describe_table::Request;
-use super::{Context, read, table_error};
+use super::{Context, backups, read, table_error};
 use crate::error::Error;
 use crate::input::TABLE_NAME_ONLY;
 use crate::{describe, output};
@@ -12,6 +12,10 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let request: Request<'_> = read(&TABLE_NAME_ONLY, body)?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
+    if let Some(deleting) = backups::cancel_load(context, &table).await? {
+        write_deleted(context, &deleting, out);
+        return Ok(());
+    }
     let in_use = |what: &str| {
         Error::ResourceInUse(format!(
             "Attempt to change a resource which is still in use: Table is being {what}: {}",
@@ -46,14 +50,18 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         )
         .await
         .map_err(|error| table_error(error, &table.name))?;
+    write_deleted(context, &deleting, out);
+    Ok(())
+}
+
+fn write_deleted(context: &Context<'_>, deleting: &Table, out: &mut Vec<u8>) {
     let view = describe::View {
         warm: describe::WarmStatus::Nothing,
         ..context.view()
     };
     output::object(out, |o| {
         o.object("TableDescription", |o| {
-            describe::deleted(o, &deleting, &view)
+            describe::deleted(o, deleting, &view)
         });
     });
-    Ok(())
 }

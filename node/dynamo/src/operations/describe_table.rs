@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Context, counts, read};
+use super::{Context, backups, counts, read};
 use crate::error::Error;
 use crate::input::{TABLE_NAME_ONLY, Text};
 use crate::{describe, output};
@@ -20,7 +20,10 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let table = counts::with_counts(context, &table).await;
     let view = context.view();
     output::object(out, |o| {
-        o.object("Table", |o| describe::table(o, &table, &view));
+        o.object("Table", |o| {
+            describe::table(o, &table, &view);
+            backups::write_restore_summary(o, context, &table);
+        });
     });
     Ok(())
 }

@@ -13,11 +13,12 @@
 //! - Table settings: `ttl`, `tags`, `policies` and `insights`.
 //! - DynamoDB Streams: `streams`.
 //! - Account limits and endpoints: `account`.
-//! - Unsupported features: `unsupported`, with `recovery`, `export_import`, `global_tables` and
-//!   `arns`.
+//! - Backups, restores, exports and imports: `backups`, with `arns`.
+//! - Unsupported features: `unsupported`, with `global_tables`.
 
 mod account;
 mod arns;
+mod backups;
 mod batch;
 mod batch_get_item;
 mod batch_write_item;
@@ -27,7 +28,6 @@ mod delete_item;
 mod delete_table;
 mod describe_table;
 mod encryption;
-mod export_import;
 mod get_item;
 mod global_tables;
 mod indexes;
@@ -37,7 +37,6 @@ mod pages;
 mod policies;
 mod put_item;
 mod query;
-mod recovery;
 mod scan;
 mod search_vectors;
 mod statements;
@@ -313,9 +312,6 @@ impl Operation {
             Operation::UpdateTable => update_table::run(context, body, out).boxed(),
             Operation::DescribeTimeToLive => ttl::describe(context, body, out).boxed(),
             Operation::UpdateTimeToLive => ttl::update(context, body, out).boxed(),
-            Operation::DescribeContinuousBackups => {
-                recovery::continuous_backups(context, body, out).boxed()
-            }
             Operation::GetResourcePolicy => policies::get(context, body, out).boxed(),
             Operation::PutResourcePolicy => policies::put(context, body, out).boxed(),
             Operation::DeleteResourcePolicy => policies::delete(context, body, out).boxed(),
@@ -333,6 +329,30 @@ impl Operation {
             Operation::ListContributorInsights => insights::list(context, body, out).boxed(),
             Operation::DescribeLimits => ready(account::limits(body, out)).boxed(),
             Operation::DescribeEndpoints => ready(account::endpoints(context, body, out)).boxed(),
+            Operation::CreateBackup => backups::on_demand::create(context, body, out).boxed(),
+            Operation::DescribeBackup => backups::on_demand::describe(context, body, out).boxed(),
+            Operation::DeleteBackup => backups::on_demand::delete(context, body, out).boxed(),
+            Operation::ListBackups => backups::on_demand::list(context, body, out).boxed(),
+            Operation::DescribeContinuousBackups => {
+                backups::recovery::describe(context, body, out).boxed()
+            }
+            Operation::UpdateContinuousBackups => {
+                backups::recovery::update(context, body, out).boxed()
+            }
+            Operation::RestoreTableFromBackup => {
+                backups::restore::from_backup(context, body, out).boxed()
+            }
+            Operation::RestoreTableToPointInTime => {
+                backups::restore::to_point_in_time(context, body, out).boxed()
+            }
+            Operation::ExportTableToPointInTime => {
+                backups::export::start(context, body, out).boxed()
+            }
+            Operation::DescribeExport => backups::export::describe(context, body, out).boxed(),
+            Operation::ListExports => backups::export::list(context, body, out).boxed(),
+            Operation::ImportTable => backups::import::start(context, body, out).boxed(),
+            Operation::DescribeImport => backups::import::describe(context, body, out).boxed(),
+            Operation::ListImports => backups::import::list(context, body, out).boxed(),
             other => unsupported::run(other, context, body, out).boxed(),
         }
     }

@@ -1,5 +1,4 @@
-//! Unsupported features: backups, point-in-time recovery, exports, imports, bulk operations, global
-//! tables and Kinesis.
+//! Unsupported features: bulk operations, global tables and Kinesis.
 //!
 //! The input is validated as in DynamoDB. Requests that list, read, change or delete such resources
 //! get DynamoDB's response for a disabled feature or a missing resource. Requests that would create
@@ -8,7 +7,7 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::{Context, Operation, arns, export_import, recovery};
+use super::{Context, Operation};
 use crate::error::Error;
 use crate::input::{self, Text, of_generated, table_name_of};
 use crate::output;
@@ -22,24 +21,8 @@ struct Request<'a> {
     #[serde(borrow)]
     global_table_name: Option<Text<'a>>,
     #[serde(borrow)]
-    backup_arn: Option<Text<'a>>,
-    #[serde(borrow)]
-    export_arn: Option<Text<'a>>,
-    #[serde(borrow)]
-    import_arn: Option<Text<'a>>,
-    #[serde(borrow)]
     bulk_operation_arn: Option<Text<'a>>,
-    #[serde(borrow)]
-    next_token: Option<Text<'a>>,
     replica_updates: Option<Vec<ReplicaUpdate>>,
-    /// The time range of `ListBackups`, in seconds since 1970.
-    time_range_lower_bound: Option<f64>,
-    time_range_upper_bound: Option<f64>,
-    #[serde(borrow)]
-    exclusive_start_backup_arn: Option<Text<'a>>,
-    /// The encryption setting of a restored table.
-    #[serde(rename = "SSESpecificationOverride")]
-    encryption: Option<IgnoredAny>,
     /// The ARN of a Kinesis stream.
     #[serde(borrow)]
     stream_arn: Option<Text<'a>>,
@@ -73,26 +56,8 @@ pub async fn run(
         serde_json::from_slice(body).map_err(|_| Error::Serialization(None))?;
     let table = text(&request.table_name);
     match operation {
-        Operation::ListExports | Operation::ListImports if request.next_token.is_some() => {
-            return Err(Error::validation(format!(
-                "Invalid Request: Provided nextToken is invalid: {}",
-                text(&request.next_token)
-            )));
-        }
-        Operation::ListExports => return empty_list("ExportSummaries", out),
-        Operation::ListImports => return empty_list("ImportSummaryList", out),
         Operation::ListGlobalTables => return empty_list("GlobalTables", out),
         Operation::ListBulkOperations => return empty_list("BulkOperationsSummaryList", out),
-        Operation::UpdateContinuousBackups => {
-            return recovery::update(context, body, out).await;
-        }
-        Operation::RestoreTableToPointInTime => {
-            return Err(recovery::restore(context, body).await?);
-        }
-        Operation::ExportTableToPointInTime => {
-            return Err(export_import::export(context, body).await?);
-        }
-        Operation::ListBackups => return list_backups(context.region, &request, out),
         Operation::DescribeKinesisStreamingDestination => {
             // DynamoDB's response for a table that never had one (ack-api-quirks, DDB-TABLE-299).
             let table = context.table(table).await?;
@@ -106,12 +71,10 @@ pub async fn run(
         | Operation::UpdateKinesisStreamingDestination => {
             return Err(kinesis_destination_error(operation, context, &request).await?);
         }
-        Operation::CreateBackup => drop(recovery::find_table(context, table).await?),
-        Operation::ImportTable => export_import::import(context, body).await?,
         Operation::EnableKinesisStreamingDestination | Operation::StartBulkPutItems => {
             context.table(table).await?;
         }
-        _ => return Err(resource_not_found(operation, context, &request)),
+        _ => return Err(resource_not_found(operation, &request)),
     }
     Err(Error::Unsupported(operation.name()))
 }
@@ -124,23 +87,6 @@ fn text<'r>(member: &'r Option<Text<'_>>) -> &'r str {
 fn empty_list(member: &str, out: &mut Vec<u8>) -> Result<(), Error> {
     output::object(out, |o| o.array(member, [(); 0], |(), _| {}));
     Ok(())
-}
-
-/// Returns an empty list, whether or not the table exists (ack-api-quirks, DDB-BACKUP-014,
-/// DDB-TABLE-014, -442).
-fn list_backups(region: &str, request: &Request<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
-    let times = request
-        .time_range_lower_bound
-        .zip(request.time_range_upper_bound);
-    if times.is_some_and(|(lower, upper)| lower > upper) {
-        return Err(Error::invalid(
-            "Time range lower bound must be less than or equal to upper bound",
-        ));
-    }
-    if let Some(start) = &request.exclusive_start_backup_arn {
-        arns::check_start(region, start)?;
-    }
-    empty_list("BackupSummaries", out)
 }
 
 /// Returns the error for disabling or updating a Kinesis destination: either the request is
@@ -180,13 +126,8 @@ async fn kinesis_destination_error(
 }
 
 /// Returns the error for a resource of a kind that cannot exist in ringkv.
-fn resource_not_found(operation: Operation, context: &Context<'_>, request: &Request<'_>) -> Error {
+fn resource_not_found(operation: Operation, request: &Request<'_>) -> Error {
     match operation {
-        Operation::DescribeBackup | Operation::DeleteBackup | Operation::RestoreTableFromBackup => {
-            backup_not_found(operation, context, request)
-        }
-        Operation::DescribeExport => arns::export_not_found(context, text(&request.export_arn)),
-        Operation::DescribeImport => arns::import_not_found(context, text(&request.import_arn)),
         Operation::DescribeBulkOperation | Operation::CancelBulkOperation => {
             Error::ResourceNotFound(format!(
                 "Requested resource not found: Bulk operation: {} not found",
@@ -201,25 +142,6 @@ fn resource_not_found(operation: Operation, context: &Context<'_>, request: &Req
             ))))
         }
         _ => global_table_not_found(operation, request),
-    }
-}
-
-/// Returns the error for describing, deleting or restoring a backup (ack-api-quirks,
-/// DDB-BACKUP-005, DDB-TABLE-273, -274).
-fn backup_not_found(operation: Operation, context: &Context<'_>, request: &Request<'_>) -> Error {
-    let backup = text(&request.backup_arn);
-    let restores = operation == Operation::RestoreTableFromBackup;
-    match arns::check_backup(context, backup) {
-        Err(error) => error,
-        Ok(arn)
-            if restores && request.encryption.is_none() && !arn.is_in_region(context.region) =>
-        {
-            recovery::missing_encryption_error()
-        }
-        Ok(_) => Error::Named(
-            "BackupNotFoundException",
-            format!("Backup not found: {backup}"),
-        ),
     }
 }
 

@@ -29,7 +29,13 @@ async fn assert_error(server: &Server, operation: &str, body: Value, name: &str,
 }
 
 async fn assert_unsupported(server: &Server, operation: &str, body: Value) {
-    let message = format!("The operation {operation} is not offered here");
+    let reason = match operation {
+        "CreateBackup" | "UpdateContinuousBackups" | "ImportTable" => {
+            ", because the cluster has no backup location. Set spec.backup.location."
+        }
+        _ => "",
+    };
+    let message = format!("The operation {operation} is not offered here{reason}");
     assert_error(
         server,
         operation,

@@ -30,7 +30,9 @@ use kv_proto::admin::{
 };
 use tokio::sync::{Mutex, oneshot};
 
+use crate::admin::backups::archive_status;
 use crate::admin::{Control, ControlError};
+use crate::backup;
 use crate::router::Client;
 use crate::runtime::mailbox::{Event, Mailboxes};
 use crate::storage::SpaceMonitor;
@@ -57,6 +59,8 @@ pub struct NodeControl {
     pub gossip: OnceLock<Gossip>,
     /// Set before the node serves clients.
     pub database: OnceLock<Arc<Client>>,
+    /// Set before the node serves clients.
+    pub backups: OnceLock<Arc<backup::Service>>,
     /// The cached status of the scheduler, and when it was computed.
     pub scheduler_status: Mutex<Option<(Instant, Arc<SchedulerStatus>)>>,
 }
@@ -342,6 +346,7 @@ impl Control for NodeControl {
             leaderless: sum(|c| c.2),
             disk_free_bytes: space.map_or(0, |s| s.free),
             disk_total_bytes: space.map_or(0, |s| s.total),
+            backup: self.backups.get().and_then(|all| all.locations.status()),
             writes_rejected: self.mailboxes.rejects_writes(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_fingerprint: fingerprint
@@ -512,6 +517,14 @@ impl Control for NodeControl {
     async fn progress(&self) -> Result<GetProgressResponse, ControlError> {
         let view = self.joined()?;
         let scheduler_status = self.scheduler_status().await.unwrap_or_default();
-        Ok(topology::progress(&view, &scheduler_status))
+        Ok(GetProgressResponse {
+            archive: archive_status(&view.state, self.mailboxes.clock.now().wall_ms),
+            ..topology::progress(&view, &scheduler_status)
+        })
+    }
+
+    fn backup_service(&self) -> Result<Arc<backup::Service>, ControlError> {
+        self.joined()?;
+        self.backups.get().cloned().ok_or(ControlError::NotJoined)
     }
 }

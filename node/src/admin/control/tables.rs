@@ -32,6 +32,8 @@ const ALLOWED_OPERATIONS: &[Operation] = &[
     Operation::UpdateTable,
     Operation::UpdateTimeToLive,
     Operation::DeleteTable,
+    Operation::DescribeContinuousBackups,
+    Operation::UpdateContinuousBackups,
 ];
 
 /// Runs the requested operation. DynamoDB errors are reported in the response.

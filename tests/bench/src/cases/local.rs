@@ -123,6 +123,16 @@ impl Local {
         save(&self.file, spec)
     }
 
+    /// Creates the directory that stands for a Secret, with a file for each key.
+    pub fn write_secret(&self, name: &str, values: &[(&str, &str)]) -> anyhow::Result<()> {
+        let dir = self.dir.join("secrets").join(name);
+        std::fs::create_dir_all(&dir)?;
+        for (key, value) in values {
+            std::fs::write(dir.join(key), value)?;
+        }
+        Ok(())
+    }
+
     /// Returns the value of a counter metric on each node that responds, by node name.
     pub fn counters(&self, counter: &str) -> anyhow::Result<BTreeMap<String, u64>> {
         let mut found = BTreeMap::new();

@@ -4,9 +4,11 @@
 //! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
+//! - Backups, restores and imports: [`backup`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
 
 pub mod backfill;
+pub mod backup;
 pub mod balance;
 pub mod cluster;
 pub mod foreground;

@@ -5,14 +5,17 @@
 //! - `expressions`, `statements`, `policies`: expressions, PartiQL and resource-based policies.
 //! - `requests`, `json`: HTTP request bodies, signatures and DynamoDB JSON.
 //! - `messages`: protobuf messages from peers, Raft logs and gRPC clients.
+//! - `archives`, `imports`: the objects of backups, and those that `ImportTable` reads.
 //! - `encodings`, `logs`: items, keys, records and files on disk.
 //! - [`operations`]: whole DynamoDB operations, checked against their memory reservations.
 //!
 //! A target panics if its parser panics or violates an invariant, such as a round trip. It also
 //! panics if it allocates more than a constant plus a multiple of the input size.
 
+mod archives;
 mod encodings;
 mod expressions;
+mod imports;
 mod json;
 mod logs;
 mod messages;
@@ -93,6 +96,16 @@ pub static TARGETS: &[Target] = &[
     target("command", messages::command),
     target("metadata", messages::metadata),
     target("grpc", messages::grpc),
+    Target {
+        name: "archive",
+        parse: archives::objects,
+        constant_bytes: archives::BYTES_MAX,
+    },
+    Target {
+        name: "import",
+        parse: imports::object,
+        constant_bytes: imports::BYTES_MAX,
+    },
 ];
 
 /// Runs the target `name`.

@@ -2,6 +2,7 @@
 //!
 //! - `new_table`: checks across all indexes of a `CreateTable`.
 //! - `updates`: index creations, deletions and updates in an `UpdateTable`.
+//! - `restored`: the indexes that a restore keeps.
 //! - `new_index`: checks of a single new index, used by both.
 //! - `throughput`: provisioned, on-demand and warm throughput, used by both.
 //!
@@ -9,6 +10,7 @@
 
 mod new_index;
 mod new_table;
+mod restored;
 mod throughput;
 mod updates;
 
@@ -20,6 +22,7 @@ use crate::input::Text;
 
 pub use new_index::{check_kind, check_name, check_projected, projection};
 pub use new_table::validate_for_new_table;
+pub use restored::{IndexOverrides, restored};
 pub use throughput::{check_units, settings_for_new, settings_for_updated};
 pub use updates::{ONE_AT_A_TIME, change, check_deletable, check_known, check_updates};
 

@@ -1,0 +1,136 @@
+//! The endpoint and the credentials of an S3 bucket.
+
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::{Certificate, ClientOptions, RetryConfig};
+
+/// A request is retried only briefly, so that callers notice an outage and can report it.
+const RETRIES_MAX: usize = 3;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How to reach a bucket. A directory needs none of this.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Access {
+    /// The URL of an S3-compatible server. `None` selects Amazon S3.
+    pub endpoint: Option<String>,
+    /// `None` selects `AWS_REGION` from the environment, or else `us-east-1`.
+    pub region: Option<String>,
+    /// Without a key, the credentials come from the environment: `AWS_*` variables, a web identity
+    /// token, EKS Pod Identity or the instance's role.
+    pub key: Option<AccessKey>,
+    /// CA certificates that are trusted in addition to those of the system.
+    pub ca_pem: Option<String>,
+}
+
+/// An access key of an S3 service.
+#[derive(Clone, PartialEq, Eq)]
+pub struct AccessKey {
+    pub id: String,
+    pub secret: String,
+    /// Set if the key is temporary.
+    pub session_token: Option<String>,
+}
+
+impl Access {
+    /// Rejects settings from which no request can be built, because object_store panics on them.
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+        if !self.region.iter().all(|name| name.chars().all(is_plain)) {
+            return Err("the region must consist of letters, digits and hyphens");
+        }
+        let is_word = |text: &String| text.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_header = |key: &AccessKey| is_word(&key.id) && key.session_token.iter().all(is_word);
+        if !self.key.iter().all(is_header) {
+            return Err("the access key id and the session token must be ASCII without spaces");
+        }
+        let is_http = |text: &String| {
+            (text.starts_with("http://") || text.starts_with("https://"))
+                && text.parse::<http::Uri>().is_ok()
+                && url::Url::parse(text).is_ok()
+        };
+        match self.endpoint.iter().all(is_http) {
+            true => Ok(()),
+            false => Err("the endpoint must be an http:// or https:// URL"),
+        }
+    }
+
+    pub(crate) fn connect(&self, bucket: &str) -> object_store::Result<AmazonS3> {
+        // reqwest uses the process's default provider. This fails only if there already is one.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = match &self.key {
+            Some(key) => AmazonS3Builder::new()
+                .with_access_key_id(&key.id)
+                .with_secret_access_key(&key.secret),
+            None => AmazonS3Builder::from_env(),
+        };
+        if let Some(token) = self.key.as_ref().and_then(|key| key.session_token.as_ref()) {
+            builder = builder.with_token(token);
+        }
+        let region = self.region.clone();
+        if let Some(region) = region.or_else(|| std::env::var("AWS_REGION").ok()) {
+            builder = builder.with_region(region);
+        }
+        if let Some(endpoint) = &self.endpoint {
+            builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
+        }
+        let is_plain_http = self.endpoint.iter().any(|url| url.starts_with("http://"));
+        let mut options = ClientOptions::new()
+            .with_allow_http(is_plain_http)
+            // The client could not be built on a system without CA certificates.
+            .with_no_system_certificates(is_plain_http && self.key.is_some())
+            .with_timeout(REQUEST_TIMEOUT);
+        if let Some(pem) = &self.ca_pem {
+            for certificate in Certificate::from_pem_bundle(pem.as_bytes())? {
+                options = options.with_root_certificate(certificate);
+            }
+        }
+        let retry = RetryConfig {
+            max_retries: RETRIES_MAX,
+            retry_timeout: RETRY_TIMEOUT,
+            ..RetryConfig::default()
+        };
+        builder
+            .with_bucket_name(bucket)
+            .with_client_options(options)
+            .with_retry(retry)
+            // Some S3-compatible servers lack DeleteObjects.
+            .with_disable_bulk_delete(true)
+            .build()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unusable_endpoints_are_rejected() {
+        for (endpoint, is_valid) in [
+            ("https://s3.example:9000", true),
+            ("s3.example", false),
+            ("http://s3 example", false),
+            ("http://", false),
+        ] {
+            let access = Access {
+                endpoint: Some(endpoint.into()),
+                ..Access::default()
+            };
+            assert_eq!(access.check().is_ok(), is_valid, "{endpoint}");
+        }
+    }
+
+    #[test]
+    fn a_key_id_with_a_line_break_is_rejected() {
+        let access = Access {
+            key: Some(AccessKey {
+                id: "id\n".into(),
+                secret: "secret".into(),
+                session_token: None,
+            }),
+            ..Access::default()
+        };
+        assert!(access.check().is_err());
+    }
+}

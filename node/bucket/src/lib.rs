@@ -1,0 +1,21 @@
+//! Access to S3-compatible buckets and shared directories. The crate knows nothing about the
+//! database, so any program can use it to open a location.
+//!
+//! - [`BucketUrl`]: a validated `s3://` or `file://` URL.
+//! - [`Access`]: the endpoint, the region, the credentials and the private CAs of a bucket.
+//! - [`Bucket`]: reads, writes, lists and deletes the objects under a URL.
+//! - `directory`: what a directory needs beyond `object_store`.
+//! - [`Error`]: failures, which name the object.
+
+#![forbid(unsafe_code)]
+
+mod access;
+mod bucket;
+mod directory;
+mod error;
+mod location;
+
+pub use access::{Access, AccessKey};
+pub use bucket::{Bucket, Object};
+pub use error::Error;
+pub use location::BucketUrl;

@@ -1,0 +1,219 @@
+//! Converts the records of jobs and archives to the messages of the admin API.
+
+use kv_api::time::HlcTimestamp;
+use kv_core::meta::MetaState;
+use kv_core::meta::backup::{Job, JobKind, JobState, Phase};
+use kv_core::meta::records::Table;
+use kv_proto::admin::{
+    ArchiveStatus, Backup, BackupState, ListBackupsResponse, ListRestoresResponse, RecoveryGap,
+    RecoveryWindow, Restore, RestoreState, RestoreTable, TableName, WorkProgress,
+};
+use prost::Message;
+
+/// The maximum size of one list in a response, in bytes. gRPC clients accept 4 MiB in all.
+const LIST_BYTES_MAX: usize = 3 << 19;
+const GAPS_MAX: usize = 100;
+
+pub fn table_name(table: &Table) -> TableName {
+    TableName {
+        account: table.account.clone(),
+        name: table.name.clone(),
+    }
+}
+
+fn progress(state: &MetaState, job: &Job, now_ms: u64) -> Option<WorkProgress> {
+    let progress = state.job_progress(job, now_ms);
+    job.is_running().then_some(WorkProgress {
+        percent_done: progress.percent,
+        seconds_left: progress.seconds_left,
+    })
+}
+
+/// Returns the latest job that has read a backup again, unless it was cancelled.
+pub fn last_verification<'a>(state: &'a MetaState, backup: &str) -> Option<&'a Job> {
+    state.jobs.values().rfind(|job| {
+        job.kind() == JobKind::Verify
+            && job.state() != JobState::Cancelled
+            && job.source_uid == backup
+    })
+}
+
+/// Describes a backup from its own record alone.
+pub fn stored_backup(cluster_id: &str, job: &Job) -> Backup {
+    let (state, error) = match job.state() {
+        JobState::Running if job.phase() >= Phase::Verifying => {
+            (BackupState::Verifying, &*job.error)
+        }
+        JobState::Running => (BackupState::Creating, &*job.error),
+        JobState::Completed => (BackupState::Available, ""),
+        JobState::Failed => (BackupState::Failed, &*job.error),
+        JobState::Cancelled | JobState::Deleted => {
+            (BackupState::Failed, "the backup was cancelled")
+        }
+    };
+    Backup {
+        id: job.uid.clone(),
+        name: job.name.clone(),
+        cluster_id: cluster_id.to_owned(),
+        state: state.into(),
+        tables: job
+            .tables
+            .iter()
+            .map(|table| table_name(&table.definition))
+            .collect(),
+        time_ms: HlcTimestamp(job.time).wall_ms(),
+        verified_ms: if state == BackupState::Available {
+            job.ended_ms
+        } else {
+            0
+        },
+        bytes: job.tables.iter().map(|table| table.totals.bytes).sum(),
+        progress: None,
+        error: error.to_owned(),
+    }
+}
+
+/// Describes a backup of this cluster, with its progress and its last verification.
+pub fn backup(state: &MetaState, job: &Job, now_ms: u64) -> Backup {
+    let mut backup = stored_backup(&state.cluster.cluster_id, job);
+    backup.progress = progress(state, job, now_ms);
+    if job.is_running() {
+        backup.bytes = state.job_progress(job, now_ms).totals.bytes;
+    }
+    let later = last_verification(state, &job.uid).filter(|later| later.id > job.id);
+    if let Some(verification) = later {
+        backup.progress = progress(state, verification, now_ms);
+        backup.error = verification.error.clone();
+        match verification.state() {
+            JobState::Running => backup.set_state(BackupState::Verifying),
+            JobState::Completed => backup.verified_ms = verification.ended_ms,
+            _ => backup.set_state(BackupState::Failed),
+        }
+    }
+    backup
+}
+
+pub fn restore(state: &MetaState, job: &Job, now_ms: u64) -> Restore {
+    let tables = job.tables.iter().map(|table| RestoreTable {
+        source: Some(table_name(&table.definition)),
+        target: table.target_name.clone(),
+    });
+    let outcome = match job.state() {
+        JobState::Running => RestoreState::Running,
+        JobState::Completed => RestoreState::Completed,
+        JobState::Failed => RestoreState::Failed,
+        JobState::Cancelled | JobState::Deleted => RestoreState::Cancelled,
+    };
+    // Before that, the totals are those of the source.
+    let has_loaded =
+        job.phase() > Phase::Loading || job.phase() == Phase::Loading && job.is_running();
+    Restore {
+        id: job.uid.clone(),
+        state: outcome.into(),
+        tables: tables.collect(),
+        time_ms: HlcTimestamp(job.time).wall_ms(),
+        started_ms: job.created_ms,
+        finished_ms: job.ended_ms,
+        items: if has_loaded {
+            state.job_progress(job, now_ms).totals.items
+        } else {
+            0
+        },
+        progress: progress(state, job, now_ms),
+        error: job.error.clone(),
+    }
+}
+
+/// Removes the first entries of a list until it is small enough. Returns whether it removed any.
+fn keep_last<T: Message>(list: &mut Vec<T>) -> bool {
+    let mut bytes = 0;
+    let is_too_much = |entry: &T| {
+        bytes += entry.encoded_len();
+        bytes > LIST_BYTES_MAX
+    };
+    let last_removed = list.iter().rposition(is_too_much);
+    list.drain(..last_removed.map_or(0, |at| at + 1));
+    last_removed.is_some()
+}
+
+pub fn restores(state: &MetaState, now_ms: u64) -> ListRestoresResponse {
+    let jobs = state.jobs.values();
+    let jobs = jobs.filter(|job| matches!(job.kind(), JobKind::Restore | JobKind::Clone));
+    let mut restores = jobs.map(|job| restore(state, job, now_ms)).collect();
+    keep_last(&mut restores);
+    ListRestoresResponse { restores }
+}
+
+/// Sorts the lists by time, and bounds their size.
+pub fn truncated(mut listed: ListBackupsResponse) -> ListBackupsResponse {
+    // A backup without a time has just been started.
+    listed
+        .backups
+        .sort_by_key(|backup| backup.time_ms.wrapping_sub(1));
+    listed.windows.sort_by_key(|window| window.latest_ms);
+    listed.truncated |= keep_last(&mut listed.backups) | keep_last(&mut listed.windows);
+    listed
+}
+
+/// Returns the recovery windows of the tables that exist.
+fn live_windows(state: &MetaState, now_ms: u64) -> impl Iterator<Item = RecoveryWindow> {
+    let tables = state.tables.values().filter(|table| !table.is_deleted());
+    tables.filter_map(move |table| {
+        let window = state.recovery_window(table.id, now_ms)?;
+        let gaps = window.gaps.iter().map(|&(start_ms, end_ms)| RecoveryGap {
+            table: Some(table_name(table)),
+            start_ms,
+            end_ms,
+        });
+        Some(RecoveryWindow {
+            cluster_id: state.cluster.cluster_id.clone(),
+            table: Some(table_name(table)),
+            earliest_ms: window.earliest_ms,
+            latest_ms: window.latest_ms,
+            gaps: gaps.collect(),
+            table_deleted: false,
+        })
+    })
+}
+
+/// Lists the backups and the recovery windows in the metadata.
+pub fn own_list(state: &MetaState, now_ms: u64) -> ListBackupsResponse {
+    let jobs = state.jobs.values();
+    let jobs = jobs.filter(|job| job.kind() == JobKind::Backup && job.state() != JobState::Deleted);
+    let archives = state.archives.values().filter(|archive| archive.begins > 0);
+    let deleted = archives.filter_map(|archive| {
+        let latest_ms = HlcTimestamp(archive.latest()).wall_ms();
+        let oldest_ms = now_ms.saturating_sub(archive.retention_ms());
+        Some(RecoveryWindow {
+            cluster_id: state.cluster.cluster_id.clone(),
+            table: Some(table_name(archive.definition.as_ref()?)),
+            earliest_ms: HlcTimestamp(archive.begins)
+                .wall_ms()
+                .max(oldest_ms)
+                .min(latest_ms),
+            latest_ms,
+            gaps: Vec::new(),
+            table_deleted: true,
+        })
+    });
+    ListBackupsResponse {
+        backups: jobs.map(|job| backup(state, job, now_ms)).collect(),
+        windows: live_windows(state, now_ms).chain(deleted).collect(),
+        truncated: false,
+    }
+}
+
+/// Summarizes point-in-time recovery, or returns `None` if no table has it.
+pub fn archive_status(state: &MetaState, now_ms: u64) -> Option<ArchiveStatus> {
+    let mut status = ArchiveStatus::default();
+    for window in live_windows(state, now_ms) {
+        status.tables += 1;
+        status.gaps.extend(window.gaps);
+    }
+    status
+        .gaps
+        .sort_by_key(|gap| std::cmp::Reverse((gap.end_ms == 0, gap.start_ms)));
+    status.gaps.truncate(GAPS_MAX);
+    status.lag_ms = state.backup_lag_ms(now_ms);
+    (status.tables > 0).then_some(status)
+}

@@ -1,0 +1,108 @@
+//! The node as the workers of [`kv_archive`] see it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+use kv_archive::{Bucket, Conditions, Host, Result, Settings};
+use kv_core::api::{self, Operation, RequestClass, Response};
+use kv_core::ids::NodeId;
+use kv_core::meta::View;
+use kv_core::meta::backup::{Job, JobKind, Task};
+use kv_core::meta::wire::{Change, Outcome};
+use kv_core::time::Now;
+
+use super::{Service, export, import};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// No other cluster reads the backups of `kv-node dev`, so deleted ones are removed sooner.
+const BUILT_IN_GRACE_MS: u64 = 60_000;
+
+#[async_trait]
+impl Host for Service {
+    fn node(&self) -> NodeId {
+        self.mailboxes.node
+    }
+
+    fn now(&self) -> Now {
+        self.mailboxes.clock.now()
+    }
+
+    fn view(&self) -> Arc<View> {
+        self.mailboxes.view()
+    }
+
+    fn settings(&self) -> Settings {
+        let mut settings = Settings {
+            tasks_max: self.tasks_max,
+            ..Settings::default()
+        };
+        if let Some(config) = self.locations.config() {
+            settings.interval_ms = config.interval_ms;
+        }
+        if self.locations.is_built_in() {
+            settings.grace_ms = BUILT_IN_GRACE_MS;
+        }
+        settings
+    }
+
+    fn conditions(&self) -> Conditions {
+        self.conditions.lock().clone()
+    }
+
+    fn location(&self) -> Option<String> {
+        self.locations.own()
+    }
+
+    fn bucket(&self, location: &str) -> Result<Arc<dyn Bucket>> {
+        Ok(Arc::new(self.locations.objects(location)?))
+    }
+
+    fn scratch(&self) -> Arc<dyn Bucket> {
+        self.scratch.clone()
+    }
+
+    fn spawn(&self, work: BoxFuture<'static, ()>) {
+        self.runtime.spawn(work);
+    }
+
+    async fn sleep(&self, us: u64) {
+        match us {
+            0 => tokio::task::yield_now().await,
+            _ => tokio::time::sleep(Duration::from_micros(us)).await,
+        }
+    }
+
+    async fn request(
+        &self,
+        class: RequestClass,
+        operation: Operation,
+    ) -> std::result::Result<Response, api::Error> {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        self.client.background(class, operation, deadline).await
+    }
+
+    async fn change(&self, change: Change) -> std::result::Result<Outcome, api::Error> {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        self.client.outcome_of(change, deadline).await
+    }
+
+    async fn plan_import(&self, job: &Job) -> Result<Vec<Task>> {
+        import::plan(self, job).await
+    }
+
+    async fn run_transfer(&self, job: &Job, task: Task) -> Result<()> {
+        match job.kind() {
+            JobKind::Import => import::run(self, job, task).await,
+            _ => export::run(self, job, task).await,
+        }
+    }
+
+    async fn finish_transfer(&self, job: &Job, tasks: &[Task]) -> Result<()> {
+        match job.kind() {
+            JobKind::Import => import::finish(tasks),
+            _ => export::finish(self, job, tasks).await,
+        }
+    }
+}

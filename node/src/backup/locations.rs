@@ -1,0 +1,355 @@
+//! The backup configuration of a node, and the buckets that it allows.
+//!
+//! The metadata names a location by a string, which has one of three forms:
+//!
+//! | Form | Meaning |
+//! | --- | --- |
+//! | A URL | The cluster's location, now or earlier. It is reached with the current credentials. |
+//! | JSON | The source of a restore from another cluster, with its own credentials. |
+//! | `built-in` | The directory `backups` of `kv-node dev`. |
+
+use std::collections::HashMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kv_archive::{Error, Result};
+use kv_bucket::{Access, AccessKey, Bucket, BucketUrl};
+use kv_proto::admin::{Location, NodeBackupStatus};
+use kv_proto::backup_config::BackupConfig;
+use parking_lot::Mutex;
+
+use super::objects::{LastWrite, Objects};
+
+const BUILT_IN: &str = "built-in";
+const BUILT_IN_INTERVAL_MS: u64 = 1000;
+const BUILT_IN_BACKLOG_PERCENT: u32 = 10;
+/// The number of open buckets at which all are closed.
+const OPEN_MAX: usize = 32;
+/// The shortest time for which a failed upload is reported.
+const WRITE_ERROR_MIN: Duration = Duration::from_secs(10);
+
+/// Where the configuration comes from.
+#[derive(Clone, Debug)]
+pub enum Source {
+    /// The file that the operator writes. Without one, the cluster has no location.
+    File(Option<PathBuf>),
+    /// The directories of `kv-node dev`. Each subdirectory of `buckets` stands in for an S3 bucket.
+    BuiltIn { backups: PathBuf, buckets: PathBuf },
+}
+
+#[derive(Default)]
+struct State {
+    config: Option<Arc<BackupConfig>>,
+    /// Why the file could not be loaded. The previous configuration stays in effect.
+    file_error: Option<String>,
+    /// The result of the last probe with the current configuration.
+    probe: Option<std::result::Result<(), String>>,
+    open: HashMap<String, Bucket>,
+}
+
+/// The current configuration and its open buckets.
+pub struct Locations {
+    source: Source,
+    state: Mutex<State>,
+    last_write: Arc<LastWrite>,
+}
+
+/// The part of an S3 bucket that an export or an import may use.
+pub(super) struct Place {
+    /// Names are complete keys.
+    pub bucket: Bucket,
+    /// The allowed folder. It is empty if the whole bucket is allowed.
+    pub folder: String,
+    /// The folder of the backups, if they are in the same bucket.
+    pub excluded: Option<String>,
+}
+
+fn access_of(location: &Location) -> Access {
+    let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+    Access {
+        endpoint: given(&location.endpoint),
+        region: given(&location.region),
+        // A Secret that was created from files often has line breaks at the ends of its values.
+        key: location.credentials.as_ref().map(|key| AccessKey {
+            id: key.access_key_id.trim().to_owned(),
+            secret: key.secret_access_key.trim().to_owned(),
+            session_token: given(&key.session_token),
+        }),
+        ca_pem: given(&location.ca_pem),
+    }
+}
+
+fn read_config(path: &Path) -> std::result::Result<Option<BackupConfig>, String> {
+    let file = path.display();
+    match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot read {file}: {error}")),
+        // The parser's message may quote a credential.
+        Ok(text) => serde_json::from_slice(&text).map(Some).map_err(|error| {
+            format!(
+                "{file} is not a valid backup configuration (line {})",
+                error.line()
+            )
+        }),
+    }
+}
+
+impl Locations {
+    pub(super) fn load(source: Source) -> Locations {
+        let built_in = matches!(source, Source::BuiltIn { .. }).then(|| BackupConfig {
+            location: Location {
+                url: BUILT_IN.to_owned(),
+                ..Location::default()
+            },
+            interval_ms: BUILT_IN_INTERVAL_MS,
+            max_backlog_percent: BUILT_IN_BACKLOG_PERCENT,
+            ..BackupConfig::default()
+        });
+        let locations = Locations {
+            source,
+            state: Mutex::new(State {
+                config: built_in.map(Arc::new),
+                ..State::default()
+            }),
+            last_write: Arc::default(),
+        };
+        locations.reload();
+        locations
+    }
+
+    /// Reads the configuration file again.
+    pub(super) fn reload(&self) {
+        let Source::File(Some(path)) = &self.source else {
+            return;
+        };
+        let read = read_config(path);
+        let mut state = self.state.lock();
+        match read {
+            Ok(config) if config.as_ref() == state.config.as_deref() => state.file_error = None,
+            Ok(config) => {
+                let url = config
+                    .as_ref()
+                    .map_or("none", |config| &config.location.url);
+                tracing::info!(location = url, "loaded the backup configuration");
+                self.last_write.clear();
+                *state = State {
+                    config: config.map(Arc::new),
+                    ..State::default()
+                };
+            }
+            Err(error) => {
+                if state.file_error.as_ref() != Some(&error) {
+                    tracing::warn!(error, "keeping the previous backup configuration");
+                }
+                state.file_error = Some(error);
+            }
+        }
+    }
+
+    pub(super) fn config(&self) -> Option<Arc<BackupConfig>> {
+        self.state.lock().config.clone()
+    }
+
+    pub(super) fn is_built_in(&self) -> bool {
+        matches!(self.source, Source::BuiltIn { .. })
+    }
+
+    /// Returns the name of the location for new backups.
+    pub fn own(&self) -> Option<String> {
+        Some(self.config()?.location.url.trim_end_matches('/').to_owned())
+    }
+
+    /// Returns the name of a location that has its own credentials. The name contains them, so it
+    /// must appear in no log and no response.
+    pub fn foreign(location: &Location) -> String {
+        serde_json::json!(location).to_string()
+    }
+
+    /// Returns whether the name of a foreign location has the URL of `location`.
+    pub fn has_url(name: &str, location: &Location) -> bool {
+        serde_json::from_str::<Location>(name).is_ok_and(|named| named.url == location.url)
+    }
+
+    /// Opens the location with this name.
+    pub(super) fn open(&self, name: &str) -> Result<Bucket> {
+        if let (BUILT_IN, Source::BuiltIn { backups, .. }) = (name, &self.source) {
+            return Ok(Bucket::local(backups.clone(), true));
+        }
+        let config = {
+            let state = self.state.lock();
+            if let Some(bucket) = state.open.get(name) {
+                return Ok(bucket.clone());
+            }
+            state.config.clone()
+        };
+        let location = serde_json::from_str(name).or_else(|_| match &config {
+            Some(config) => Ok(Location {
+                url: name.to_owned(),
+                ..config.location.clone()
+            }),
+            None => Err(Error::NoLocation),
+        })?;
+        let url = location.url.parse();
+        let opened = url.and_then(|url| Bucket::open(&url, &access_of(&location)));
+        let bucket = opened.map_err(|error| Error::Bucket(error.to_string()))?;
+        let mut state = self.state.lock();
+        if state.open.len() >= OPEN_MAX {
+            state.open.clear();
+        }
+        // The credentials may have been rotated in the meantime.
+        if state.config == config {
+            state.open.insert(name.to_owned(), bucket.clone());
+        }
+        Ok(bucket)
+    }
+
+    /// Opens a location for the workers. Failed uploads to the cluster's own location are reported
+    /// in the status.
+    pub(super) fn objects(&self, name: &str) -> Result<Objects> {
+        let is_own = self.own().is_some_and(|own| own == name);
+        let last_write = is_own.then(|| self.last_write.clone());
+        Ok(Objects::new(self.open(name)?, last_write))
+    }
+
+    /// Opens the bucket of an export or an import, whose keys begin with `prefix`.
+    ///
+    /// # Errors
+    /// Fails permanently unless `transferUrls` allow the place. Without this check, any client
+    /// could use the cluster's credentials, for example to read the backups.
+    pub(super) fn transfer(&self, bucket: &str, prefix: &str) -> Result<Place> {
+        let denied = |message| Error::Failed {
+            code: "S3AccessDenied",
+            message,
+        };
+        let url = format!("s3://{bucket}/{prefix}").parse::<BucketUrl>();
+        let url = url.map_err(|error| denied(error.to_string()))?;
+        if url.bucket() != Some(bucket) {
+            return Err(denied(format!("{bucket:?} is not the name of a bucket")));
+        }
+        if let Source::BuiltIn { buckets, .. } = &self.source {
+            return Ok(Place {
+                bucket: Bucket::local(buckets.join(bucket), true),
+                folder: String::new(),
+                excluded: None,
+            });
+        }
+        let config = self.config().ok_or(Error::NoLocation)?;
+        let backups = config.location.url.parse::<BucketUrl>().ok();
+        let backups = backups.filter(|backups| backups.bucket() == url.bucket());
+        if backups
+            .as_ref()
+            .is_some_and(|backups| backups.contains(&url))
+        {
+            return Err(denied(format!(
+                "{url} is inside the cluster's backup location: use another bucket or prefix"
+            )));
+        }
+        let allowed = config
+            .transfer_urls
+            .iter()
+            .flat_map(|text| text.parse::<BucketUrl>());
+        let allowed = allowed.filter(|allowed| allowed.contains(&url));
+        let widest = allowed.min_by_key(|allowed| allowed.path().len());
+        let widest = widest.ok_or_else(|| {
+            denied(format!(
+                "the cluster does not allow exports and imports at {url}: add it to spec.backup.transferUrls"
+            ))
+        })?;
+        Ok(Place {
+            bucket: self.open(&format!("s3://{bucket}"))?,
+            folder: widest.path().to_owned(),
+            excluded: backups.map(|backups| backups.path().to_owned()),
+        })
+    }
+
+    /// Records the result of a probe, unless the configuration has changed since it began.
+    pub(super) fn probed(&self, config: &BackupConfig, result: std::result::Result<(), String>) {
+        let mut state = self.state.lock();
+        if state.config.as_deref() != Some(config) {
+            return;
+        }
+        let location = &config.location.url;
+        match (
+            state.probe.as_ref().is_some_and(|last| last.is_err()),
+            &result,
+        ) {
+            (false, Err(error)) => {
+                tracing::warn!(location, error, "the backup location is failing")
+            }
+            (true, Ok(())) => tracing::info!(location, "the backup location works again"),
+            _ => {}
+        }
+        state.probe = Some(result);
+    }
+
+    /// Returns whether the node can use its location, or `None` if it has no configuration.
+    pub fn status(&self) -> Option<NodeBackupStatus> {
+        let state = self.state.lock();
+        if state.config.is_none() && state.file_error.is_none() {
+            return None;
+        }
+        let config = state.config.clone().unwrap_or_default();
+        // A full bucket may accept the small probe, and still reject every backup.
+        let recent = WRITE_ERROR_MIN.max(2 * Duration::from_millis(config.interval_ms));
+        let error = (state.file_error.clone())
+            .or_else(|| state.probe.clone()?.err())
+            .or_else(|| self.last_write.error_within(recent));
+        Some(NodeBackupStatus {
+            config_revision: config.revision.clone(),
+            probed: state.probe.is_some(),
+            error: error.unwrap_or_default(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CONFIG: &str = r#"{"revision": "1", "intervalMs": 1000, "maxBacklogPercent": 10,
+        "transferUrls": ["s3://exchange/rides", "s3://shared"],
+        "location": {"url": "s3://shared/backups/", "endpoint": "http://127.0.0.1:1",
+                     "credentials": {"accessKeyId": "id", "secretAccessKey": "secret"}}}"#;
+
+    fn load(dir: &tempfile::TempDir) -> (PathBuf, Locations) {
+        let path = dir.path().join("backup.json");
+        std::fs::write(&path, CONFIG).unwrap();
+        (path.clone(), Locations::load(Source::File(Some(path))))
+    }
+
+    #[test]
+    fn transfers_stay_inside_their_urls_and_outside_the_backups() {
+        let (_, locations) = load(&tempfile::tempdir().unwrap());
+        let place = locations.transfer("exchange", "rides/2026").unwrap();
+        assert_eq!((&*place.folder, place.excluded), ("rides", None));
+        let place = locations.transfer("shared", "").unwrap();
+        assert_eq!(place.excluded.as_deref(), Some("backups"));
+        for (bucket, prefix) in [
+            ("exchange", ""),
+            ("exchange", "rides-2"),
+            ("exchange", "rides/../other"),
+            ("exchange/rides", ""),
+            ("other", "rides"),
+            ("shared", "backups/x"),
+        ] {
+            let error = locations.transfer(bucket, prefix).err();
+            assert!(error.is_some_and(|e| e.is_permanent()), "{bucket} {prefix}");
+        }
+    }
+
+    #[test]
+    fn an_invalid_file_is_reported_without_its_content() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, locations) = load(&dir);
+        std::fs::write(&path, r#"{"intervalMs": "hidden"}"#).unwrap();
+        locations.reload();
+        assert_eq!(locations.own().as_deref(), Some("s3://shared/backups"));
+        let error = locations.status().unwrap().error;
+        assert!(error.contains("backup.json") && !error.contains("hidden"));
+        std::fs::remove_file(&path).unwrap();
+        locations.reload();
+        assert!(locations.own().is_none() && locations.status().is_none());
+    }
+}

@@ -1,0 +1,57 @@
+//! The metrics of backups.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::{Registry, Unit};
+
+#[derive(Debug, Default)]
+pub(super) struct BackupMetrics {
+    pub lag: Gauge<f64, AtomicU64>,
+    pub backlog: Gauge<u64, AtomicU64>,
+    pub last_success: Gauge<u64, AtomicU64>,
+    pub failures: Counter,
+    pub location_failing: Gauge,
+    pub gaps: Counter,
+}
+
+impl BackupMetrics {
+    pub fn new(registry: &mut Registry) -> BackupMetrics {
+        let metrics = BackupMetrics::default();
+        registry.register_with_unit(
+            "backup_lag",
+            "Greatest age of any table's latest restorable time, on the metadata leader",
+            Unit::Seconds,
+            metrics.lag.clone(),
+        );
+        registry.register_with_unit(
+            "backup_backlog",
+            "Size of the changes that this node keeps until they are archived",
+            Unit::Bytes,
+            metrics.backlog.clone(),
+        );
+        registry.register_with_unit(
+            "backup_last_success_timestamp",
+            "Unix time at which the newest existing backup was completed, or 0",
+            Unit::Seconds,
+            metrics.last_success.clone(),
+        );
+        registry.register(
+            "backup_failures",
+            "Steps of backups, restores, exports and imports that failed on this node",
+            metrics.failures.clone(),
+        );
+        registry.register(
+            "backup_location_failing",
+            "Whether this node cannot use the backup location (1) or can (0)",
+            metrics.location_failing.clone(),
+        );
+        registry.register(
+            "backup_gaps",
+            "Interruptions of point-in-time recovery, which leave gaps in recovery windows",
+            metrics.gaps.clone(),
+        );
+        metrics
+    }
+}

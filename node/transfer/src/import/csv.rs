@@ -1,0 +1,121 @@
+//! Comma-separated values (RFC 4180). As in DynamoDB, key columns have the types of their attribute
+//! definitions, other columns are strings, and an empty column is left out of the item.
+
+use std::collections::BTreeSet;
+use std::io::{self, BufRead};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use csv_core::ReadRecordResult;
+use kv_model::schema::{KeyAttribute, KeyKind};
+use kv_model::{AttributeValue, Item};
+
+use super::{Invalid, RECORD_BYTES_MAX, Record};
+
+/// The maximum number of columns. A row with more is reported as too long.
+const COLUMNS_MAX: usize = 16 << 10;
+
+pub struct Parser {
+    csv: csv_core::Reader,
+    header: Vec<String>,
+    keys: Vec<KeyAttribute>,
+    /// The unquoted columns of the current row, and the offsets at which they end.
+    text: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl Parser {
+    pub fn new(delimiter: u8, header: Vec<String>, keys: Vec<KeyAttribute>) -> Parser {
+        Parser {
+            csv: csv_core::ReaderBuilder::new().delimiter(delimiter).build(),
+            header,
+            keys,
+            text: vec![0; RECORD_BYTES_MAX],
+            ends: vec![0; COLUMNS_MAX],
+        }
+    }
+
+    pub fn next(&mut self, input: &mut impl BufRead) -> io::Result<Option<Record>> {
+        if self.header.is_empty() {
+            let Some(row) = self.read_row(input)? else {
+                return Ok(None);
+            };
+            let header = row.ok().and_then(|count| self.header_of(count));
+            self.header = header.ok_or_else(|| {
+                let problem = "the columns of the CSV header must have distinct, non-empty names";
+                io::Error::new(io::ErrorKind::InvalidData, problem)
+            })?;
+        }
+        Ok(self.read_row(input)?.map(|row| self.item_of(row?)))
+    }
+
+    /// Reads a row into `text` and `ends`, and returns its number of columns.
+    fn read_row(&mut self, input: &mut impl BufRead) -> io::Result<Option<Result<usize, Invalid>>> {
+        let (mut bytes, mut count, mut is_too_long) = (0, 0, false);
+        loop {
+            let (text, ends) = (&mut self.text[bytes..], &mut self.ends[count..]);
+            let (result, read, written, ended) =
+                self.csv.read_record(input.fill_buf()?, text, ends);
+            input.consume(read);
+            (bytes, count) = (bytes + written, count + ended);
+            match result {
+                ReadRecordResult::InputEmpty => {}
+                // The rest of the row overwrites the buffers.
+                ReadRecordResult::OutputFull | ReadRecordResult::OutputEndsFull => {
+                    (bytes, count, is_too_long) = (0, 0, true);
+                }
+                ReadRecordResult::Record if is_too_long => return Ok(Some(Err(Invalid::TooLong))),
+                ReadRecordResult::Record => return Ok(Some(Ok(count))),
+                ReadRecordResult::End => return Ok(None),
+            }
+        }
+    }
+
+    fn columns(&self, count: usize) -> impl Iterator<Item = &[u8]> {
+        let ends = &self.ends[..count];
+        let starts = std::iter::once(&0).chain(ends);
+        starts
+            .zip(ends)
+            .map(|(start, end)| &self.text[*start..*end])
+    }
+
+    fn header_of(&self, count: usize) -> Option<Vec<String>> {
+        let mut seen = BTreeSet::new();
+        let names = self.columns(count).map(|column| {
+            let name = str::from_utf8(column).ok()?;
+            (!name.is_empty() && seen.insert(name)).then(|| name.to_owned())
+        });
+        names.collect()
+    }
+
+    fn item_of(&self, found: usize) -> Record {
+        let expected = self.header.len();
+        if found != expected {
+            return Err(Invalid::Columns { found, expected });
+        }
+        let mut item = Item::new();
+        for (name, column) in self.header.iter().zip(self.columns(found)) {
+            if column.is_empty() {
+                continue;
+            }
+            let key = self.keys.iter().find(|key| key.name == *name);
+            let value = value_of(column, key.map_or(KeyKind::S, |key| key.kind));
+            let value = value.map_err(|expected| Invalid::Column {
+                name: name.clone(),
+                expected,
+            })?;
+            item.insert(name.clone(), value);
+        }
+        Ok(item)
+    }
+}
+
+/// Converts a column. The error says what the column should have been.
+fn value_of(column: &[u8], kind: KeyKind) -> Result<AttributeValue, &'static str> {
+    let text = str::from_utf8(column).map_err(|_| "UTF-8")?;
+    Ok(match kind {
+        KeyKind::S => AttributeValue::S(text.into()),
+        KeyKind::N => AttributeValue::N(text.parse().map_err(|_| "a number")?),
+        KeyKind::B => AttributeValue::B(STANDARD.decode(text).map_err(|_| "base64")?.into()),
+    })
+}

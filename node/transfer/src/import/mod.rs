@@ -1,0 +1,218 @@
+//! Reads the items of an imported object. The object is untrusted, and the memory that reading it
+//! takes is bounded whatever its size.
+//!
+//! - `lines`: DynamoDB JSON, with one `{"Item": ...}` per line.
+//! - `csv`: comma-separated values.
+
+mod csv;
+mod lines;
+
+use std::io::{self, BufRead, BufReader, Read};
+
+use kv_model::Item;
+use kv_model::schema::KeyAttribute;
+
+/// The maximum length of a line of DynamoDB JSON, or of a CSV row, in bytes. It leaves room for
+/// the escape sequences and type names of an item of 400 KiB.
+pub const RECORD_BYTES_MAX: usize = 3 << 20;
+/// zstd may keep a window of up to 32 MiB, which covers all levels up to `--ultra -20`.
+const ZSTD_WINDOW_LOG_MAX: u32 = 25;
+const BUFFER_BYTES: usize = 64 << 10;
+/// Some programs start a UTF-8 file with a byte order mark.
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The compression of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    None,
+    Gzip,
+    Zstd,
+}
+
+/// The format of an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Format {
+    DynamoDbJson,
+    Csv {
+        delimiter: u8,
+        /// The names of the columns. If empty, the first row of the object has them.
+        header: Vec<String>,
+        /// The key attributes of the table and its indexes. All other columns are strings.
+        keys: Vec<KeyAttribute>,
+    },
+}
+
+/// The reason why a record is not an item. The records after it can still be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Invalid {
+    #[error("the record has more than {RECORD_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the line is not a JSON object with the member \"Item\" (at column {0})")]
+    Syntax(usize),
+    #[error(transparent)]
+    Value(#[from] kv_model::json::Error),
+    #[error("the row has {found} columns, but the header has {expected}")]
+    Columns { found: usize, expected: usize },
+    #[error("the column {name} is not {expected}")]
+    Column {
+        name: String,
+        expected: &'static str,
+    },
+}
+
+/// A record of an object. Its item has not been checked against the table's keys and size limit.
+pub type Record = Result<Item, Invalid>;
+
+enum Parser {
+    Lines(lines::Parser),
+    Csv(Box<csv::Parser>),
+}
+
+/// Reads the records of one object.
+pub struct Reader<'a> {
+    input: BufReader<Box<dyn Read + 'a>>,
+    parser: Parser,
+}
+
+impl<'a> Reader<'a> {
+    /// Starts to read `input`.
+    ///
+    /// # Errors
+    /// Fails like [`Reader::next_record`].
+    pub fn new(
+        input: impl Read + 'a,
+        compression: Compression,
+        format: Format,
+    ) -> io::Result<Reader<'a>> {
+        let input: Box<dyn Read + 'a> = match compression {
+            Compression::None => Box::new(input),
+            Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(input)),
+            Compression::Zstd => {
+                let mut decoder = zstd::Decoder::new(input)?;
+                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+                Box::new(decoder)
+            }
+        };
+        let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+        if input.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
+            input.consume(BYTE_ORDER_MARK.len());
+        }
+        let parser = match format {
+            Format::DynamoDbJson => Parser::Lines(lines::Parser::default()),
+            Format::Csv {
+                delimiter,
+                header,
+                keys,
+            } => Parser::Csv(Box::new(csv::Parser::new(delimiter, header, keys))),
+        };
+        Ok(Reader { input, parser })
+    }
+
+    /// Returns the next record, or `None` at the end of the object.
+    ///
+    /// # Errors
+    /// Fails if the input fails, if it cannot be decompressed, or if a CSV header is invalid.
+    pub fn next_record(&mut self) -> io::Result<Option<Record>> {
+        match &mut self.parser {
+            Parser::Lines(parser) => parser.next(&mut self.input),
+            Parser::Csv(parser) => parser.next(&mut self.input),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use kv_model::schema::KeyKind;
+
+    use super::*;
+
+    /// Returns each record as JSON or as its error message.
+    fn read(input: &[u8], compression: Compression, format: Format) -> io::Result<Vec<String>> {
+        let mut reader = Reader::new(input, compression, format)?;
+        let mut records = Vec::new();
+        while let Some(record) = reader.next_record()? {
+            let mut text = Vec::new();
+            match record {
+                Ok(item) => kv_model::json::write_item(&item, &mut text),
+                Err(invalid) => write!(text, "{invalid}")?,
+            }
+            records.push(String::from_utf8(text).unwrap());
+        }
+        Ok(records)
+    }
+
+    fn csv(input: &str, delimiter: u8, header: &[&str]) -> io::Result<Vec<String>> {
+        let key = |name: &str, kind| KeyAttribute {
+            name: name.into(),
+            kind,
+        };
+        let format = Format::Csv {
+            delimiter,
+            header: header.iter().map(|name| name.to_string()).collect(),
+            keys: vec![key("n", KeyKind::N), key("b", KeyKind::B)],
+        };
+        read(input.as_bytes(), Compression::None, format)
+    }
+
+    const LINE: &str = r#"{"Item":{"pk":{"S":"a"}}}"#;
+    const ITEM: &str = r#"{"pk":{"S":"a"}}"#;
+
+    #[test]
+    fn a_bad_line_does_not_hide_the_next_one() {
+        let long = "x".repeat(RECORD_BYTES_MAX + 10);
+        let bad_number = r#"{"Item":{"pk":{"N":"x"}}}"#;
+        let input = format!("\u{feff}{LINE}\r\n\n{{\n{long}\n{bad_number}\n{LINE}");
+        let records = read(input.as_bytes(), Compression::None, Format::DynamoDbJson).unwrap();
+        let is_item: Vec<bool> = records.iter().map(|record| record == ITEM).collect();
+        assert_eq!(is_item, [true, false, false, false, true], "{records:?}");
+        assert_eq!(records[2], Invalid::TooLong.to_string());
+    }
+
+    #[test]
+    fn concatenated_frames_are_read_and_a_truncated_one_fails() {
+        let line = format!("{LINE}\n");
+        let mut gzip = flate2::write::GzEncoder::new(Vec::new(), Default::default());
+        gzip.write_all(line.as_bytes()).unwrap();
+        let zstd = zstd::encode_all(line.as_bytes(), 1).unwrap();
+        for (frame, compression) in [
+            (gzip.finish().unwrap(), Compression::Gzip),
+            (zstd, Compression::Zstd),
+        ] {
+            let twice = frame.repeat(2);
+            let records = read(&twice, compression, Format::DynamoDbJson).unwrap();
+            assert_eq!(records, [ITEM, ITEM]);
+            let truncated = &twice[..twice.len() - 3];
+            assert!(read(truncated, compression, Format::DynamoDbJson).is_err());
+        }
+    }
+
+    #[test]
+    fn only_key_columns_have_types_and_empty_columns_are_omitted() {
+        let input = "n,b,text\r\n1.50,AAE=,\"a,\"\"b\"\"\nc\"\r\n2,,7\n";
+        assert_eq!(
+            csv(input, b',', &[]).unwrap(),
+            [
+                r#"{"b":{"B":"AAE="},"n":{"N":"1.5"},"text":{"S":"a,\"b\"\nc"}}"#,
+                r#"{"n":{"N":"2"},"text":{"S":"7"}}"#,
+            ]
+        );
+    }
+
+    #[test]
+    fn a_bad_row_does_not_hide_the_next_one() {
+        let (long, wide) = ("x".repeat(RECORD_BYTES_MAX + 1), ";".repeat(100_000));
+        let input = format!("x;a\n1\n1;{long}\n{wide}\n3;z");
+        let records = csv(&input, b';', &["n", "s"]).unwrap();
+        assert_eq!(records.len(), 5);
+        assert_eq!(records[0], "the column n is not a number");
+        assert_eq!(records[1], "the row has 1 columns, but the header has 2");
+        assert_eq!(records[4], r#"{"n":{"N":"3"},"s":{"S":"z"}}"#);
+    }
+
+    #[test]
+    fn a_header_with_a_repeated_name_fails_the_object() {
+        assert!(csv("a,a\n1,2\n", b',', &[]).is_err());
+    }
+}

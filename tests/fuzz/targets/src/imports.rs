@@ -1,0 +1,38 @@
+//! The target for imported objects. The first byte selects the format and the compression.
+
+use kv_model::schema::{KeyAttribute, KeyKind};
+use kv_transfer::import::{Compression, Format, RECORD_BYTES_MAX, Reader};
+
+use crate::json::check_round_trips;
+
+/// The memory that a reader may use for any input: its buffers, and one decoded record.
+pub const BYTES_MAX: u64 = 16 * RECORD_BYTES_MAX as u64;
+/// A few compressed bytes can hold millions of records, so the target stops after this many.
+const RECORDS_MAX: usize = 200;
+
+pub fn object(bytes: &[u8]) {
+    let Some((selector, bytes)) = bytes.split_first() else {
+        return;
+    };
+    let key = |name: &str, kind| KeyAttribute {
+        name: name.into(),
+        kind,
+    };
+    let format = match selector % 2 {
+        0 => Format::DynamoDbJson,
+        _ => Format::Csv {
+            delimiter: b',',
+            header: Vec::new(),
+            keys: vec![key("n", KeyKind::N), key("b", KeyKind::B)],
+        },
+    };
+    let compressions = [Compression::None, Compression::Gzip, Compression::Zstd];
+    let Ok(mut reader) = Reader::new(bytes, compressions[usize::from(selector / 2 % 3)], format)
+    else {
+        return;
+    };
+    let records = std::iter::from_fn(|| reader.next_record().ok().flatten());
+    for item in records.take(RECORDS_MAX).flatten() {
+        check_round_trips(&item);
+    }
+}
