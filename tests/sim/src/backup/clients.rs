@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use kv_core::api::{Action, Expression, Operation, Write};
+use kv_core::meta::records::TableState;
 use kv_core::reactor::io::TransactWrite;
 use kv_core::reactor::{Input, Request};
 use kv_model::encoding::item;
@@ -70,7 +71,11 @@ impl World {
         };
         let (view, at_us) = (self.node(node).view.clone(), self.at_us);
         let now_us = self.node(node).clock.mono_us(at_us);
-        let id_of = |name| view.state.table_named(ACCOUNT, name).map(|table| table.id);
+        // The index of a new table does not consume its change log yet.
+        let id_of = |name| {
+            let table = view.state.table_named(ACCOUNT, name)?;
+            (table.state() != TableState::Creating).then_some(table.id)
+        };
         let (Some(indexed), Some(plain)) = (id_of(INDEXED), id_of(PLAIN)) else {
             return;
         };
@@ -125,7 +130,7 @@ impl World {
         self.backup_token(Pending::Write { tables, after })
     }
 
-    /// Handles the acknowledgement of a write that began after a backup had chosen the time `after`.
+    /// Handles the acknowledgement of a write that began after the backup at the time `after`.
     pub(super) fn on_backup_write(&mut self, tables: &[u64], after: u64, version: u64) {
         if version <= after {
             self.fail(format!(

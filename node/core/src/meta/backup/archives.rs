@@ -299,9 +299,9 @@ impl Edit<'_> {
         let id = expire.archive;
         let uses_it = |job: &&Job| job.tables.iter().any(|table| table.archive == id);
         let users: Vec<&Job> = self.state.jobs.values().filter(uses_it).collect();
-        // A new scan needs none of the objects that expire, unless the whole archive does.
-        let pins =
-            |job: &&Job| job.is_running() && (job.kind() != JobKind::Scan || expire.begins == 0);
+        // A scan reads no older object until it is verified, and may take longer than a day.
+        let only_writes = |job: &Job| job.kind() == JobKind::Scan && job.phase() < Phase::Verifying;
+        let pins = |job: &&Job| job.is_running() && !only_writes(job);
         if users.iter().any(pins) {
             return reject(MetaRejection::Stale, "a running job reads the archive");
         }
