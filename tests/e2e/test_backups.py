@@ -304,9 +304,8 @@ def test_damaged_objects_fail_a_restore_and_are_named(cluster, directory):
             name = name.rpartition("-")[0] if damage == "missing" and "/log/" in name else name
             assert status != 0 and name in err, (damage, name, out, err)
             assert client.list_tables()["TableNames"] == [BULK]
-            if "--backup" in source:
-                status, out, _ = run(binary("kv-node"), "backup", "verify", f"file://{directory}")
-                assert status == 65 and name in out, (damage, out)
+            status, out, _ = run(binary("kv-node"), "backup", "verify", f"file://{directory}")
+            assert status == 65 and name in out, (damage, out)
             path.write_bytes(content)
 
     flip_a_bit(of_backup[0])
@@ -360,6 +359,21 @@ def test_outage_never_blocks_writes_and_a_long_one_leaves_a_reported_gap(root, c
     for name, at, expected in (("before", timestamp(in_short_outage), count), ("after", "latest", total)):
         command(rides, "restore", "start", "--time", at, f"bulk={name}")
         assert len(scan(client, name, ProjectionExpression="id")) == expected
+
+
+def test_outage_does_not_fill_a_nearly_full_disk(root, cluster, directory):
+    rides = cluster(nodes=1)
+    rides.mount_disks(2048)
+    client = start(rides, {"url": f"file://{directory}"}, maxBacklog="50%")
+    create_table(client, BULK)
+    backups.protect(client, BULK)
+    # Writes stop at 256 MiB of free space. They overwrite the same items, so only the log grows.
+    rides.disks[rides.names[0]].fill(leave_bytes=600 << 20)
+    directory.rename(directory.with_name("away"))
+    for _ in range(100):
+        fill(rides.urls()[0], BULK, 4)
+    assert BULK in rides.wait_for_condition("RecoveryGap", "True", "ChangesNotArchived")
+    assert "RejectUserWrites" not in (rides.node_dir(rides.names[0]) / "log").read_text()
 
 
 def test_mistakes_in_the_location_are_reported_and_fixed_without_a_restart(cluster, s3):

@@ -375,10 +375,10 @@ impl Backups for Service {
         deadline: Instant,
     ) -> Result<Transfer<ExportRequest>, BackupError> {
         let export = async {
-            export::open(self, &request)?;
+            export::open(self, &table.account, &request)?;
             let (id, source) = (self.new_id(), selection(table));
-            let time_ms = Some(request.time_ms.unwrap_or(self.now().wall_ms));
-            let mut start = plan::export(self, &id, &source, time_ms, request.from_ms).await?;
+            let mut start =
+                plan::export(self, &id, &source, request.time_ms, request.from_ms).await?;
             check_same_table(&start.job, table)?;
             start.job.parameters = request.encode_to_vec().into();
             self.started(&self.start_job(start).await?)
@@ -397,8 +397,11 @@ impl Backups for Service {
         deadline: Instant,
     ) -> Result<Transfer<ImportRequest>, BackupError> {
         let import = async {
-            self.locations
-                .transfer(&request.place.bucket, &request.place.prefix)?;
+            self.locations.transfer(
+                &target.account,
+                &request.place.bucket,
+                &request.place.prefix,
+            )?;
             let mut start = plan::import(&self.new_id(), self.creation_of(target));
             start.job.tables[0].definition.uuid = start.targets[0].uuid.clone();
             start.job.parameters = request.encode_to_vec().into();

@@ -16,7 +16,7 @@ use kv_transfer::export::{self, Change, DataFile, Export, FileEntry, Period};
 
 use super::Service;
 use super::file_list::{FileList, FileRecord};
-use super::transfer::{bucket_error, failed, request_of};
+use super::transfer::{account_of, bucket_error, failed, request_of};
 
 /// A data file ends once its lines have this size. It is compressed in memory.
 const FILE_TEXT_BYTES: usize = 16 << 20;
@@ -48,11 +48,11 @@ fn layout<'a>(job: &'a Job, request: &'a ExportRequest) -> Export<'a> {
 }
 
 /// Opens the bucket of an export.
-pub(super) fn open(service: &Service, request: &ExportRequest) -> Result<Bucket> {
+pub(super) fn open(service: &Service, account: &str, request: &ExportRequest) -> Result<Bucket> {
     let root = export::root_key(&request.place.prefix);
     Ok(service
         .locations
-        .transfer(&request.place.bucket, &root)?
+        .transfer(account, &request.place.bucket, &root)?
         .bucket)
 }
 
@@ -119,7 +119,10 @@ fn item_of(version: &Option<Version>) -> Option<&[u8]> {
 
 pub(super) async fn run(service: &Service, job: &Job, task: Task) -> Result<()> {
     let request: ExportRequest = request_of(job)?;
-    let (export, bucket) = (layout(job, &request), open(service, &request)?);
+    let (export, bucket) = (
+        layout(job, &request),
+        open(service, account_of(job), &request)?,
+    );
     let schema = job.tables[task.table as usize].definition.schema();
     if task.id == job.first_task {
         let started = export.started_key();
@@ -203,7 +206,10 @@ async fn upload(
 /// Checks that all data files are in the bucket, and writes the manifests.
 pub(super) async fn finish(service: &Service, job: &Job, tasks: &[Task]) -> Result<()> {
     let request: ExportRequest = request_of(job)?;
-    let (export, bucket) = (layout(job, &request), open(service, &request)?);
+    let (export, bucket) = (
+        layout(job, &request),
+        open(service, account_of(job), &request)?,
+    );
     let folder = export.data_folder();
     let mut listing = bucket.list(&folder);
     let mut etags = HashMap::new();

@@ -20,10 +20,11 @@ use kv_core::meta::backup::{Job, TASKS_PER_TABLE_MAX, Task, Totals};
 use kv_model::encoding::item;
 use kv_model::index::first_violation;
 use kv_model::value::check_item;
-use kv_transfer::import::{Compression, Format, Reader, Record};
+use kv_transfer::import::{Compression, Format, Reader, Record, decompress};
+use sha2::{Digest as _, Sha256};
 
 use super::Service;
-use super::transfer::{bucket_error, failed, request_of};
+use super::transfer::{account_of, bucket_error, failed, request_of};
 use crate::router::table_of;
 
 /// The maximum number of objects, as in DynamoDB.
@@ -37,6 +38,10 @@ const PARALLEL_CHUNKS: usize = 2;
 /// A batch ends at either limit.
 const BATCH_BYTES: u64 = 256 << 10;
 const BATCH_RECORDS: u64 = 2048;
+/// See [`Paced`].
+const PACED_BYTES: usize = 1 << 20;
+/// The length of the digest with which the start of a task begins, in bytes.
+const DIGEST_BYTES: usize = 32;
 /// The maximum length of the message about an invalid record, in bytes.
 const MESSAGE_BYTES_MAX: usize = 400;
 
@@ -44,11 +49,14 @@ const MESSAGE_BYTES_MAX: usize = 400;
 /// often stand for folders, are left out.
 async fn list(
     service: &Service,
+    job: &Job,
     request: &ImportRequest,
     is_wanted: impl Fn(&[u8]) -> bool,
 ) -> Result<(Bucket, Vec<Object>)> {
     let prefix = &request.place.prefix;
-    let place = service.locations.transfer(&request.place.bucket, prefix)?;
+    let place = service
+        .locations
+        .transfer(account_of(job), &request.place.bucket, prefix)?;
     // The prefix may end within a name, so it can also match names outside the allowed folder.
     let parent = prefix.rsplit_once('/').map_or("", |(parent, _)| parent);
     let folder = std::cmp::max_by_key(parent, &place.folder, |folder| folder.len());
@@ -77,10 +85,11 @@ async fn list(
     Ok((place.bucket.clone(), objects))
 }
 
-/// Divides the objects into ranges of about equal size.
+/// Divides the objects into ranges of about equal size. The start of a task is the digest of its
+/// objects, followed by the name of the first.
 pub(super) async fn plan(service: &Service, job: &Job) -> Result<Vec<Task>> {
     let request: ImportRequest = request_of(job)?;
-    let (bucket, objects) = list(service, &request, |_| true).await?;
+    let (bucket, objects) = list(service, job, &request, |_| true).await?;
     if objects.is_empty() {
         let url = bucket.url_of(&request.place.prefix);
         return Err(failed(
@@ -91,21 +100,42 @@ pub(super) async fn plan(service: &Service, job: &Job) -> Result<Vec<Task>> {
     let count = (service.view().state.nodes.len() * TASKS_PER_NODE).clamp(1, TASKS_PER_TABLE_MAX);
     let total: u64 = objects.iter().map(|object| object.bytes).sum();
     let share = total.div_ceil(count as u64).max(CHUNK_BYTES);
-    let (mut tasks, mut before) = (Vec::<Task>::new(), 0);
-    for object in objects {
-        if before / share >= tasks.len() as u64 {
-            let start = Bytes::from(object.name);
-            if let Some(previous) = tasks.last_mut() {
-                previous.end = start.clone();
-            }
-            tasks.push(Task {
-                start,
-                ..Task::default()
-            });
+    let (mut firsts, mut before) = (Vec::new(), 0);
+    for (at, object) in objects.iter().enumerate() {
+        if before / share >= firsts.len() as u64 {
+            firsts.push(at);
         }
         before += object.bytes;
     }
-    Ok(tasks)
+    let ends = firsts.iter().copied().skip(1).chain([objects.len()]);
+    let tasks = firsts.iter().zip(ends).map(|(&first, end)| Task {
+        start: [
+            &digest(&objects[first..end])[..],
+            objects[first].name.as_bytes(),
+        ]
+        .concat()
+        .into(),
+        end: objects
+            .get(end)
+            .map(|next| next.name.clone())
+            .unwrap_or_default()
+            .into(),
+        ..Task::default()
+    });
+    Ok(tasks.collect())
+}
+
+/// Identifies the objects of a task. The task lists them again whenever it starts, and must notice
+/// if one was deleted, added or replaced.
+fn digest(objects: &[Object]) -> [u8; DIGEST_BYTES] {
+    let mut hasher = Sha256::new();
+    for Object { name, bytes, etag } in objects {
+        hasher.update(format!(
+            "{name}\n{bytes}\n{}\n",
+            etag.as_deref().unwrap_or_default()
+        ));
+    }
+    hasher.finalize().into()
 }
 
 /// Fails an import of which no record was valid, so that it leaves no empty table.
@@ -128,7 +158,7 @@ pub(super) fn finish(tasks: &[Task]) -> Result<()> {
 fn parse_cursor(task: &Task) -> (u64, &[u8]) {
     match task.progress.cursor.split_first_chunk() {
         Some((records, name)) => (u64::from_be_bytes(*records), name),
-        None => (0, &task.start),
+        None => (0, &[]),
     }
 }
 
@@ -137,9 +167,15 @@ pub(super) async fn run(service: &Service, job: &Job, task: Task) -> Result<()> 
     let target = job.tables[task.table as usize].target;
     let table = service.view().state.tables.get(&target).map(table_of);
     let table = table.ok_or(Error::Changed("the new table was deleted"))?;
-    let in_range =
-        |name: &[u8]| name >= &task.start[..] && (task.end.is_empty() || name < &task.end[..]);
-    let (bucket, objects) = list(service, &request, in_range).await?;
+    let (planned, first) = task.start.split_at(DIGEST_BYTES.min(task.start.len()));
+    let in_range = |name: &[u8]| name >= first && (task.end.is_empty() || name < &task.end[..]);
+    let (bucket, objects) = list(service, job, &request, in_range).await?;
+    if digest(&objects) != planned {
+        let first = bucket.url_of(&String::from_utf8_lossy(first));
+        let message =
+            format!("objects from {first} on were deleted, added or replaced during the import");
+        return Err(failed("S3NoSuchKey", message));
+    }
     let mut import = Import {
         job,
         loader: Loader::new(service, target),
@@ -214,6 +250,10 @@ impl Import<'_> {
     }
 
     async fn load_batch(&mut self, object: &Object, batch: Batch) -> Result<()> {
+        if batch.records == 0 {
+            self.reporter.pace().await;
+            return Ok(());
+        }
         for (key, item) in &batch.items {
             self.loader.add(key, item).await?;
         }
@@ -264,6 +304,28 @@ impl Read for Chunks<'_> {
         let count = buffer.len().min(self.current.len());
         self.current.copy_to_slice(&mut buffer[..count]);
         self.consumed.set(self.consumed.get() + count as u64);
+        Ok(count)
+    }
+}
+
+/// Sends an empty batch at intervals of the decompressed content. Content without records is then
+/// paced like any other, and is not read on after the task has stopped.
+struct Paced<'a, R> {
+    content: R,
+    batches: &'a flume::Sender<Batch>,
+    /// The bytes since the last empty batch.
+    bytes: usize,
+}
+
+impl<R: Read> Read for Paced<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.bytes >= PACED_BYTES {
+            self.bytes = 0;
+            let sent = self.batches.send(Batch::default());
+            sent.map_err(|_| io::Error::other("the task has stopped"))?;
+        }
+        let count = self.content.read(buffer)?;
+        self.bytes += count;
         Ok(count)
     }
 }
@@ -320,7 +382,12 @@ impl Parser {
             current: Bytes::new(),
             consumed: &consumed,
         };
-        let mut reader = Reader::new(input, self.compression, self.format.clone())?;
+        let content = Paced {
+            content: decompress(input, self.compression)?,
+            batches,
+            bytes: 0,
+        };
+        let mut reader = Reader::new(content, self.format.clone())?;
         let (mut batch, mut records) = (Batch::default(), 0);
         while let Some(record) = reader.next_record()? {
             records += 1;
@@ -372,5 +439,38 @@ impl Parser {
                 });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endless_blank_lines_end_with_the_task() {
+        let (sender, batches) = flume::bounded(1);
+        let reading = std::thread::spawn(move || {
+            let content = Paced {
+                content: io::repeat(b'\n'),
+                batches: &sender,
+                bytes: 0,
+            };
+            Reader::new(content, Format::DynamoDbJson)?.next_record()
+        });
+        assert_eq!(batches.recv().unwrap().records, 0);
+        drop(batches);
+        assert!(reading.join().unwrap().is_err());
+    }
+
+    #[test]
+    fn digest_reveals_a_deleted_or_replaced_object() {
+        let object = |name: &str, etag: &str| Object {
+            name: name.into(),
+            bytes: 1,
+            etag: Some(etag.into()),
+        };
+        let planned = digest(&[object("a", "1"), object("b", "1")]);
+        assert_ne!(planned, digest(&[object("a", "1")]));
+        assert_ne!(planned, digest(&[object("a", "1"), object("b", "2")]));
     }
 }

@@ -213,12 +213,13 @@ impl Locations {
         Ok(Objects::new(self.open(name)?, last_write))
     }
 
-    /// Opens the bucket of an export or an import, whose keys begin with `prefix`.
+    /// Opens the bucket of an export or an import, whose keys begin with `prefix`. `{account}` in a
+    /// transfer URL stands for `account`, which keeps the accounts of a cluster apart.
     ///
     /// # Errors
     /// Fails permanently unless `transferUrls` allow the place. Without this check, any client
     /// could use the cluster's credentials, for example to read the backups.
-    pub(super) fn transfer(&self, bucket: &str, prefix: &str) -> Result<Place> {
+    pub(super) fn transfer(&self, account: &str, bucket: &str, prefix: &str) -> Result<Place> {
         let denied = |message| Error::Failed {
             code: "S3AccessDenied",
             message,
@@ -249,7 +250,7 @@ impl Locations {
         let allowed = config
             .transfer_urls
             .iter()
-            .flat_map(|text| text.parse::<BucketUrl>());
+            .flat_map(|text| text.replace("{account}", account).parse::<BucketUrl>());
         let allowed = allowed.filter(|allowed| allowed.contains(&url));
         let widest = allowed.min_by_key(|allowed| allowed.path().len());
         let widest = widest.ok_or_else(|| {
@@ -309,7 +310,7 @@ mod tests {
     use super::*;
 
     const CONFIG: &str = r#"{"revision": "1", "intervalMs": 1000, "maxBacklogPercent": 10,
-        "transferUrls": ["s3://exchange/rides", "s3://shared"],
+        "transferUrls": ["s3://exchange/rides", "s3://shared", "s3://teams/{account}"],
         "location": {"url": "s3://shared/backups/", "endpoint": "http://127.0.0.1:1",
                      "credentials": {"accessKeyId": "id", "secretAccessKey": "secret"}}}"#;
 
@@ -322,19 +323,22 @@ mod tests {
     #[test]
     fn transfers_stay_inside_their_urls_and_outside_the_backups() {
         let (_, locations) = load(&tempfile::tempdir().unwrap());
-        let place = locations.transfer("exchange", "rides/2026").unwrap();
+        let place = locations.transfer("1", "exchange", "rides/2026").unwrap();
         assert_eq!((&*place.folder, place.excluded), ("rides", None));
-        let place = locations.transfer("shared", "").unwrap();
+        let place = locations.transfer("1", "shared", "").unwrap();
         assert_eq!(place.excluded.as_deref(), Some("backups"));
+        assert_eq!(locations.transfer("1", "teams", "1/x").unwrap().folder, "1");
         for (bucket, prefix) in [
             ("exchange", ""),
             ("exchange", "rides-2"),
             ("exchange", "rides/../other"),
             ("exchange/rides", ""),
             ("other", "rides"),
+            ("teams", "2/x"),
+            ("teams", "12"),
             ("shared", "backups/x"),
         ] {
-            let error = locations.transfer(bucket, prefix).err();
+            let error = locations.transfer("1", bucket, prefix).err();
             assert!(error.is_some_and(|e| e.is_permanent()), "{bucket} {prefix}");
         }
     }

@@ -7,14 +7,25 @@ use kv_archive::{Host as _, Stats};
 use kv_core::meta::View;
 use kv_core::meta::backup::ArchiveState;
 use kv_core::meta::records::NodeState;
+use kv_core::store::Space;
 
 use super::Service;
 use super::metrics::BackupMetrics;
+use super::objects::spare_bytes;
 use crate::storage::SpaceConfig;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The limit on the backlog after the configuration has been removed, in percent of the volume.
 const BACKLOG_PERCENT_DEFAULT: u32 = 10;
+
+/// A backlog of this size is kept even on a nearly full disk. Dropping it would not help.
+const BACKLOG_BYTES_MIN: u64 = 4 << 20;
+
+/// Returns the limit on the node's backlog. It falls with the free space, so that an archive is
+/// abandoned before its backlog stops the writes of clients.
+fn backlog_bytes_max(space: Space, percent: u64) -> u64 {
+    (space.total / 100 * percent).min(spare_bytes(space).max(BACKLOG_BYTES_MIN))
+}
 
 impl Service {
     /// Updates the conditions that follow from the node's free space.
@@ -28,7 +39,8 @@ impl Service {
         let replicas = u64::from(state.cluster.replication_factor).max(1);
         let mut conditions = self.conditions.lock();
         conditions.is_low_on_space = self.space.mode().rejects_writes();
-        conditions.backlog_bytes_max = space.map_or(u64::MAX, |space| space.total / 100 * percent);
+        conditions.backlog_bytes_max =
+            space.map_or(u64::MAX, |space| backlog_bytes_max(space, percent));
         // This assumes that the other nodes have as much free space as this one.
         conditions.free_bytes = space.map(|space| {
             let reserve = SpaceConfig::default().reserve(space.total);
@@ -90,5 +102,23 @@ pub(super) async fn run(service: Arc<Service>, stats: Arc<Stats>, metrics: Backu
             .inc_by(stats.failures() - metrics.failures.get());
         before = view;
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backlog_is_limited_before_the_reserve_is_reached() {
+        // The reserve of this volume is 256 MiB.
+        let limit_mib = |free_mib: u64| {
+            let space = Space {
+                total: 10_000 << 20,
+                free: free_mib << 20,
+            };
+            backlog_bytes_max(space, 10) >> 20
+        };
+        assert_eq!([9000, 420, 300].map(limit_mib), [1000, 100, 4]);
     }
 }

@@ -9,6 +9,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use kv_archive::{Error, OBJECT_BYTES_MAX, Result};
 use kv_bucket::Bucket;
+use kv_core::store::Space;
 use parking_lot::Mutex;
 
 use crate::storage::{SpaceConfig, SpaceMonitor};
@@ -88,6 +89,13 @@ impl kv_archive::Bucket for Objects {
     }
 }
 
+/// Returns the free space that backups may use. It leaves a margin above the reserve, below which
+/// the node rejects the writes of clients.
+pub(super) fn spare_bytes(space: Space) -> u64 {
+    let reserve = SpaceConfig::default().reserve(space.total);
+    space.free.saturating_sub(reserve + reserve / 4)
+}
+
 /// Temporary objects on the node's own disk.
 pub(super) struct Scratch {
     objects: Objects,
@@ -112,14 +120,12 @@ impl Scratch {
 
 #[async_trait]
 impl kv_archive::Bucket for Scratch {
-    /// Leaves a margin above the reserve, so that temporary objects never stop client writes.
     async fn put(&self, name: &str, content: Bytes) -> Result<()> {
         let space = self
             .space
             .space()
             .map_err(|e| Error::Bucket(e.to_string()))?;
-        let reserve = SpaceConfig::default().reserve(space.total);
-        if space.free < reserve + reserve / 4 + content.len() as u64 {
+        if spare_bytes(space) < content.len() as u64 {
             let message = "the node's disk is too full for temporary files: enlarge the volume";
             return Err(Error::Bucket(message.to_owned()));
         }

@@ -17,7 +17,7 @@ use kv_proto::backup_config::BackupConfig;
 use super::Service;
 use super::objects::Objects;
 
-const TICK: Duration = Duration::from_millis(250);
+const TICK: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
 const INTERVAL_WHILE_FAILING: Duration = Duration::from_secs(5);

@@ -27,3 +27,10 @@ pub fn bucket_error(error: kv_bucket::Error) -> Error {
 pub fn request_of<R: prost::Message + Default>(job: &Job) -> Result<R> {
     R::decode(&job.parameters[..]).map_err(|error| failed("InternalError", error))
 }
+
+/// Returns the account that has started an export or an import.
+pub fn account_of(job: &Job) -> &str {
+    job.tables
+        .first()
+        .map_or("", |table| &table.definition.account)
+}

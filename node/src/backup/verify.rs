@@ -4,8 +4,12 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use kv_archive::{Error, catalog};
+use bytes::Bytes;
+use kv_archive::catalog::{self, Window};
+use kv_archive::{Error, Reader, Scratch, Settings, Snapshot};
 use kv_bucket::{Access, Bucket, BucketUrl};
+use kv_core::meta::backup::Totals;
+use kv_model::encoding::item;
 
 use super::objects::Objects;
 use crate::exit::ExitStatus;
@@ -19,7 +23,8 @@ pub struct Options {
     /// Verify only the backups of the cluster with this id [default: all clusters].
     #[arg(long)]
     cluster_id: Option<String>,
-    /// Verify only the backup with this id [default: all backups].
+    /// Verify only the backup with this id [default: all backups, and all recovery windows as of
+    /// their latest time].
     #[arg(long)]
     backup_id: Option<String>,
     /// URL of the S3 service [default: Amazon S3].
@@ -36,9 +41,11 @@ pub struct Options {
     scratch_dir: Option<PathBuf>,
 }
 
-/// Prints one line for each backup. Returns [`ExitStatus::Corrupt`] if an object is missing or
-/// corrupt, [`ExitStatus::Temporary`] if the location cannot be read, and [`ExitStatus::Config`] if
-/// the options are invalid or select no backup.
+/// Prints one line for each backup and recovery window.
+///
+/// Returns [`ExitStatus::Corrupt`] if an object is missing or corrupt, [`ExitStatus::Temporary`] if
+/// the location cannot be read, and [`ExitStatus::Config`] if the options are invalid or select
+/// nothing.
 pub async fn run(options: Options) -> ExitStatus {
     let base = options
         .scratch_dir
@@ -67,8 +74,70 @@ fn open(options: &Options) -> Result<Bucket, String> {
     Bucket::open(&options.url, &access).map_err(|error| error.to_string())
 }
 
+fn unreadable(error: Error) -> (ExitStatus, String) {
+    (ExitStatus::Temporary, error.to_string())
+}
+
+/// The results so far.
+struct Tally {
+    count: usize,
+    status: ExitStatus,
+}
+
+impl Tally {
+    /// Prints a result, unless it only shows that the location cannot be read.
+    fn print(
+        &mut self,
+        what: &str,
+        result: kv_archive::Result<Totals>,
+    ) -> Result<(), (ExitStatus, String)> {
+        let outcome = match result {
+            Ok(totals) => format!("ok, {} items, {} bytes", totals.items, totals.bytes),
+            Err(error) if error.is_permanent() => {
+                self.status = ExitStatus::Corrupt;
+                format!("FAILED: {error}")
+            }
+            Err(error) => return Err(unreadable(error)),
+        };
+        let _ = writeln!(std::io::stdout(), "{what}: {outcome}");
+        self.count += 1;
+        Ok(())
+    }
+}
+
+/// Reads the table of a recovery window as of its latest time.
+async fn verify_window(
+    bucket: Arc<Objects>,
+    scratch: Arc<Objects>,
+    window: &Window,
+) -> kv_archive::Result<Totals> {
+    let snapshot = Snapshot {
+        source: catalog::locate(&*bucket, &window.directory, window.latest).await?,
+        bucket,
+        directory: window.directory.clone(),
+        time: window.latest,
+    };
+    let scratch = Scratch {
+        bucket: scratch,
+        prefix: "window/".to_owned(),
+        memory_bytes: Settings::default().sort_bytes,
+    };
+    let mut reader = Reader::open(&snapshot, Bytes::new(), Bytes::new(), scratch).await?;
+    let mut totals = Totals::default();
+    while let Some(version) = reader.next().await? {
+        if let Some(encoded) = version.item {
+            let size = item::size(&encoded).map_err(|error| Error::Corrupt {
+                name: window.directory.clone(),
+                detail: format!("an item is invalid: {error}"),
+            })?;
+            totals.items += 1;
+            totals.bytes += size as u64;
+        }
+    }
+    Ok(totals)
+}
+
 async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (ExitStatus, String)> {
-    let unreadable = |error: Error| (ExitStatus::Temporary, error.to_string());
     let bucket = open(&options).map_err(|message| (ExitStatus::Config, message))?;
     let bucket = Arc::new(Objects::new(bucket, None));
     let scratch = Arc::new(Objects::new(scratch, None));
@@ -76,7 +145,10 @@ async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (Ex
         Some(id) => vec![id],
         None => catalog::clusters(&*bucket).await.map_err(unreadable)?,
     };
-    let (mut count, mut status) = (0, ExitStatus::Ok);
+    let mut tally = Tally {
+        count: 0,
+        status: ExitStatus::Ok,
+    };
     for cluster in clusters {
         let mut ids = catalog::backup_ids(&*bucket, &cluster)
             .await
@@ -87,27 +159,35 @@ async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (Ex
                 let backup = catalog::backup(&*bucket, &cluster, &id).await?;
                 catalog::verify_backup(bucket.clone(), scratch.clone(), &backup).await
             };
-            let outcome = match verified.await {
-                Ok(totals) => format!("ok, {} items, {} bytes", totals.items, totals.bytes),
-                Err(error) if error.is_permanent() => {
-                    status = ExitStatus::Corrupt;
-                    format!("FAILED: {error}")
+            tally.print(&format!("backup {id} of cluster {cluster}"), verified.await)?;
+        }
+        if options.backup_id.is_some() {
+            continue;
+        }
+        match catalog::windows(&*bucket, &cluster).await {
+            Ok(windows) => {
+                for window in windows.iter().filter(|window| window.latest > 0) {
+                    let (table, archive) = (&window.definition.name, window.archive);
+                    let what =
+                        format!("recovery window {archive} of table {table} of cluster {cluster}");
+                    tally.print(
+                        &what,
+                        verify_window(bucket.clone(), scratch.clone(), window).await,
+                    )?;
                 }
-                Err(error) => return Err(unreadable(error)),
-            };
-            let _ = writeln!(
-                std::io::stdout(),
-                "backup {id} of cluster {cluster}: {outcome}"
-            );
-            count += 1;
+            }
+            Err(error) => tally.print(
+                &format!("recovery windows of cluster {cluster}"),
+                Err(error),
+            )?,
         }
     }
-    if count == 0 {
+    if tally.count == 0 {
         let message = format!(
             "{} has no such backup: check the URL and the ids",
             options.url
         );
         return Err((ExitStatus::Config, message));
     }
-    Ok(status)
+    Ok(tally.status)
 }

@@ -241,9 +241,9 @@ pub async fn verify(
     ))
 }
 
-/// Plans an export of a table at `time_ms`, or at the latest restorable time. An incremental export
-/// also reads the table at `earlier_ms`. If `time_ms` has passed but is not archived yet, the job
-/// waits for it.
+/// Plans an export of a table at `time_ms`, or else at a time after all acknowledged writes. An
+/// incremental export also reads the table at `earlier_ms`. If the time is not archived yet, the
+/// job waits for that.
 ///
 /// # Errors
 /// Fails unless both times are in one recovery window of the table.
@@ -265,6 +265,14 @@ pub async fn export(
             job.time = HlcTimestamp::from_wall(ms + 1).0 - 1;
         }
         Some(_) => job = windows::at(host, None, tables, time_ms).await?,
+        // The partitions' clocks have passed every acknowledged write, whatever this node's shows.
+        None if is_open => {
+            let survey = Survey::read(host, job.tables[0].definition.id).await?;
+            let ms = HlcTimestamp(survey.timestamp())
+                .wall_ms()
+                .max(*pending_ms.end());
+            job.time = HlcTimestamp::from_wall(ms + 1).0 - 1;
+        }
         None => {}
     }
     if earlier_ms.is_some() {

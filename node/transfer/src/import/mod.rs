@@ -69,30 +69,37 @@ enum Parser {
 }
 
 /// Reads the records of one object.
-pub struct Reader<'a> {
-    input: BufReader<Box<dyn Read + 'a>>,
+pub struct Reader<R> {
+    input: BufReader<R>,
     parser: Parser,
 }
 
-impl<'a> Reader<'a> {
-    /// Starts to read `input`.
+/// Returns the content of a compressed object. It can be many thousand times as large, and need not
+/// contain a record, so a caller that has to stay responsive must watch this stream.
+///
+/// # Errors
+/// Fails if the decoder cannot be allocated.
+pub fn decompress<'a>(
+    input: impl Read + 'a,
+    compression: Compression,
+) -> io::Result<Box<dyn Read + 'a>> {
+    Ok(match compression {
+        Compression::None => Box::new(input),
+        Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(input)),
+        Compression::Zstd => {
+            let mut decoder = zstd::Decoder::new(input)?;
+            decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
+            Box::new(decoder)
+        }
+    })
+}
+
+impl<R: Read> Reader<R> {
+    /// Starts to read the content of an object.
     ///
     /// # Errors
     /// Fails like [`Reader::next_record`].
-    pub fn new(
-        input: impl Read + 'a,
-        compression: Compression,
-        format: Format,
-    ) -> io::Result<Reader<'a>> {
-        let input: Box<dyn Read + 'a> = match compression {
-            Compression::None => Box::new(input),
-            Compression::Gzip => Box::new(flate2::read::MultiGzDecoder::new(input)),
-            Compression::Zstd => {
-                let mut decoder = zstd::Decoder::new(input)?;
-                decoder.window_log_max(ZSTD_WINDOW_LOG_MAX)?;
-                Box::new(decoder)
-            }
-        };
+    pub fn new(input: R, format: Format) -> io::Result<Reader<R>> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
         if input.fill_buf()?.starts_with(BYTE_ORDER_MARK) {
             input.consume(BYTE_ORDER_MARK.len());
@@ -130,7 +137,7 @@ mod tests {
 
     /// Returns each record as JSON or as its error message.
     fn read(input: &[u8], compression: Compression, format: Format) -> io::Result<Vec<String>> {
-        let mut reader = Reader::new(input, compression, format)?;
+        let mut reader = Reader::new(decompress(input, compression)?, format)?;
         let mut records = Vec::new();
         while let Some(record) = reader.next_record()? {
             let mut text = Vec::new();

@@ -1,7 +1,9 @@
 //! The target for imported objects. The first byte selects the format and the compression.
 
+use std::io::Read as _;
+
 use kv_model::schema::{KeyAttribute, KeyKind};
-use kv_transfer::import::{Compression, Format, RECORD_BYTES_MAX, Reader};
+use kv_transfer::import::{Compression, Format, RECORD_BYTES_MAX, Reader, decompress};
 
 use crate::json::check_round_trips;
 
@@ -9,6 +11,7 @@ use crate::json::check_round_trips;
 pub const BYTES_MAX: u64 = 16 * RECORD_BYTES_MAX as u64;
 /// A few compressed bytes can hold millions of records, so the target stops after this many.
 const RECORDS_MAX: usize = 200;
+const CONTENT_BYTES_MAX: u64 = 2 * RECORD_BYTES_MAX as u64;
 
 pub fn object(bytes: &[u8]) {
     let Some((selector, bytes)) = bytes.split_first() else {
@@ -27,7 +30,8 @@ pub fn object(bytes: &[u8]) {
         },
     };
     let compressions = [Compression::None, Compression::Gzip, Compression::Zstd];
-    let Ok(mut reader) = Reader::new(bytes, compressions[usize::from(selector / 2 % 3)], format)
+    let content = decompress(bytes, compressions[usize::from(selector / 2 % 3)]);
+    let Ok(mut reader) = content.and_then(|all| Reader::new(all.take(CONTENT_BYTES_MAX), format))
     else {
         return;
     };
