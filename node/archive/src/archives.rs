@@ -16,10 +16,8 @@ use crate::{Error, Host, Result};
 
 /// The partitions are asked this often per interval. A checkpoint is that much older than its log.
 const SURVEYS_PER_INTERVAL: u32 = 6;
-/// On a nearly full disk, a backlog may reach its limit divided by this number.
-const LOW_SPACE_DIVISOR: u64 = 10;
 
-async fn close(
+pub(crate) async fn close(
     host: &dyn Host,
     archive: u64,
     state: ArchiveState,
@@ -219,10 +217,7 @@ pub(crate) async fn limit_backlog(host: &dyn Host, state: &MetaState) -> Result<
     let mut conditions = host.conditions();
     let is_open = |id: &u64| state.archives.get(id).is_some_and(Archive::is_open);
     conditions.backlogs.retain(|id, _| is_open(id));
-    let limit = match conditions.is_low_on_space {
-        true => conditions.backlog_bytes_max / LOW_SPACE_DIVISOR,
-        false => conditions.backlog_bytes_max,
-    };
+    let limit = conditions.backlog_bytes_max;
     let total: u64 = conditions.backlogs.values().sum();
     let largest = conditions.backlogs.iter().max_by_key(|(_, bytes)| **bytes);
     let Some(id) = largest.map(|(id, _)| *id).filter(|_| total > limit) else {

@@ -4,17 +4,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use kv_core::meta::backup::{ArchiveState, Job, Source, Totals};
 use kv_core::meta::records::Table;
 
-use crate::format::{self, CatalogEntry, Checkpoint, Names, ScanMarker};
+use crate::format::{self, CatalogEntry, Checkpoint, LIST_NAMES, Names, ScanMarker};
 use crate::{Bucket, Error, Reader, Result, Scratch, Settings, Snapshot, load};
 
 /// The maximum number of clusters, backups, archives or scans that are listed.
 const LISTED_MAX: usize = 100_000;
+/// The number of archives that are examined at once.
+const CONCURRENT_ARCHIVES: usize = 32;
 
 /// The times to which one archive can restore its table.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Window {
     /// The table's latest definition.
     pub definition: Table,
@@ -27,6 +30,8 @@ pub struct Window {
     pub earliest: u64,
     pub latest: u64,
     pub table_bytes: u64,
+    /// Why the archive cannot be read. If its catalog entry is damaged, its table has no name.
+    pub damage: Option<Error>,
 }
 
 async fn list(bucket: &dyn Bucket, prefix: String) -> Result<Vec<String>> {
@@ -132,41 +137,108 @@ pub async fn locate(bucket: &dyn Bucket, directory: &str, time: u64) -> Result<S
 /// Returns the recovery windows of a cluster's tables, in the order of their archives.
 ///
 /// # Errors
-/// [`Error::Missing`], [`Error::Corrupt`] or [`Error::Bucket`].
+/// [`Error::Bucket`]. A damaged object affects only its own window.
 pub async fn windows(bucket: &dyn Bucket, cluster_id: &str) -> Result<Vec<Window>> {
-    let mut windows = Vec::new();
-    for name in list(bucket, format!("{cluster_id}/catalog/pitr/")).await? {
-        let Some([archive]) = format::numbers(&name) else {
-            continue;
-        };
-        let entry: CatalogEntry = format::get_message(bucket, &name).await?;
-        let mut window = Window {
-            state: entry.state(),
-            definition: entry.table,
-            directory: entry.directory,
-            archive,
-            earliest: 0,
-            latest: 0,
-            table_bytes: 0,
-        };
-        let scans = scans(bucket, &window.directory).await?;
-        if let (Some(first), Some(last)) = (scans.first(), scans.last()) {
-            let checkpoint = last_checkpoint(bucket, &window.directory, last.ends).await?;
-            (window.earliest, window.latest) = (first.begins, checkpoint.resolved);
-            (window.definition, window.table_bytes) =
-                (checkpoint.definition, checkpoint.table_bytes);
-        }
-        windows.push(window);
-    }
-    Ok(windows)
+    windows_of(bucket, cluster_id, &|_| true).await
 }
 
-async fn last_checkpoint(bucket: &dyn Bucket, directory: &str, first: u64) -> Result<Checkpoint> {
-    let (mut names, mut last) = (checkpoints(bucket, directory, first), first);
-    while let Some(name) = names.next().await? {
-        last = format::numbers(&name).map_or(last, |[resolved]| resolved);
+/// Like [`windows`], but only for the tables that `is_wanted` accepts.
+pub(crate) async fn windows_of(
+    bucket: &dyn Bucket,
+    cluster_id: &str,
+    is_wanted: &(dyn Fn(&Table) -> bool + Sync),
+) -> Result<Vec<Window>> {
+    let names = list(bucket, format!("{cluster_id}/catalog/pitr/")).await?;
+    let windows: Vec<_> = names
+        .into_iter()
+        .map(|name| window(bucket, name, is_wanted).boxed())
+        .collect();
+    let windows: Vec<_> = stream::iter(windows)
+        .buffered(CONCURRENT_ARCHIVES)
+        .boxed()
+        .try_collect()
+        .await?;
+    Ok(windows.into_iter().flatten().collect())
+}
+
+async fn window(
+    bucket: &dyn Bucket,
+    name: String,
+    is_wanted: &(dyn Fn(&Table) -> bool + Sync),
+) -> Result<Option<Window>> {
+    let Some([archive]) = format::numbers(&name) else {
+        return Ok(None);
+    };
+    let mut window = Window {
+        archive,
+        ..Default::default()
+    };
+    let read = match format::get_message::<CatalogEntry>(bucket, &name).await {
+        Ok(entry) if is_wanted(&entry.table) => {
+            (window.state, window.definition, window.directory) =
+                (entry.state(), entry.table, entry.directory);
+            find_times(bucket, &mut window).await
+        }
+        // The archive has expired since it was listed.
+        Ok(_) | Err(Error::Missing(_)) => return Ok(None),
+        Err(error) => Err(error),
+    };
+    match read {
+        Err(error) if !error.is_permanent() => Err(error),
+        read => Ok(Some(Window {
+            damage: read.err(),
+            ..window
+        })),
     }
-    format::get_message(bucket, &format::checkpoint_name(directory, last)).await
+}
+
+async fn find_times(bucket: &dyn Bucket, window: &mut Window) -> Result<()> {
+    let scans = scans(bucket, &window.directory).await?;
+    let (Some(first), Some(last)) = (scans.first(), scans.last()) else {
+        return Ok(());
+    };
+    let directory = &window.directory;
+    let latest = last_checkpoint(bucket, directory, last.ends).await?;
+    (window.earliest, window.latest) = (first.begins, latest);
+    let checkpoint: Checkpoint =
+        match format::get_message(bucket, &format::checkpoint_name(directory, latest)).await {
+            // The earlier times do not need the last checkpoint.
+            Err(Error::Corrupt { .. }) => {
+                let earlier = locate(bucket, directory, last.begins).await?.checkpoint;
+                format::get_message(bucket, &format::checkpoint_name(directory, earlier)).await?
+            }
+            checkpoint => checkpoint?,
+        };
+    (window.definition, window.table_bytes) = (checkpoint.definition, checkpoint.table_bytes);
+    Ok(())
+}
+
+/// Returns the greatest resolved timestamp from `first` on. An idle table gets 100,000 checkpoints
+/// without a new scan, so the search skips ahead in growing steps, and then bisects.
+async fn last_checkpoint(bucket: &dyn Bucket, directory: &str, first: u64) -> Result<u64> {
+    let prefix = format!("{directory}/checkpoints/");
+    // The result is in `low..=high`.
+    let (mut low, mut high, mut probe) = (first, u64::MAX, first);
+    while low < high {
+        let names = bucket
+            .list(
+                &prefix,
+                &format::checkpoint_name(directory, probe),
+                LIST_NAMES,
+            )
+            .await?;
+        let found = names
+            .iter()
+            .filter_map(|name| format::numbers(name))
+            .map(|[at]| at);
+        match found.max().filter(|last| *last > probe) {
+            Some(last) if names.len() < LIST_NAMES => return Ok(last),
+            Some(last) => low = last,
+            None => high = probe,
+        }
+        probe = low + (low - first).min(high.saturating_sub(low) / 2);
+    }
+    Ok(low)
 }
 
 /// Reads every object of a backup, as a restore would. Returns the items that it holds.
@@ -207,5 +279,101 @@ pub(crate) fn check_items(directory: &str, expected: u64, found: u64) -> Result<
             directory,
             format!("it has {found} items instead of {expected}"),
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use prost::Message as _;
+
+    use super::*;
+    use crate::MemoryBucket;
+
+    /// A bucket that counts its listings.
+    #[derive(Default)]
+    struct Counting(MemoryBucket, AtomicUsize);
+
+    #[async_trait::async_trait]
+    impl Bucket for Counting {
+        async fn put(&self, name: &str, content: Bytes) -> Result<()> {
+            self.0.put(name, content).await
+        }
+
+        async fn get(&self, name: &str) -> Result<Bytes> {
+            self.0.get(name).await
+        }
+
+        async fn list(&self, prefix: &str, after: &str, limit: usize) -> Result<Vec<String>> {
+            self.1.fetch_add(1, Ordering::Relaxed);
+            self.0.list(prefix, after, limit).await
+        }
+
+        async fn delete(&self, name: &str) -> Result<()> {
+            self.0.delete(name).await
+        }
+    }
+
+    #[test]
+    fn last_checkpoint_takes_few_listings() {
+        for count in [1, 1000, 1001, 2000, 100_800] {
+            let bucket = Counting::default();
+            let time = |n: u64| (1_700_000_000_000 + n * 30_000) << 16;
+            let names = (0..count).map(|n| (format::checkpoint_name("d", time(n)), Bytes::new()));
+            bucket.0.objects.lock().extend(names);
+            let last = last_checkpoint(&bucket, "d", time(0))
+                .now_or_never()
+                .unwrap();
+            assert_eq!(last, Ok(time(count - 1)));
+            assert!(bucket.1.into_inner() <= 25, "{count} checkpoints");
+        }
+    }
+
+    #[test]
+    fn damage_affects_only_its_own_window() {
+        let bucket = MemoryBucket::default();
+        let put = |name: String, content: Vec<u8>| {
+            format::put(&bucket, &name, &content)
+                .now_or_never()
+                .unwrap()
+                .unwrap()
+        };
+        for archive in 1..=3 {
+            let directory = archive.to_string();
+            put(
+                ScanMarker {
+                    begins: 5,
+                    ends: 6,
+                    scan: 1,
+                }
+                .name(&directory),
+                Vec::new(),
+            );
+            put(format::checkpoint_name(&directory, 7), Vec::new());
+            put(format::checkpoint_name(&directory, 9), Vec::new());
+            put(
+                format::catalog_entry_name("c", archive),
+                CatalogEntry {
+                    directory,
+                    ..Default::default()
+                }
+                .encode_to_vec(),
+            );
+        }
+        for name in [
+            format::catalog_entry_name("c", 1),
+            format::checkpoint_name("2", 9),
+        ] {
+            bucket.objects.lock().insert(name, Bytes::new());
+        }
+        let windows = windows(&bucket, "c").now_or_never().unwrap().unwrap();
+        let found = windows
+            .iter()
+            .map(|w| (w.earliest, w.latest, w.damage.is_some()));
+        assert_eq!(
+            Vec::from_iter(found),
+            [(0, 0, true), (5, 9, false), (5, 9, false)]
+        );
     }
 }

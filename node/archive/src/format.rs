@@ -24,6 +24,7 @@ use kv_core::meta::records::Table;
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
 use prost::Message;
+use prost::encoding::{self, WireType};
 
 use crate::{Bucket, Error, Result};
 
@@ -37,8 +38,12 @@ const HEADER_BYTES: usize = 13;
 /// The fastest regular level. Uploads compete with clients for the CPU.
 const ZSTD_LEVEL: i32 = 1;
 /// The number of names per listing.
-const LIST_NAMES: usize = 1000;
+pub(crate) const LIST_NAMES: usize = 1000;
 const CONCURRENT_DELETES: usize = 16;
+/// The maximum number of strings and messages at the top level of an object.
+const FIELDS_MAX: usize = 100_000;
+/// No message of an object is nested more deeply.
+const DEPTH_MAX: u32 = 7;
 
 /// One version of an item.
 #[derive(Clone, PartialEq, Eq, Message)]
@@ -323,8 +328,33 @@ pub(crate) async fn get_message<M: Message + Default>(
     bucket: &dyn Bucket,
     name: &str,
 ) -> Result<M> {
+    let content = get(bucket, name).await?;
+    if count_fields(&content, 0) > FIELDS_MAX || count_fields(&content, DEPTH_MAX) > 3 * FIELDS_MAX
+    {
+        return Err(Error::corrupt(name, "it has too many fields"));
+    }
     // Decoding from a slice copies the fields, which would otherwise keep the whole object alive.
-    M::decode(&get(bucket, name).await?[..]).map_err(|error| Error::corrupt(name, error))
+    M::decode(&content[..]).map_err(|error| Error::corrupt(name, error))
+}
+
+/// Returns an upper bound on the strings and messages in a message and in `depth` levels below it.
+/// Two bytes can stand for a message that takes hundreds of bytes in memory.
+fn count_fields(mut message: &[u8], depth: u32) -> usize {
+    let mut count = 0;
+    while let Ok((tag, wire_type)) = encoding::decode_key(&mut message) {
+        let mut field = message;
+        if encoding::skip_field(wire_type, tag, &mut message, Default::default()).is_err() {
+            break;
+        }
+        if wire_type == WireType::LengthDelimited
+            && let Ok(len) = encoding::decode_varint(&mut field)
+        {
+            count += 1 + depth
+                .checked_sub(1)
+                .map_or(0, |depth| count_fields(&field[..len as usize], depth));
+        }
+    }
+    count
 }
 
 /// The names with a prefix, in order. They are listed one page at a time.
@@ -411,6 +441,22 @@ mod tests {
         };
         assert_eq!(versions.next(), Ok(Some(expected)));
         assert_eq!(versions.next(), Ok(None));
+    }
+
+    #[test]
+    fn small_object_cannot_expand_into_many_messages() {
+        use futures::FutureExt as _;
+        let bucket = crate::MemoryBucket::default();
+        for (chunks, is_valid) in [(FIELDS_MAX, true), (FIELDS_MAX + 1, false)] {
+            put(&bucket, "n", &b"\x0a\0".repeat(chunks))
+                .now_or_never()
+                .unwrap()
+                .unwrap();
+            let index = get_message::<ChunkIndex>(&bucket, "n")
+                .now_or_never()
+                .unwrap();
+            assert_eq!(index.is_ok(), is_valid);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use kv_core::api::{self, Operation, RequestClass, Response};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
-use kv_core::meta::backup::{BackupCommand, DAY_MS, Job, Task};
+use kv_core::meta::backup::{BackupCommand, DAY_MS, Job, TASKS_PER_TABLE_MAX, Task};
 use kv_core::meta::wire::{Change, MetaRejection, Outcome};
 use kv_core::time::Now;
 
@@ -67,6 +67,9 @@ pub trait Host: Send + Sync + 'static {
 
     async fn sleep(&self, us: u64);
 
+    /// Waits until the view has a revision after `revision`. It may return earlier.
+    async fn wait_for_change(&self, revision: u64);
+
     /// Sends a request through the gateway, with a deadline of some seconds.
     async fn request(
         &self,
@@ -79,7 +82,7 @@ pub trait Host: Send + Sync + 'static {
     async fn change(&self, change: Change) -> std::result::Result<Outcome, api::Error>;
 
     /// Returns the tasks of an import, at most
-    /// [`TASKS_PER_TABLE_MAX`](kv_core::meta::backup::TASKS_PER_TABLE_MAX). Only their `start` and
+    /// [`TASKS_PER_TABLE_MAX`]. Only their `start` and
     /// `end` are used.
     async fn plan_import(&self, job: &Job) -> Result<Vec<Task>>;
 
@@ -134,6 +137,8 @@ pub struct Settings {
     pub report_ms: u64,
     /// The number of tasks that a node runs at once. Each takes up to 40 MiB of memory.
     pub tasks_max: usize,
+    /// The maximum number of tasks for one table. Its partitions are divided among them.
+    pub tasks_per_table: usize,
 }
 
 impl Default for Settings {
@@ -149,6 +154,7 @@ impl Default for Settings {
             sort_bytes: 12 << 20,
             report_ms: 3_000,
             tasks_max: 2,
+            tasks_per_table: TASKS_PER_TABLE_MAX,
         }
     }
 }
@@ -158,10 +164,9 @@ impl Default for Settings {
 pub struct Conditions {
     /// The sum of `Reactor::archive_backlogs` over the node's reactors.
     pub backlogs: BTreeMap<u64, u64>,
-    /// The limit on the sum of the backlogs, in bytes.
+    /// The limit on the sum of the backlogs, in bytes. It must shrink with the free space, so that
+    /// it is reached before the node rejects writes.
     pub backlog_bytes_max: u64,
-    /// The node rejects client writes because its disk is nearly full.
-    pub is_low_on_space: bool,
     /// An estimate of the bytes of items that the whole cluster can still store, if there is one.
     pub free_bytes: Option<u64>,
     /// The share of time that background work may use now, from 1 to 100.

@@ -91,7 +91,7 @@ async fn choose_time(host: &dyn Host, job: &mut Job) -> Result<Next> {
             .partitions
             .iter()
             .map(|p| (p.start.clone(), p.end.clone()));
-        tasks.extend(tasks_for(at, count, &ranges.collect::<Vec<_>>()));
+        tasks.extend(tasks_for(host, at, count, &ranges.collect::<Vec<_>>()));
     }
     for table in &job.tables {
         Survey::heartbeat(host, table.definition.id, job.time).await?;
@@ -151,7 +151,7 @@ async fn write_manifests(
             scan: job.id,
             checkpoint: archive.resolved,
         });
-        tasks.extend(tasks_for(at, count, &ranges_of(manifest)));
+        tasks.extend(tasks_for(host, at, count, &ranges_of(manifest)));
     }
     Ok(Some(match job.kind() {
         JobKind::Clone => (Phase::Loading, tasks),
@@ -267,7 +267,12 @@ async fn find_sources(host: &dyn Host, state: &MetaState, job: &mut Job) -> Resu
             table.earlier_source = Some(source);
         }
         let snapshot = Snapshot::of(bucket.clone(), job, &job.tables[at], false);
-        tasks.extend(tasks_for(at, count, &ranges_of(snapshot.manifest().await?)));
+        tasks.extend(tasks_for(
+            host,
+            at,
+            count,
+            &ranges_of(snapshot.manifest().await?),
+        ));
     }
     let phase = match job.kind() {
         JobKind::Export => Phase::Exporting,

@@ -5,12 +5,16 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use kv_core::api::{self, Entries, Entry, Operation, RequestClass};
-use kv_core::meta::backup::{Job, Phase, Task, Totals};
+use kv_core::meta::backup::{Job, JobKind, Phase, Task, Totals};
 use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
+use kv_model::schema::TableSchema;
+use kv_model::value::{ITEM_SIZE_MAX, item_size};
 
+use crate::format::TABLE_BYTES;
 use crate::partitions::row_of;
-use crate::{Error, Host, Reader, Reporter, Result, after, done_ppm};
+use crate::reader::check_log;
+use crate::{Error, Host, Reader, Reporter, Result, Snapshot, after, catalog, done_ppm};
 
 /// The version of every loaded item. Any write is later, whatever the clocks of the source showed.
 const LOADED_VERSION: u64 = 1;
@@ -158,9 +162,38 @@ pub(crate) fn count(totals: &mut Totals, directory: &str, item: &Bytes) -> Resul
     Ok(size)
 }
 
+/// Rejects an item that no table could have stored under `key`. A bucket is not trusted.
+fn check_item(schema: &TableSchema, directory: &str, key: &[u8], item: &Bytes) -> Result<()> {
+    let item = item::decode(item)
+        .ok()
+        .filter(|item| item_size(item) <= ITEM_SIZE_MAX);
+    match item.and_then(|item| schema.extract_key(&item).ok()) {
+        Some(found) if found.row(0)[TABLE_BYTES..] == *key => Ok(()),
+        _ => Err(Error::corrupt(
+            directory,
+            "an item is too large or does not match its key",
+        )),
+    }
+}
+
+/// Reads the log since the previous scan, which the new scan's own verification does not need.
+async fn check_earlier_log(host: &dyn Host, job: &Job, task: &Task) -> Result<()> {
+    let mut snapshot = Snapshot::of(host.bucket(&job.location)?, job, &job.tables[0], false);
+    let scans = catalog::scans(&*snapshot.bucket, &snapshot.directory).await?;
+    let Some(previous) = scans.iter().rfind(|scan| scan.scan < job.id) else {
+        return Ok(());
+    };
+    snapshot.source.scan = previous.scan;
+    check_log(&snapshot, task, host.scratch()).await
+}
+
 /// Reads the range of a task, and loads it unless the job only verifies it.
 pub(crate) async fn run(host: &dyn Host, job: &Job, task: &Task) -> Result<()> {
     let table = &job.tables[task.table as usize];
+    if job.kind() == JobKind::Scan && task.progress.cursor.is_empty() {
+        check_earlier_log(host, job, task).await?;
+    }
+    let schema = table.definition.schema();
     let mut reader = Reader::of_task(host, job, task, &task.progress.cursor, false).await?;
     let mut loader = (job.phase() == Phase::Loading).then(|| Loader::new(host, table.target));
     let mut reporter = Reporter::new(host, task);
@@ -169,6 +202,7 @@ pub(crate) async fn run(host: &dyn Host, job: &Job, task: &Task) -> Result<()> {
         let Some(item) = &version.item else { continue };
         bytes += count(&mut reporter.progress.totals, &table.directory, item)?;
         if let Some(loader) = &mut loader {
+            check_item(&schema, &table.directory, &version.key, item)?;
             loader.add(&version.key, item).await?;
         }
         if bytes < page_bytes {

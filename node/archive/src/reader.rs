@@ -130,22 +130,7 @@ impl Reader {
         let time = snapshot.time;
         let filter = Filter { start, end, time };
         let mut sorter = Sorter::new(scratch);
-        for partition in &checkpoint.partitions {
-            // A partition's log also has changes of the rows that it has lost in splits since.
-            let before = scan
-                .partitions
-                .partition_point(|p| p.start <= partition.start);
-            let ancestor = &scan.partitions[before - 1];
-            if filter.overlaps(&partition.start, &ancestor.end) {
-                let from = if ancestor.group == partition.group {
-                    ancestor.offset
-                } else {
-                    0
-                };
-                let offsets = from..partition.offset;
-                replay(snapshot, partition.group, offsets, &filter, &mut sorter).await?;
-            }
-        }
+        replay_all(snapshot, &scan, &checkpoint, &filter, &mut sorter).await?;
         let parts = scan
             .parts
             .into_iter()
@@ -239,6 +224,71 @@ impl Reader {
             }
         }
     }
+}
+
+/// Reads the log of a task's range from an earlier scan on, only to check that it is intact.
+pub(crate) async fn check_log(
+    snapshot: &Snapshot,
+    task: &Task,
+    scratch: Arc<dyn Bucket>,
+) -> Result<()> {
+    let scan = snapshot.manifest().await?;
+    let checkpoint = snapshot.checkpoint(&scan).await?;
+    // No version has the time 0, so nothing is sorted.
+    let filter = Filter {
+        start: task.start.clone(),
+        end: task.end.clone(),
+        time: 0,
+    };
+    let mut sorter = Sorter::new(Scratch {
+        bucket: scratch,
+        prefix: String::new(),
+        memory_bytes: usize::MAX,
+    });
+    replay_all(snapshot, &scan, &checkpoint, &filter, &mut sorter).await
+}
+
+/// Adds the changes between a scan and a checkpoint to `sorter`.
+async fn replay_all(
+    snapshot: &Snapshot,
+    scan: &ScanManifest,
+    checkpoint: &Checkpoint,
+    filter: &Filter,
+    sorter: &mut Sorter,
+) -> Result<()> {
+    for partition in &checkpoint.partitions {
+        let before = scan
+            .partitions
+            .partition_point(|p| p.start <= partition.start);
+        let ancestor = &scan.partitions[before - 1];
+        // A log also has changes of the rows that its partition has lost in splits. They count only
+        // for a split after the scan began. Otherwise the child's log is replayed from a later
+        // offset, and may lack the delete that follows such a change.
+        if filter.overlaps(&partition.start, &ancestor.end) {
+            let ends = [&filter.end, &ancestor.end]
+                .into_iter()
+                .filter(|end| !end.is_empty());
+            let own = Filter {
+                start: filter.start.clone(),
+                end: ends.min().cloned().unwrap_or_default(),
+                time: filter.time,
+            };
+            let from = if ancestor.group == partition.group {
+                ancestor.offset
+            } else {
+                0
+            };
+            replay(
+                snapshot,
+                partition.group,
+                from..partition.offset,
+                &own,
+                sorter,
+            )
+            .await?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds the changes between two offsets of a partition's log to `sorter`.

@@ -4,21 +4,51 @@
 //! to do so while a job reads them. Objects stay for a further grace period, because the metadata
 //! does not know the readers in other clusters.
 //!
+//! Ages are measured at `trusted_ms`: a time that the wall clock has shown both now and a while
+//! ago. A clock that is far ahead for less than that while deletes nothing.
+//!
 //! The objects in a location that the cluster has left are not deleted, but their records are.
 
 use kv_core::meta::MetaState;
-use kv_core::meta::backup::{Archive, BackupCommand, ExpireArchive, Job, JobKind, JobState};
+use kv_core::meta::backup::{
+    Archive, ArchiveState, BackupCommand, ExpireArchive, Job, JobKind, JobState,
+};
 use kv_core::mutants::{Mutant, active};
-use kv_core::time::HlcTimestamp;
+use kv_core::time::{HlcTimestamp, Now};
 
 use crate::format::{self, Names, ScanManifest, delete_until};
 use crate::task::Delay;
-use crate::{Host, Result, archives, catalog};
+use crate::{Error, Host, Result, archives, catalog};
 
 /// Retention runs this often per day.
 const PASSES_PER_DAY: u64 = 24;
 /// How long objects that nobody could read stay, in ms. Workers may still be uploading some.
 const UNUSED_MS: u64 = 60_000;
+/// How long the wall clock must have shown a time before retention relies on it, in ms.
+const TRUST_MS: u64 = 3_600_000;
+
+fn trust_period_ms(host: &dyn Host) -> u64 {
+    host.settings().grace_ms.min(TRUST_MS)
+}
+
+/// The last two readings of the clocks, taken at least one trust period apart.
+#[derive(Default)]
+pub(crate) struct TrustedClock {
+    older_ms: u64,
+    newer: Option<Now>,
+}
+
+impl TrustedClock {
+    /// Returns a time that has certainly passed, in ms since the Unix epoch. It is 0 at first.
+    pub fn read(&mut self, host: &dyn Host) -> u64 {
+        let now = host.now();
+        let newer = self.newer.get_or_insert(now);
+        if now.mono_us >= newer.mono_us + trust_period_ms(host) * 1000 {
+            self.older_ms = std::mem::replace(newer, now).wall_ms;
+        }
+        self.older_ms.min(now.wall_ms)
+    }
+}
 
 /// Deletes an entry of the catalog at once, and the objects in `directory` from `due_ms` on.
 /// Returns the time until then, or `None` once they are gone.
@@ -40,7 +70,7 @@ async fn delete_all(
         0 => delete_until(bucket, format!("{directory}/"), "")
             .await
             .map(|()| None),
-        left_ms => Ok(Some(Delay::from_millis(left_ms))),
+        left_ms => Ok(Some(Delay::from_millis(left_ms.min(trust_period_ms(host))))),
     }
 }
 
@@ -51,14 +81,19 @@ async fn give_up(host: &dyn Host, archive: &Archive, begins: u64) -> Result<()> 
 }
 
 /// Applies the retention period of an archive for point-in-time recovery.
-pub(crate) async fn expire(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<Delay> {
+pub(crate) async fn expire(
+    host: &dyn Host,
+    state: &MetaState,
+    archive: &Archive,
+    trusted_ms: u64,
+) -> Result<Delay> {
     let settings = host.settings();
     let next_pass = Delay::from_millis((settings.day_ms / PASSES_PER_DAY).max(1000));
     let latest_ms = HlcTimestamp(archive.latest()).wall_ms();
     // An archive that has fallen behind keeps a whole window.
     let now_ms = match archive.is_open() {
-        true => host.now().wall_ms.min(latest_ms),
-        false => host.now().wall_ms,
+        true => trusted_ms.min(latest_ms),
+        false => trusted_ms,
     };
     let kept_ms = u64::from(archive.days) * settings.day_ms + settings.grace_ms;
     let oldest = HlcTimestamp::from_wall(now_ms.saturating_sub(kept_ms)).0;
@@ -68,14 +103,41 @@ pub(crate) async fn expire(host: &dyn Host, state: &MetaState, archive: &Archive
     if host.has_left(&archive.location) {
         return Ok(next_pass);
     }
-    if !archive.is_open() {
-        archives::write_catalog_entry(host, state, archive).await?;
+    // The bucket may have been replaced or emptied, or may delete old objects by itself.
+    archives::write_catalog_entry(host, state, archive).await?;
+    if archive.is_open()
+        && archive.scans > 0
+        && let Err(error) = check_last_scan(host, archive).await
+    {
+        return match error.is_permanent() {
+            true => {
+                archives::close(
+                    host,
+                    archive.id,
+                    ArchiveState::Interrupted,
+                    error.to_string(),
+                )
+                .await
+            }
+            false => Err(error),
+        };
     }
     if archive.scans > 0 && archive.begins < oldest {
         give_up(host, archive, oldest).await?;
         delete_before(host, archive, oldest).await?;
     }
     Ok(next_pass)
+}
+
+async fn check_last_scan(host: &dyn Host, archive: &Archive) -> Result<()> {
+    let (bucket, directory) = (&*host.bucket(&archive.location)?, &archive.directory);
+    let scans = catalog::scans(bucket, directory).await?;
+    let last = scans
+        .last()
+        .ok_or_else(|| Error::Missing(format!("{directory}/scans/*")))?;
+    format::get(bucket, &format::manifest_name(directory, last.scan))
+        .await
+        .map(drop)
 }
 
 /// Deletes the objects that only times before `oldest` need.
@@ -135,12 +197,17 @@ async fn remove(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result
 }
 
 /// Deletes the objects of a deleted or failed backup, or of a clone.
-pub(crate) async fn purge(host: &dyn Host, state: &MetaState, job: &Job) -> Result<Delay> {
+pub(crate) async fn purge(
+    host: &dyn Host,
+    state: &MetaState,
+    job: &Job,
+    trusted_ms: u64,
+) -> Result<Delay> {
     let is_backup = job.kind() == JobKind::Backup;
     let entry = is_backup.then(|| format::backup_name(&state.cluster.cluster_id, &job.uid));
     let due_ms = job.obsolete_ms
         + match is_backup && job.state() == JobState::Deleted {
-            true => host.settings().grace_ms,
+            true => host.settings().grace_ms + host.now().wall_ms.saturating_sub(trusted_ms),
             false => UNUSED_MS.min(host.settings().grace_ms),
         };
     if let Some(left) = delete_all(host, &job.location, entry, &job.directory, due_ms).await? {

@@ -202,7 +202,7 @@ fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
 }
 
 /// Runs one step on the current metadata. Returns the delay until the next one.
-async fn step(host: &dyn Host, activity: Activity) -> Result<Delay> {
+async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<Delay> {
     let view = host.view();
     let state = &*view.state;
     let gone = || Error::Changed("the record was removed");
@@ -219,9 +219,9 @@ async fn step(host: &dyn Host, activity: Activity) -> Result<Delay> {
         }
         Activity::OpenArchive { table } => archives::open(host, state, table).await,
         Activity::Archive(id) => archives::step(host, state, archive(id)?).await,
-        Activity::Expire(id) => retention::expire(host, state, archive(id)?).await,
+        Activity::Expire(id) => retention::expire(host, state, archive(id)?, trusted_ms).await,
         Activity::Job(id) => jobs::step(host, state, job(id)?).await,
-        Activity::Purge(id) => retention::purge(host, state, job(id)?).await,
+        Activity::Purge(id) => retention::purge(host, state, job(id)?, trusted_ms).await,
         Activity::Upload { archive: id, group } => upload::step(host, archive(id)?, group).await,
         Activity::Task { id, job, .. } => {
             let task = state.tasks.get(&id).filter(|task| !task.progress.is_done);
@@ -294,6 +294,7 @@ struct Supervisor {
     host: Arc<dyn Host>,
     stats: Arc<Stats>,
     slots: BTreeMap<Activity, Slot>,
+    clock: retention::TrustedClock,
     /// The revision and the metadata leader from which the activities were derived.
     derived_from: (u64, Option<NodeId>),
     /// Gets a message whenever a step ends.
@@ -338,6 +339,7 @@ impl Supervisor {
 
     fn start_steps(&mut self, now_us: u64) {
         let tasks_max = self.host.settings().tasks_max;
+        let trusted_ms = self.clock.read(&*self.host);
         let mut running: BTreeMap<u8, usize> = BTreeMap::new();
         let mut due = Vec::new();
         for (activity, slot) in &mut self.slots {
@@ -361,7 +363,7 @@ impl Supervisor {
             *running += 1;
             let (host, stats, failures) = (self.host.clone(), self.stats.clone(), slot.failures);
             let work = async move {
-                match step(&*host, activity).await {
+                match step(&*host, activity, trusted_ms).await {
                     Ok(delay) => return Some(delay),
                     Err(error) => handle_error(&*host, &stats, activity, error, failures).await,
                 }
@@ -383,6 +385,7 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         host: host.clone(),
         stats,
         slots: BTreeMap::new(),
+        clock: Default::default(),
         derived_from: (0, None),
         ended,
     };
@@ -394,6 +397,9 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         supervisor.collect_steps(now_us);
         supervisor.start_steps(now_us);
         tick = match select(tick, ends.next()).await {
+            Either::Left(_) if supervisor.slots.is_empty() => {
+                host.wait_for_change(supervisor.derived_from.0)
+            }
             Either::Left(_) => host.sleep(POLL.as_micros() as u64),
             Either::Right((_, tick)) => tick,
         };

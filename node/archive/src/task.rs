@@ -1,9 +1,7 @@
 //! What all tasks share: progress reports, estimates and pacing.
 
 use bytes::Bytes;
-use kv_core::meta::backup::{
-    BackupCommand, ReportTask, TASKS_MAX, TASKS_PER_TABLE_MAX, Task, TaskProgress,
-};
+use kv_core::meta::backup::{BackupCommand, ReportTask, TASKS_MAX, Task, TaskProgress};
 
 use crate::{Host, Result};
 
@@ -95,8 +93,13 @@ pub fn done_ppm(task: &Task, key: &[u8]) -> u32 {
 }
 
 /// Returns the tasks for one of a job's `tables`. Adjacent ranges are joined if there are too many.
-pub(crate) fn tasks_for(table: usize, tables: usize, ranges: &[(Bytes, Bytes)]) -> Vec<Task> {
-    let tasks_max = (TASKS_MAX / 2 / tables).clamp(1, TASKS_PER_TABLE_MAX);
+pub(crate) fn tasks_for(
+    host: &dyn Host,
+    table: usize,
+    tables: usize,
+    ranges: &[(Bytes, Bytes)],
+) -> Vec<Task> {
+    let tasks_max = (TASKS_MAX / 2 / tables).clamp(1, host.settings().tasks_per_table);
     let joined = ranges.chunks(ranges.len().div_ceil(tasks_max).max(1));
     let tasks = joined.map(|ranges| Task {
         table: table as u32,

@@ -4,9 +4,10 @@
 //! and created again. A restore of all tables fails rather than leave out a table that existed at
 //! the time and was meant to be protected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::meta::backup::{ArchiveState, Job, JobTable, Totals};
+use kv_core::meta::records::{TRANSACTIONS_ACCOUNT, Table};
 use kv_core::time::HlcTimestamp;
 
 use super::{Origin, Selection};
@@ -17,6 +18,8 @@ use crate::{Error, Host, Result};
 
 /// How often a request looks for the beginning of a window that was just opened.
 const BEGIN_POLLS: u32 = 50;
+/// The number of skipped tables that a job names.
+const SKIPPED_MAX: usize = 100;
 
 fn wall_ms(timestamp: u64) -> u64 {
     HlcTimestamp(timestamp).wall_ms()
@@ -39,12 +42,14 @@ pub(super) async fn at(
     tables: &[Selection],
     time_ms: Option<u64>,
 ) -> Result<Job> {
+    let is_wanted =
+        |table: &Table| tables.is_empty() || tables.iter().any(|wanted| wanted.matches(table));
     let (location, windows) = match origin {
         Some(origin) => {
             let bucket = host.bucket(&origin.location)?;
             (
                 origin.location.clone(),
-                catalog::windows(&*bucket, &origin.cluster_id).await?,
+                catalog::windows_of(&*bucket, &origin.cluster_id, &is_wanted).await?,
             )
         }
         None => {
@@ -54,6 +59,16 @@ pub(super) async fn at(
         }
     };
     let (time, chosen) = choose(&windows, tables, time_ms)?;
+    let view = host.view();
+    let live = view.state.tables.values().filter(|table| {
+        origin.is_none() && !table.is_deleted() && table.account != TRANSACTIONS_ACCOUNT
+    });
+    let known = windows.iter().map(|window| &window.definition).chain(live);
+    let name = |table: &Table| format!("{}/{}", table.account, table.name);
+    let mut skipped: BTreeSet<String> = known.filter(|_| tables.is_empty()).map(name).collect();
+    for window in &chosen {
+        skipped.remove(&name(&window.definition));
+    }
     let tables = chosen.into_iter().map(|window| JobTable {
         definition: window.definition.clone(),
         archive: if origin.is_some() { 0 } else { window.archive },
@@ -68,6 +83,7 @@ pub(super) async fn at(
         location,
         tables: tables.collect(),
         time,
+        skipped: skipped.into_iter().take(SKIPPED_MAX).collect(),
         ..Default::default()
     })
 }
@@ -127,6 +143,7 @@ fn listed_windows(host: &dyn Host, location: &str, tables: &[Selection]) -> Vec<
             earliest: archive.begins.max(oldest.0).min(latest),
             latest,
             table_bytes: archive.table_bytes,
+            damage: None,
         })
     });
     windows.collect()
@@ -146,13 +163,20 @@ fn choose<'a>(
             .or_default()
             .push(window);
     }
+    // A window whose catalog entry is damaged may be that of any table.
+    let unnamed = by_name.get(&("", "")).and_then(|all| all[0].damage.clone());
     let mut named: Vec<&[&Window]> = Vec::new();
     for table in tables {
         let found = by_name.get(&(table.account.as_str(), table.name.as_str()));
-        named.push(found.ok_or_else(|| Error::NoRecovery(table.name.clone()))?);
+        named.push(found.ok_or_else(|| {
+            unnamed
+                .clone()
+                .unwrap_or_else(|| Error::NoRecovery(table.name.clone()))
+        })?);
     }
     let is_all = tables.is_empty();
     if is_all {
+        unnamed.map_or(Ok(()), Err)?;
         named.extend(by_name.values().map(Vec::as_slice));
     }
     let time = match time_ms {
@@ -168,6 +192,10 @@ fn choose<'a>(
             .next_back()
             .is_none_or(|w| !w.is_current() && w.latest < time);
         match windows.iter().rfind(|window| window.contains(time)) {
+            Some(Window {
+                damage: Some(error),
+                ..
+            }) => return Err(error.clone()),
             Some(window) => chosen.push(*window),
             None if is_all && is_absent => {}
             None => return Err(outside(windows, time)),
@@ -239,8 +267,6 @@ fn outside(windows: &[&Window], time: u64) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use kv_core::meta::records::Table;
-
     use super::*;
 
     /// The table `name` was created at the first time, and the window spans the other two, in ms.
@@ -258,6 +284,7 @@ mod tests {
             earliest: earliest << 16,
             latest: latest << 16,
             table_bytes: 0,
+            damage: None,
         }
     }
 

@@ -69,7 +69,11 @@ impl Edit<'_> {
             return Ok(end.table);
         };
         if self.state.deleted.len() >= DELETED_MAX {
-            let last_end = |table: &&Table| table.streams.iter().map(|s| s.ended_ms).max();
+            // A table with an open archive has changes that are not in the bucket yet.
+            let last_end = |table: &&Table| {
+                let ended_ms = table.streams.iter().map(|s| s.ended_ms).max();
+                (!table.archives().is_empty(), ended_ms)
+            };
             if let Some(oldest) = self.state.deleted_tables().min_by_key(last_end) {
                 self.drop_table(oldest.id)?;
             }

@@ -118,12 +118,14 @@ impl Backups {
                 }
                 Err(error) => return Err(format!("{what}: {error}")),
             };
-            // The backup of a deleted table has its last state.
-            let time = if job.expires_ms > 0 {
-                u64::MAX
-            } else {
-                job.time
-            };
+            // The backup of a deleted table has its last state, unless its archive was interrupted.
+            let archive = self.view.state.archives.get(&table.archive);
+            let time =
+                if archive.is_some_and(|archive| archive.state() == ArchiveState::TableDeleted) {
+                    u64::MAX
+                } else {
+                    job.time
+                };
             self.restored.push(Restored {
                 what,
                 table: id,

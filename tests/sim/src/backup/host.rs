@@ -48,6 +48,7 @@ const SETTINGS: Settings = Settings {
     sort_bytes: 1_000,
     report_ms: 30,
     tasks_max: 2,
+    tasks_per_table: 2,
 };
 
 type ApiResult<T> = Result<T, api::Error>;
@@ -191,6 +192,10 @@ impl Host for SimHost {
 
     async fn sleep(&self, us: u64) {
         self.call(|to| Call::Sleep(us, to)).await;
+    }
+
+    async fn wait_for_change(&self, _: u64) {
+        self.sleep(SECOND / 10).await;
     }
 
     async fn request(&self, class: RequestClass, operation: Operation) -> ApiResult<Response> {

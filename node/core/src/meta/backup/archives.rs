@@ -7,6 +7,9 @@
 //! Invariant: a table's record lists exactly its open archives. Partitions trim their logs only
 //! behind the checkpoints of those, so a change is lost to an archive only after it was closed.
 
+use prost::Message as _;
+
+use super::jobs::JOB_BYTES_MAX;
 use super::{
     Archive, ArchiveState, Checkpointed, CloseArchive, EndArchive, ExpireArchive, Failure, Job,
     JobKind, JobState, JobTable, OpenArchive, Phase, RECOVERY_DAYS_MAX, SetRecovery, TableArchive,
@@ -81,6 +84,15 @@ impl Edit<'_> {
         }
     }
 
+    /// Returns the IDs of a table's archives for point-in-time recovery, from the oldest on.
+    fn recovery_archives(&self, table: u64) -> std::vec::IntoIter<u64> {
+        let archives = self.state.archives.values();
+        let own = archives.filter(|archive| archive.table == table && archive.is_continuous());
+        own.map(|archive| archive.id)
+            .collect::<Vec<_>>()
+            .into_iter()
+    }
+
     pub(super) fn set_recovery(&mut self, set: &SetRecovery, at_ms: u64) -> Result<u64> {
         let table = self.require_table(&set.table)?;
         if set.days > RECOVERY_DAYS_MAX {
@@ -102,6 +114,9 @@ impl Edit<'_> {
             }
             backup.recovery_days = set.days;
         });
+        for id in self.recovery_archives(table.id).filter(|_| set.days > 0) {
+            self.edit_archive(id, |archive| archive.days = set.days);
+        }
         match self.state.open_recovery(&table).map(|archive| archive.id) {
             Some(archive) if set.days == 0 => {
                 let close = CloseArchive {
@@ -111,7 +126,7 @@ impl Edit<'_> {
                 };
                 self.close_archive(&close, at_ms)?;
             }
-            Some(archive) => self.edit_archive(archive, |archive| archive.days = set.days),
+            Some(_) => {}
             None => {
                 let open = OpenArchive {
                     table: table.id,
@@ -223,10 +238,11 @@ impl Edit<'_> {
         });
         (archive.state, archive.closed_ms) = (close.state, at_ms);
         archive.error = shortened(&close.message);
-        if archive.state() == ArchiveState::TableDeleted && archive.begins > 0 {
-            self.list_deleted_table(&archive, at_ms);
-        }
+        let (table, is_deleted) = (archive.table, archive.definition.is_some());
         self.set(Record::Archive(archive));
+        if is_deleted {
+            self.list_deleted_table(table);
+        }
         Ok(id)
     }
 
@@ -242,8 +258,24 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Lists the last state of a deleted table as a backup, as DynamoDB does.
-    fn list_deleted_table(&mut self, archive: &Archive, at_ms: u64) {
+    /// Lists the last archived state of a deleted table as a backup, as DynamoDB does.
+    fn list_deleted_table(&mut self, table: u64) {
+        let mut archives = self
+            .recovery_archives(table)
+            .map(|id| &self.state.archives[&id]);
+        let Some(archive) = archives.rfind(|archive| archive.begins > 0).cloned() else {
+            return;
+        };
+        // The oldest of these backups make way. Their tables can still be restored to a time.
+        let jobs = self.state.jobs.clone();
+        let mut bytes = 0;
+        for older in jobs.values().rev().filter(|job| job.expires_ms > 0) {
+            bytes += older.encoded_len();
+            if bytes > JOB_BYTES_MAX / 8 {
+                self.unset(Key::job(older.id));
+            }
+        }
+        let at_ms = archive.closed_ms;
         let definition = archive.definition.clone().unwrap_or_default();
         let id = self.allocate_ids(1);
         let ends_ms = HlcTimestamp(archive.resolved).wall_ms();
@@ -286,11 +318,13 @@ impl Edit<'_> {
             );
             return reject(MetaRejection::InUse, message);
         }
-        let archives = self.state.archives.values();
-        let own = archives.filter(|archive| archive.table == table.id);
-        for id in own.map(|archive| archive.id).collect::<Vec<_>>() {
+        for id in self.recovery_archives(table.id) {
             self.cancel_scans(id, 0)?;
             self.edit_archive(id, |archive| archive.definition = Some(table.clone()));
+        }
+        // During a gap, there is no archive whose end lists the backup.
+        if table.recovery_days() > 0 && table.archives().is_empty() {
+            self.list_deleted_table(table.id);
         }
         Ok(())
     }

@@ -23,12 +23,12 @@ use crate::meta::wire::{CreateTable, MetaRejection};
 pub const TASKS_MAX: usize = 20_000;
 /// The maximum number of tasks per table in one phase.
 pub const TASKS_PER_TABLE_MAX: usize = 256;
-/// The maximum number of running jobs that users have started.
+/// The number of running jobs that users have started, from which backups are rejected.
 const RUNNING_MAX: usize = 100;
 /// The number of ended jobs that are kept, apart from completed backups.
 const ENDED_MAX: usize = 1000;
-/// The maximum size of all job records, in bytes. Every node holds them in memory.
-const JOB_BYTES_MAX: usize = 16 << 20;
+/// The size of all job records from which backups are rejected, in bytes. Every node holds them.
+pub(super) const JOB_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of a task's cursor, and of its output, in bytes.
 const PROGRESS_BYTES_MAX: usize = 16 << 10;
 const UID_BYTES_MAX: usize = 255;
@@ -112,14 +112,22 @@ impl Edit<'_> {
         if job.kind() == JobKind::Scan {
             return Ok(());
         }
+        // Clients cannot crowd out the administrator, and backups cannot crowd out restores.
+        let quarters = match (job.from_client, job.kind() == JobKind::Backup) {
+            (true, true) => 2,
+            (true, false) => 3,
+            (false, true) => 4,
+            (false, false) => 6,
+        };
         let requested = |job: &&Job| job.is_running() && job.kind() != JobKind::Scan;
-        if self.state.jobs.values().filter(requested).count() >= RUNNING_MAX {
+        let running = self.state.jobs.values().filter(requested).count();
+        if running >= RUNNING_MAX * quarters / 4 {
             let message = format!(
-                "{RUNNING_MAX} backups, restores, exports or imports are running: retry when one has finished"
+                "{running} backups, restores, exports or imports are running: retry when one has finished"
             );
             return reject(MetaRejection::Limit, message);
         }
-        match self.make_room(job.encoded_len()) {
+        match self.make_room(job.encoded_len(), JOB_BYTES_MAX * quarters / 4) {
             true => Ok(()),
             false => reject(
                 MetaRejection::Limit,
@@ -129,7 +137,7 @@ impl Edit<'_> {
     }
 
     /// Removes the oldest records that are only history. Returns whether `bytes` more bytes fit.
-    fn make_room(&mut self, bytes: usize) -> bool {
+    fn make_room(&mut self, bytes: usize, bytes_max: usize) -> bool {
         let is_history = |job: &&Job| {
             let is_backup = job.kind() == JobKind::Backup && job.state() == JobState::Completed;
             !job.is_running() && !is_backup && job.obsolete_ms == 0
@@ -138,13 +146,13 @@ impl Edit<'_> {
         let mut total = bytes + jobs.values().map(Job::encoded_len).sum::<usize>();
         let mut ended = jobs.values().filter(is_history).count();
         for job in jobs.values().filter(is_history) {
-            if ended < ENDED_MAX && total <= JOB_BYTES_MAX {
+            if ended < ENDED_MAX && total <= bytes_max {
                 break;
             }
             (ended, total) = (ended - 1, total - job.encoded_len());
             self.unset(Key::job(job.id));
         }
-        total <= JOB_BYTES_MAX
+        total <= bytes_max
     }
 
     /// Checks that the source of a job has not expired since the job was planned. From now on, the
@@ -305,6 +313,9 @@ impl Edit<'_> {
             self.unset(Key::job(job.id));
             return Ok(());
         }
+        if job.kind() == JobKind::Verify && state != JobState::Cancelled {
+            self.record_verification(&job);
+        }
         let owns_archives = job.scans();
         for table in &mut job.tables {
             table.partitions.clear();
@@ -323,6 +334,18 @@ impl Edit<'_> {
         (job.state, job.ended_ms) = (state as i32, at_ms);
         self.set(Record::Job(job));
         Ok(())
+    }
+
+    /// Copies the result of a verification into its backup, whose record outlives the job's.
+    fn record_verification(&mut self, job: &Job) {
+        let backup = self.state.job_named(JobKind::Backup, &job.source_uid);
+        if let Some(backup) = backup.filter(|backup| backup.state() == JobState::Completed) {
+            self.set(Record::Job(Job {
+                error: job.error.clone(),
+                error_code: job.error_code.clone(),
+                ..backup.clone()
+            }));
+        }
     }
 
     /// An active table stays, because it is complete and clients may have written to it.
@@ -356,6 +379,7 @@ impl Edit<'_> {
             self.unset(Key::job(id));
         } else {
             (job.state, job.obsolete_ms) = (JobState::Deleted as i32, at_ms);
+            (job.tables, job.parameters) = Default::default();
             self.set(Record::Job(job));
         }
         Ok(id)

@@ -208,7 +208,8 @@ pub struct Job {
     /// When the backup of a deleted table expires. 0 for all other jobs.
     #[prost(uint64, tag = "17")]
     pub expires_ms: u64,
-    /// Why the job has failed. While it runs, this is the error that it is retrying.
+    /// Why the job has failed. While it runs, this is the error that it is retrying. In a completed
+    /// backup, it is why the latest verification has failed.
     #[prost(string, tag = "18")]
     pub error: String,
     /// The kind of the failure, such as `MissingObject`.
@@ -225,6 +226,12 @@ pub struct Job {
     /// The common prefix of the objects that a backup or a clone writes. Empty for other jobs.
     #[prost(string, tag = "23")]
     pub directory: String,
+    /// A client of the DynamoDB API has requested the job, and not an administrator.
+    #[prost(bool, tag = "24")]
+    pub from_client: bool,
+    /// For a restore of all tables: up to 100 known tables that it leaves out, as `account/name`.
+    #[prost(string, repeated, tag = "25")]
+    pub skipped: Vec<String>,
 }
 
 /// One table of a job.

@@ -116,7 +116,14 @@ impl MetaState {
                 .rposition(is_disabled)
                 .map_or(0, |at| at + 1),
         );
-        let usable: Vec<&&Archive> = archives.iter().filter(|a| a.begins > 0).collect();
+        // After a gap, the table is protected again once the new archive has a verified scan. The
+        // archives in an earlier location cannot be read any more.
+        let has_gap = archives.iter().any(|archive| !archive.is_open());
+        let location = archives.last().map(|last| &last.location);
+        let is_usable = |a: &&&Archive| {
+            a.begins > 0 && (a.scans > 0 || !has_gap) && Some(&a.location) == location
+        };
+        let usable: Vec<&&Archive> = archives.iter().filter(is_usable).collect();
         let latest_ms = usable
             .last()
             .map_or(enabled_ms, |last| wall_ms(last.latest()));
@@ -128,12 +135,16 @@ impl MetaState {
         let mut gaps: Vec<(u64, u64)> = usable.windows(2).map(between).collect();
         gaps.retain(|(_, end_ms)| *end_ms > oldest_ms);
         let is_protected = usable.last().is_some_and(|last| last.is_open());
-        let is_interrupted = !is_protected && archives.iter().any(|archive| !archive.is_open());
+        let is_interrupted = has_gap && !is_protected;
         if is_interrupted {
             gaps.push((latest_ms, 0));
         }
         let errors = archives.iter().rev().take(1 + usize::from(is_interrupted));
-        let mut errors = errors.map(|archive| &archive.error);
+        let scan = archives.last().and_then(|last| self.scan_of(last.id));
+        let mut errors = scan
+            .map(|scan| &scan.error)
+            .into_iter()
+            .chain(errors.map(|archive| &archive.error));
         Some(RecoveryWindow {
             earliest_ms: begins_ms.max(oldest_ms).min(latest_ms),
             latest_ms,
@@ -146,13 +157,14 @@ impl MetaState {
         })
     }
 
-    /// Returns the greatest age of any table's latest restorable time, in ms.
+    /// Returns the greatest age of any table's latest restorable time, in ms. A time counts only
+    /// once the bucket has a verified scan for it.
     pub fn backup_lag_ms(&self, now_ms: u64) -> u64 {
         let mut latest_ms: BTreeMap<u64, u64> = BTreeMap::new();
         for archive in self
             .archives
             .values()
-            .filter(|a| a.is_continuous() && a.begins > 0)
+            .filter(|a| a.is_continuous() && a.begins > 0 && a.scans > 0)
         {
             latest_ms.insert(archive.table, wall_ms(archive.latest()));
         }

@@ -277,6 +277,64 @@ fn deleted_table_is_listed_as_a_backup_until_it_expires() {
 }
 
 #[test]
+fn table_that_is_deleted_during_a_gap_is_listed_too() {
+    let (mut state, table) = with_table();
+    let archive = archive_between(&mut state, table, 10, 50);
+    close(&mut state, archive, ArchiveState::Interrupted);
+    apply(&mut state, Change::DeleteTable(named()));
+    assert_eq!(
+        Vec::from_iter(state.jobs.values().map(|job| job.time)),
+        [50 << 16]
+    );
+}
+
+#[test]
+fn lag_grows_until_the_first_scan_is_verified() {
+    let (mut state, table) = with_table();
+    accept(
+        &mut state,
+        BackupCommand::SetRecovery(SetRecovery {
+            table: named(),
+            days: 1,
+            location: "here".into(),
+        }),
+    );
+    let archive = state.tables[&table].archives()[0].id;
+    let start = job(&state, JobKind::Scan, "scan", archive);
+    let id = accept(&mut state, BackupCommand::Start(start));
+    advance(&mut state, id, &SCAN[..3], NOW_MS + 90);
+    accept(
+        &mut state,
+        BackupCommand::Note(Failure {
+            id,
+            message: "stuck".into(),
+            ..Default::default()
+        }),
+    );
+    assert_eq!(state.backup_lag_ms(NOW_MS + 100), 100);
+    assert_eq!(state.recovery_window(table, NOW_MS).unwrap().error, "stuck");
+    advance(&mut state, id, &SCAN[3..], NOW_MS + 90);
+    assert_eq!(state.backup_lag_ms(NOW_MS + 100), 10);
+}
+
+#[test]
+fn clients_leave_room_for_the_administrator() {
+    let (mut state, _) = with_table();
+    let mut start = job(&state, JobKind::Backup, "", 0);
+    start.job.tables.clear();
+    let mut started = |from_client, numbers: std::ops::Range<u32>| {
+        let accepted = numbers.filter(|n| {
+            (start.job.uid, start.job.from_client) = (n.to_string(), from_client);
+            run(&mut state, BackupCommand::Start(start.clone())).rejection() == MetaRejection::None
+        });
+        accepted.count()
+    };
+    assert_eq!((started(true, 0..60), started(false, 60..120)), (50, 50));
+    let restore = job(&state, JobKind::Restore, "r", 0);
+    accept(&mut state, BackupCommand::Start(restore));
+}
+
+#[test]
 fn records_survive_a_snapshot() {
     let (mut state, _) = with_table();
     let start = job(&state, JobKind::Backup, "b", 0);
