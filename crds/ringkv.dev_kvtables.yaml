@@ -147,6 +147,18 @@ spec:
                 required:
                 - partition
                 type: object
+              pointInTimeRecovery:
+                description: |-
+                  Point-in-time recovery. It requires `spec.backup` in the `KvCluster`. Default: unset, which
+                  leaves the table's setting unchanged.
+                properties:
+                  days:
+                    description: |-
+                      Length of the recovery window in days, from 1 to 35. The value 0 disables recovery. Lowering
+                      it discards the older part of the window. Default: 35.
+                    format: int32
+                    type: integer
+                type: object
               tableName:
                 description: |-
                   Name of the table in the DynamoDB API: 3 to 255 letters, digits, '_', '.' or '-'. Immutable.
@@ -188,6 +200,9 @@ spec:
             - fieldPath: .timeToLive
               message: must be an attribute name of 1 to 255 characters
               rule: '!has(self.timeToLive) || (size(self.timeToLive) >= 1 && size(self.timeToLive) <= 255)'
+            - fieldPath: .pointInTimeRecovery
+              message: days must be between 1 and 35, or 0 to disable recovery
+              rule: '!has(self.pointInTimeRecovery) || !has(self.pointInTimeRecovery.days) || (self.pointInTimeRecovery.days >= 0 && self.pointInTimeRecovery.days <= 35)'
             - fieldPath: .clusterName
               message: 'is immutable: a table cannot move to another cluster; create a new KvTable'
               rule: self.clusterName == oldSelf.clusterName

@@ -88,6 +88,80 @@ spec:
                     format: int32
                     type: integer
                 type: object
+              backup:
+                description: |-
+                  Storage for backups and point-in-time recovery. Removing it deletes no backup. Default:
+                  none, so requests for backups are rejected.
+                properties:
+                  claimName:
+                    description: |-
+                      Name of a PersistentVolumeClaim that every node mounts at `/backups`, for a location with
+                      the URL `file:///backups`. It must have the access mode ReadWriteMany. A change restarts the
+                      nodes. Kubernetes only. Default: none.
+                    maxLength: 253
+                    type: string
+                  interval:
+                    description: |-
+                      How often changes are archived for point-in-time recovery, from `1s` to `5m`. A shorter
+                      interval loses fewer writes in a disaster and creates more objects. Default: 30s.
+                    maxLength: 16
+                    type: string
+                  location:
+                    description: |-
+                      Bucket or shared directory that holds the backups. Several clusters can share one, because
+                      each writes under its own ID. A change restarts no nodes and moves no backups. Required.
+                    properties:
+                      caSecretName:
+                        description: |-
+                          Name of a Secret in the same namespace whose entry `ca.crt` holds the CA of the endpoint.
+                          Default: only public CAs are trusted.
+                        maxLength: 253
+                        type: string
+                      endpoint:
+                        description: 'URL of an S3-compatible service, such as `https://s3.example.com`. Default: Amazon S3.'
+                        maxLength: 512
+                        type: string
+                      region:
+                        description: 'Region of the bucket. Default: `AWS_REGION` in the nodes'' environment, or else us-east-1.'
+                        maxLength: 63
+                        type: string
+                      secretName:
+                        description: |-
+                          Name of a Secret in the same namespace with the entries `AWS_ACCESS_KEY_ID`,
+                          `AWS_SECRET_ACCESS_KEY` and, optionally, `AWS_SESSION_TOKEN`. The nodes follow changes to it
+                          without a restart. Default: the nodes' workload identity (see `pod.serviceAccountName`).
+                        maxLength: 253
+                        type: string
+                      url:
+                        description: |-
+                          `s3://bucket`, `s3://bucket/prefix` or `file:///directory`, at most 512 characters. The
+                          bucket or directory must exist. Required.
+                        maxLength: 512
+                        type: string
+                    required:
+                    - url
+                    type: object
+                  maxBacklog:
+                    description: |-
+                      Share of each node's volume that changes may fill while they cannot be archived, from `1%`
+                      to `50%`. Beyond it, they are dropped, which leaves a gap in the recovery window. Default:
+                      10%.
+                    maxLength: 16
+                    type: string
+                  transferUrls:
+                    description: |-
+                      Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and
+                      import tables from. The nodes reach them with the endpoint and the credentials of
+                      `location`. Every client can read all data under them, so they must not contain the backups.
+                      At most 20 entries. Default: none, which disables export and import.
+                    items:
+                      maxLength: 512
+                      type: string
+                    maxItems: 20
+                    type: array
+                required:
+                - location
+                type: object
               disruption:
                 description: Disruption allowed during planned restarts and evictions.
                 properties:
@@ -1176,6 +1250,27 @@ spec:
             - fieldPath: .nodes
               message: must not be less than the current replication factor; to use fewer nodes, lower spec.replicationFactor in the same change
               rule: 'has(self.replicationFactor) || self.nodes >= (has(oldSelf.replicationFactor) ? oldSelf.replicationFactor : (oldSelf.nodes < 3 ? oldSelf.nodes : 3))'
+            - fieldPath: .backup
+              message: location.url must be s3://bucket, s3://bucket/prefix or file:///directory
+              rule: '!has(self.backup) || self.backup.location.url.matches(''^(s3://[a-z0-9][-a-z0-9.]*(/[^?# ]*)?|file:///[^?# ]+)$'')'
+            - fieldPath: .backup
+              message: location.endpoint must be an http:// or https:// URL without credentials or a query
+              rule: '!has(self.backup) || (!has(self.backup.location.endpoint) || self.backup.location.endpoint.matches(''^https?://[^@?# ]+$''))'
+            - fieldPath: .backup
+              message: 'claimName, location.secretName and location.caSecretName must be names of objects: lowercase letters, digits, ''-'' or ''.'', starting and ending with a letter or digit'
+              rule: '!has(self.backup) || ((!has(self.backup.claimName) || self.backup.claimName.matches(''^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'')) && (!has(self.backup.location.secretName) || self.backup.location.secretName.matches(''^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'')) && (!has(self.backup.location.caSecretName) || self.backup.location.caSecretName.matches(''^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$'')))'
+            - fieldPath: .backup
+              message: interval must be from 1s to 300s, or from 1m to 5m
+              rule: '!has(self.backup) || (!has(self.backup.interval) || self.backup.interval.matches(''^(([1-9][0-9]?|[12][0-9][0-9]|300)s|[1-5]m)$''))'
+            - fieldPath: .backup
+              message: maxBacklog must be a percentage from 1% to 50%
+              rule: '!has(self.backup) || (!has(self.backup.maxBacklog) || self.backup.maxBacklog.matches(''^([1-9]|[1-4][0-9]|50)%$''))'
+            - fieldPath: .backup
+              message: transferUrls must have the form s3://bucket or s3://bucket/prefix
+              rule: '!has(self.backup) || !has(self.backup.transferUrls) || self.backup.transferUrls.all(url, url.matches(''^s3://[a-z0-9][-a-z0-9.]*(/[^?# ]*)?$''))'
+            - fieldPath: .backup
+              message: transferUrls must not overlap location.url, because every client can read the data under them; use another bucket or prefix
+              rule: '!has(self.backup) || !has(self.backup.transferUrls) || self.backup.transferUrls.all(url, !(url + ''/'').startsWith(self.backup.location.url + (self.backup.location.url.endsWith(''/'') ? '''' : ''/'')) && !(self.backup.location.url + ''/'').startsWith(url + (url.endsWith(''/'') ? '''' : ''/'')))'
           status:
             description: Most recently observed state of the cluster.
             nullable: true
@@ -1194,7 +1289,7 @@ spec:
                 default: []
                 description: |-
                   Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-                  and, on Kubernetes, RestartPending.
+                  and, on Kubernetes, RestartPending. With `spec.backup`, also BackupReady and RecoveryGap.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -8,7 +8,7 @@ use super::controller::{NodeClient, Progress, Reconciled, set_finalizer};
 use super::report::{self, Health, Report};
 use crate::admin_client::backups::{ACCOUNT_DEFAULT, RestoreCall, restore_request};
 use crate::crd::backup::{self, KvRestore, KvRestoreStatus, RestoreOrigin};
-use crate::crd::condition::Reason;
+use crate::crd::condition::{ConditionType, Reason, find};
 use crate::crd::rules::broken;
 use crate::crd::{KvCluster, KvTable};
 use crate::model::event::{Event, Kind};
@@ -22,15 +22,19 @@ const FINISHED: [Reason; 2] = [Reason::RestoreCompleted, Reason::RestoreFailed];
 /// The maximum number of tables that a status lists.
 const TABLES_MAX: usize = 100;
 
-/// Whether the restore has yet to create the table of a `KvTable`. A failed restore counts too,
-/// because an empty table in its place would look like a successful one.
+/// Whether a `KvTable` must leave the creation of its table to the restore. An empty table would
+/// look like the result of a successful restore, so this also holds if the restore has failed, or
+/// if a restore of all tables has completed without a table that was declared by then.
 #[must_use]
 pub fn will_create(restore: &KvRestore, table: &KvTable) -> bool {
     let (spec, name) = (&restore.spec, table.table_name());
-    let is_completed = restore
-        .status
-        .as_ref()
-        .is_some_and(|status| report::has_reason(&status.conditions, &[Reason::RestoreCompleted]));
+    let status = restore.status.as_ref();
+    let ready = status.and_then(|status| find(&status.conditions, ConditionType::Ready));
+    let completed = ready.filter(|ready| ready.status == "True");
+    let is_over = completed.is_some_and(|completed| {
+        let end = completed.last_transition_time.0;
+        spec.tables.is_some() || table.creation_timestamp().is_some_and(|time| time.0 > end)
+    });
     let names_it = spec.tables.as_ref().is_none_or(|tables| {
         let is_default_account = spec
             .account
@@ -41,7 +45,7 @@ pub fn will_create(restore: &KvRestore, table: &KvTable) -> bool {
     restore.metadata.namespace == table.metadata.namespace
         && spec.cluster_name == table.spec.cluster_name
         && names_it
-        && !is_completed
+        && !is_over
 }
 
 impl Reconciled for KvRestore {
@@ -241,6 +245,7 @@ fn record(status: &mut KvRestoreStatus, restore: &Restore) -> Report {
 #[cfg(test)]
 mod tests {
     use jiff::Timestamp;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
     use super::*;
     use crate::crd::KvTableSpec;
@@ -251,7 +256,9 @@ mod tests {
             cluster_name: "rides".into(),
             ..KvTableSpec::default()
         };
-        let table = KvTable::new("bookings", spec);
+        let at = |second| Timestamp::from_second(second).expect("in range");
+        let mut table = KvTable::new("bookings", spec);
+        table.metadata.creation_timestamp = Some(Time(at(10)));
         let restore = |fields: &str| {
             let spec = format!("{{source: {{time: Latest}}, {fields}}}");
             KvRestore::new("undo", serde_yaml::from_str(&spec).expect("a spec"))
@@ -274,14 +281,22 @@ mod tests {
         ] {
             assert_eq!(will_create(&restore(fields), &table), waits, "{fields}");
         }
-        for (report, waits) in [
-            (Health::Stalled.because(Reason::RestoreFailed, ""), true),
-            (Health::Ready.because(Reason::RestoreCompleted, ""), false),
+        let (all, named) = (
+            "clusterName: rides",
+            "clusterName: rides, tables: [{name: bookings}]",
+        );
+        let failed = Health::Stalled.because(Reason::RestoreFailed, "");
+        let completed = Health::Ready.because(Reason::RestoreCompleted, "");
+        for (fields, report, ended, waits) in [
+            (named, &failed, 5, true),
+            (named, &completed, 20, false),
+            (all, &completed, 20, true),
+            (all, &completed, 5, false),
         ] {
-            let mut restore = restore("clusterName: rides");
-            let conditions = report.conditions(&[], 1, Timestamp::UNIX_EPOCH);
+            let mut restore = restore(fields);
+            let conditions = report.clone().conditions(&[], 1, at(ended));
             restore.status.get_or_insert_default().conditions = conditions;
-            assert_eq!(will_create(&restore, &table), waits);
+            assert_eq!(will_create(&restore, &table), waits, "{fields} {report:?}");
         }
     }
 }

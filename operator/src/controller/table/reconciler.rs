@@ -409,8 +409,9 @@ async fn converge(
             (Step::Create, _) => {
                 if let Some(restore) = awaited_restore {
                     let why = format!(
-                        "KvRestore {restore} may create the table; to create an empty table \
-                         instead, delete the KvRestore"
+                        "KvRestore {restore} has not created the table; if it has ended, restore \
+                         the table from another source, or delete the KvRestore to get an empty \
+                         table"
                     );
                     let seen = Seen::Nothing(Reason::WaitingForRestore, why);
                     return Ok(Some((seen, WAITING)));

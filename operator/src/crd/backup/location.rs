@@ -33,7 +33,8 @@ pub struct BackupSettings {
     /// Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and
     /// import tables from. The nodes reach them with the endpoint and the credentials of
     /// `location`. Every client can read all data under them, so they must not contain the backups.
-    /// At most 20 entries. Default: none, which disables export and import.
+    /// `{account}` in a prefix stands for the client's account ID, which separates accounts. At
+    /// most 20 entries. Default: none, which disables export and import.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20), inner(length(max = 512)))]
     pub transfer_urls: Option<Vec<String>>,
