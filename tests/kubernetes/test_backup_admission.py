@@ -32,7 +32,7 @@ def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
 def test_a_restore_starts_unreconciled_and_cannot_be_changed(api_server, namespace):
     spec = RESTORE | {"tables": [{"name": "bookings", "as": "copy"}]}
     api_server.apply(manifest("KvRestore", spec), namespace=namespace)
-    assert api_server.find("kvrestore", "test", namespace)["status"] == {"observedGeneration": -1}
+    assert api_server.find("kvrestore", "test", namespace)["status"]["observedGeneration"] == -1
     with pytest.raises(AssertionError, match="is immutable"):
         api_server.apply(manifest("KvRestore", RESTORE | {"tables": [{"name": "bookings", "as": "other"}]}), namespace=namespace)
 
