@@ -15,15 +15,15 @@ use kv_api::{Caller, Error as ApiError};
 use kv_archive::plan::{self, Selection};
 use kv_archive::{Error, Host as _};
 use kv_core::meta::MetaState;
-use kv_core::meta::backup::{BackupCommand, Job, JobKind, JobState, JobTable, Phase, SetRecovery};
+use kv_core::meta::backup::{
+    BackupCommand, Job, JobKind, JobState, JobTable, Phase, SetRecovery, StartJob,
+};
 use kv_core::meta::wire::{CreateTable, MetaRejection, TableName};
 use prost::Message;
 
 use super::{Service, export};
 use crate::router::{create_table_of, table_of};
 
-/// The parameters of a backup that a client has created. Those of other backups are empty.
-const BY_CLIENT: &[u8] = b"client";
 /// How long a request may take to delete a backup that did not start in time.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -105,6 +105,8 @@ fn check_same_table(job: &Job, table: &Table) -> kv_archive::Result<()> {
 fn status_of(job: &Job) -> Status {
     match job.state() {
         JobState::Running => Status::Running,
+        // A later verification has found the backup damaged.
+        JobState::Completed if !job.error.is_empty() => Status::Failed,
         JobState::Completed => Status::Completed,
         JobState::Failed => Status::Failed,
         JobState::Cancelled | JobState::Deleted => Status::Cancelled,
@@ -132,7 +134,7 @@ fn backup_of((job, table): (&Job, &JobTable)) -> Backup {
             &job.name
         }
         .clone(),
-        creator: match (job.expires_ms, job.parameters == BY_CLIENT) {
+        creator: match (job.expires_ms, job.from_client) {
             (0, true) => Creator::Client,
             (0, false) => Creator::Administrator,
             _ => Creator::Cluster,
@@ -200,6 +202,11 @@ impl Service {
         ))
     }
 
+    async fn start_for_client(&self, mut start: StartJob) -> kv_archive::Result<Job> {
+        start.job.from_client = true;
+        self.start_job(start).await
+    }
+
     /// Waits until a backup has chosen its time.
     async fn await_start(&self, id: u64, deadline: Instant) -> Option<Job> {
         loop {
@@ -240,8 +247,8 @@ impl Backups for Service {
     ) -> Result<Backup, BackupError> {
         let job = run(deadline, async {
             let mut start = plan::backup(self, &self.new_id(), &[selection(table)])?;
-            (start.job.name, start.job.parameters) = (name.to_owned(), BY_CLIENT.into());
-            self.start_job(start).await
+            start.job.name = name.to_owned();
+            self.start_for_client(start).await
         });
         let job = job.await?;
         let Some(job) = self.await_start(job.id, deadline).await else {
@@ -333,7 +340,7 @@ impl Backups for Service {
                 partitions: start.targets[0].partitions,
                 ..self.creation_of(target)
             };
-            let job = self.start_job(start).await?;
+            let job = self.start_for_client(start).await?;
             let new = self
                 .view()
                 .state
@@ -381,7 +388,7 @@ impl Backups for Service {
                 plan::export(self, &id, &source, request.time_ms, request.from_ms).await?;
             check_same_table(&start.job, table)?;
             start.job.parameters = request.encode_to_vec().into();
-            self.started(&self.start_job(start).await?)
+            self.started(&self.start_for_client(start).await?)
         };
         run(deadline, export).await
     }
@@ -405,7 +412,7 @@ impl Backups for Service {
             let mut start = plan::import(&self.new_id(), self.creation_of(target));
             start.job.tables[0].definition.uuid = start.targets[0].uuid.clone();
             start.job.parameters = request.encode_to_vec().into();
-            self.started(&self.start_job(start).await?)
+            self.started(&self.start_for_client(start).await?)
         };
         run(deadline, import).await
     }

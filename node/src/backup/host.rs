@@ -74,6 +74,12 @@ impl Host for Service {
         }
     }
 
+    async fn wait_for_change(&self, revision: u64) {
+        // The metadata leader can change without a new revision.
+        let deadline = Instant::now() + Duration::from_secs(2);
+        self.mailboxes.wait_for(revision + 1, deadline).await;
+    }
+
     async fn request(
         &self,
         class: RequestClass,

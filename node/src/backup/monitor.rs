@@ -38,7 +38,6 @@ impl Service {
         let nodes = state.nodes.values().filter(is_up).count() as u64;
         let replicas = u64::from(state.cluster.replication_factor).max(1);
         let mut conditions = self.conditions.lock();
-        conditions.is_low_on_space = self.space.mode().rejects_writes();
         conditions.backlog_bytes_max =
             space.map_or(u64::MAX, |space| backlog_bytes_max(space, percent));
         // This assumes that the other nodes have as much free space as this one.

@@ -111,6 +111,9 @@ async fn verify_window(
     scratch: Arc<Objects>,
     window: &Window,
 ) -> kv_archive::Result<Totals> {
+    if let Some(damage) = &window.damage {
+        return Err(damage.clone());
+    }
     let snapshot = Snapshot {
         source: catalog::locate(&*bucket, &window.directory, window.latest).await?,
         bucket,
@@ -166,7 +169,10 @@ async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (Ex
         }
         match catalog::windows(&*bucket, &cluster).await {
             Ok(windows) => {
-                for window in windows.iter().filter(|window| window.latest > 0) {
+                for window in windows
+                    .iter()
+                    .filter(|w| w.latest > 0 || w.damage.is_some())
+                {
                     let (table, archive) = (&window.definition.name, window.archive);
                     let what =
                         format!("recovery window {archive} of table {table} of cluster {cluster}");

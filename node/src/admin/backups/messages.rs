@@ -45,8 +45,9 @@ pub fn stored_backup(cluster_id: &str, job: &Job) -> Backup {
             (BackupState::Verifying, &*job.error)
         }
         JobState::Running => (BackupState::Creating, &*job.error),
-        JobState::Completed => (BackupState::Available, ""),
-        JobState::Failed => (BackupState::Failed, &*job.error),
+        JobState::Completed if job.error.is_empty() => (BackupState::Available, ""),
+        // A completed backup has the error of its last verification.
+        JobState::Completed | JobState::Failed => (BackupState::Failed, &*job.error),
         JobState::Cancelled | JobState::Deleted => {
             (BackupState::Failed, "the backup was cancelled")
         }
@@ -121,6 +122,7 @@ pub fn restore(state: &MetaState, job: &Job, now_ms: u64) -> Restore {
         },
         progress: progress(state, job, now_ms),
         error: job.error.clone(),
+        skipped_tables: job.skipped.clone(),
     }
 }
 

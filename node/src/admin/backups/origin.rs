@@ -91,7 +91,8 @@ async fn read(bucket: &dyn kv_archive::Bucket, cluster_id: &str, id: String) -> 
 /// Joins the windows of each table's archives into one with gaps. `windows` is in order of time.
 fn join(cluster_id: &str, windows: &[Window]) -> Vec<RecoveryWindow> {
     let mut tables: BTreeMap<&str, RecoveryWindow> = BTreeMap::new();
-    for window in windows {
+    // A window whose catalog entry is damaged has no table.
+    for window in windows.iter().filter(|w| !w.definition.uuid.is_empty()) {
         let joined = tables.entry(&window.definition.uuid).or_default();
         joined.cluster_id = cluster_id.to_owned();
         joined.table = Some(table_name(&window.definition));

@@ -172,10 +172,14 @@ impl Work for Restore {
     fn outcome(&self) -> Option<Result<String, String>> {
         match self.state() {
             RestoreState::Completed => Some(Ok(format!(
-                "restored {} as of {}: {} items",
+                "restored {} as of {}: {} items{}",
                 list::names(self.tables.iter().map(|table| &table.target)),
                 time_text(self.time_ms),
-                self.items
+                self.items,
+                match &self.skipped_tables[..] {
+                    [] => String::new(),
+                    skipped => format!("; left out {}", skipped.join(", ")),
+                }
             ))),
             RestoreState::Failed => Some(Err(self.error.clone())),
             RestoreState::Cancelled => Some(Err("it was cancelled".to_owned())),
