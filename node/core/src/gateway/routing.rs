@@ -23,7 +23,7 @@ use bytes::Bytes;
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
 use crate::admission::Controller;
-use crate::api::{ArchiveRequest, Caller, Error, Operation, Response, Rows};
+use crate::api::{ArchiveRequest, Caller, Consistency, Error, Operation, Response, Rows};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::GroupRecord;
@@ -340,7 +340,13 @@ impl Gateway {
             return;
         };
         if let Some(mut response) = reply.response {
-            if matches!(response, Response::Write(_)) {
+            // Only a leader responds to these. Without the hint, every request to a partition
+            // that gets no writes would first wait for a member that is down.
+            let needs_leader = match &pending.forward.operation {
+                Some(Operation::Rows(rows)) => rows.consistency() == Consistency::Strong,
+                operation => matches!(operation, Some(Operation::Archive(_))),
+            };
+            if needs_leader || matches!(response, Response::Write(_)) {
                 self.routes
                     .set_leader(view, GroupId(reply.group), Some(from));
             }
