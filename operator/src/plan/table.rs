@@ -395,6 +395,7 @@ mod tests {
         while let Step::Change(change) = wanted.step(Some(&existing)) {
             match &change {
                 Change::Billing(billing) => existing.billing = *billing,
+                Change::Recovery(days) => existing.recovery_days = *days,
                 Change::Protection(on) => existing.deletion_protection = *on,
                 Change::StopExpiry(_) => existing.time_to_live = None,
                 Change::StartExpiry(name) => existing.time_to_live = Some(name.clone()),

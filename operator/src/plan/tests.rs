@@ -54,6 +54,7 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         }),
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
         orphaned: None,
+        backup_config: Default::default(),
         trust: None,
         unstartable: BTreeSet::new(),
         volume_deleted: BTreeSet::new(),

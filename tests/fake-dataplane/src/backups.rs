@@ -6,14 +6,16 @@ use kv_operator::admin_client::backups::{BackupCall, RestoreCall};
 use kv_proto::admin::{Backup, BackupState, Restore, RestoreState, WorkProgress};
 use tonic::Status;
 
-/// How long the upload of a backup takes, and how long a restore takes.
-const WORK_MS: u64 = 20_000;
+const UPLOAD_MS: u64 = 20_000;
+/// Longer than a change of the leading operator, so that many restores are cancelled.
+const RESTORE_MS: u64 = 80_000;
 const VERIFICATION_MS: u64 = 5_000;
 
 #[derive(Clone, Debug)]
 struct Job {
     name: String,
     started_ms: u64,
+    duration_ms: u64,
     fails: bool,
     /// The backup was deleted, or the restore was cancelled.
     is_stopped: bool,
@@ -21,9 +23,9 @@ struct Job {
 
 impl Job {
     fn progress(&self, now_ms: u64) -> Option<WorkProgress> {
-        let left_ms = (self.started_ms + WORK_MS).checked_sub(now_ms)?;
+        let left_ms = (self.started_ms + self.duration_ms).checked_sub(now_ms)?;
         Some(WorkProgress {
-            percent_done: u32::try_from(100 - left_ms * 100 / WORK_MS).ok()?,
+            percent_done: u32::try_from(100 - left_ms * 100 / self.duration_ms).ok()?,
             seconds_left: Some(left_ms / 1_000),
         })
     }
@@ -40,7 +42,7 @@ impl Jobs {
     /// Returns a backup unless it was deleted. Its `cluster_id` is empty.
     pub fn backup(&self, id: &str, now_ms: u64) -> Option<Backup> {
         let job = self.backups.get(id).filter(|job| !job.is_stopped)?;
-        let verified_ms = job.started_ms + WORK_MS + VERIFICATION_MS;
+        let verified_ms = job.started_ms + UPLOAD_MS + VERIFICATION_MS;
         let state = if job.progress(now_ms).is_some() {
             BackupState::Creating
         } else if now_ms < verified_ms {
@@ -84,6 +86,7 @@ impl Jobs {
                 let job = Job {
                     name: request.name,
                     started_ms: now_ms,
+                    duration_ms: UPLOAD_MS,
                     fails: self.backups.len() % 5 >= 3,
                     is_stopped: false,
                 };
@@ -130,6 +133,7 @@ impl Jobs {
                 let job = Job {
                     name: String::new(),
                     started_ms: now_ms,
+                    duration_ms: RESTORE_MS,
                     fails: false,
                     is_stopped: false,
                 };

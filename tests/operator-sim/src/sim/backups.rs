@@ -27,7 +27,8 @@ const DISPOSABLE: &str = "disposable";
 /// The number of actions of the administrator.
 const ACTIONS: u32 = 10;
 
-/// Whether the run with this seed has backups. Each such run takes longer than the others.
+/// Whether the run with this seed has backups. Such a run may not replay exactly, because `kube`
+/// polls the concurrent reconciles of one kind in the order of a randomly seeded hash map.
 pub const fn are_in_run(seed: u64) -> bool {
     seed % 8 == 4
 }
