@@ -212,7 +212,11 @@ fn record(status: &mut KvRestoreStatus, restore: &Restore) -> Report {
             Health::Reconciling.because(Reason::RestoreRunning, message)
         }
         RestoreState::Completed => {
-            let message = format!("restored {} items", restore.items);
+            let mut message = format!("restored {} items", restore.items);
+            if !restore.skipped_tables.is_empty() {
+                message += "; these tables had no recovery window and were not restored: ";
+                message += &restore.skipped_tables.join(", ");
+            }
             Health::Ready.because(Reason::RestoreCompleted, message)
         }
         RestoreState::Failed => {
