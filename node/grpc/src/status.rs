@@ -161,7 +161,9 @@ fn code(error: &Error, late: bool) -> Code {
         Error::Serialization(_) | Error::SerializationDetail(_) | Error::Validation(_) => {
             Code::InvalidArgument
         }
-        Error::UnknownOperation | Error::Unsupported(_) => Code::Unimplemented,
+        Error::UnknownOperation | Error::Unsupported(_) | Error::NoBackupLocation(_) => {
+            Code::Unimplemented
+        }
         Error::MissingAuthenticationToken
         | Error::IncompleteSignature(_)
         | Error::InvalidSignature(_)

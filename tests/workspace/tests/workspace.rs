@@ -108,6 +108,8 @@ fn crates_have_no_forbidden_dependencies() {
         ("kv-frontend", &["kv-core", "rocksdb", "kube"]),
         ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),
         ("kv-grpc", &["kv-core", "rocksdb", "kube"]),
+        ("kv-bucket", &["kv-core", "kv-api", "rocksdb", "kube"]),
+        ("kv-transfer", &["kv-core", "tokio", "object_store"]),
         ("kv-disk", &["tokio", "rocksdb", "raft-engine"]),
         (
             "kv-fuzz-targets",

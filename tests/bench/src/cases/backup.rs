@@ -45,7 +45,7 @@ const TIMEOUT: Duration = Duration::from_secs(1800);
 
 fn item(n: u64) -> String {
     const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut value = [0; VALUE_CHARS];
+    let mut value = [0_u8; VALUE_CHARS];
     SmallRng::seed_from_u64(n).fill(&mut value[..]);
     let value = value.map(|byte| BASE64[usize::from(byte % 64)]);
     let (name, value) = (key_name(n), String::from_utf8_lossy(&value));
