@@ -154,6 +154,12 @@ ABSENT_AT_START = (
     ("ringkv_region_removal_ratio", "region_removal", "gauge", "peer"),
     ("ringkv_region_up", "region_up", "gauge", "peer"),
     ("ringkv_operator_api_calls", "api_calls", "counter", "kind outcome verb"),
+    (
+        "ringkv_operator_backup_due_timestamp_seconds",
+        "backup_due_timestamp_seconds",
+        "gauge",
+        "name namespace",
+    ),
     ("ringkv_operator_cluster_condition", "cluster_condition", "gauge", "name namespace type"),
     ("ringkv_operator_cluster_volumes_grow", "cluster_volumes_grow", "gauge", "name namespace"),
     ("ringkv_operator_reconciles", "reconciles", "counter", "outcome"),
@@ -266,7 +272,6 @@ SUPPORT = {
     "rejected": "Operations that are rejected",
     "disabled": "Operations that report a disabled feature or an empty list",
     "not found": "Operations that report a missing resource",
-    "recovery unavailable": "Operations that report that point-in-time recovery is unavailable",
 }
 
 

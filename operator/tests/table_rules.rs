@@ -3,7 +3,8 @@
 mod rule_checker;
 
 use kv_operator::crd::{
-    BillingMode, KeyType, KvTable, KvTableSpec, TableBilling, TableKey, TableKeys, table_rules,
+    BillingMode, KeyType, KvTable, KvTableSpec, PointInTimeRecovery, TableBilling, TableKey,
+    TableKeys, table_rules,
 };
 use proptest::prelude::*;
 use rule_checker::RuleChecker;
@@ -76,6 +77,10 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
         }),
         alone(KvTableSpec {
             replicas: Some(vec!["eu-west-1".into(); 2]),
+            ..spec()
+        }),
+        alone(KvTableSpec {
+            point_in_time_recovery: Some(PointInTimeRecovery { days: Some(36) }),
             ..spec()
         }),
         (cluster("shops"), Some(spec())),

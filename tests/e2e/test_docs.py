@@ -21,6 +21,7 @@ TUTORIALS = [
     "docs/getting-started/laptop.md",
     "docs/getting-started/testing.md",
     "docs/getting-started/regions.md",
+    "docs/getting-started/recovery.md",
     "docs/data-modelling.md",
 ]
 #: In namespaces of their own, pages can use fixed ports, and no process outlives the shell.

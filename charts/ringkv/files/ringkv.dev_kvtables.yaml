@@ -181,6 +181,9 @@ spec:
             - fieldPath: .replicas
               message: must list at most 9 different names of regions, such as eu-west-1
               rule: '!has(self.replicas) || (size(self.replicas) <= 9 && self.replicas.all(region, region.matches(''^[a-z]([-a-z0-9]{0,30}[a-z0-9])?$'') && self.replicas.exists_one(other, other == region)))'
+            - fieldPath: .pointInTimeRecovery
+              message: days must be between 1 and 35, or 0 to disable recovery
+              rule: '!has(self.pointInTimeRecovery) || !has(self.pointInTimeRecovery.days) || (self.pointInTimeRecovery.days >= 0 && self.pointInTimeRecovery.days <= 35)'
             - fieldPath: .clusterName
               message: 'is immutable: a table cannot move to another cluster; create a new KvTable'
               rule: self.clusterName == oldSelf.clusterName

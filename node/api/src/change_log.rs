@@ -41,6 +41,21 @@ pub struct ChangeRecord {
     /// The record that a delete has left in a global table. `new` and `old` never hold a tombstone.
     #[prost(bytes = "bytes", optional, tag = "141")]
     pub tombstone: Option<Bytes>,
+    /// The commit timestamp of the transaction that made the change, or 0 for a single write. It
+    /// precedes `timestamp`, which orders the log.
+    #[prost(uint64, tag = "80")]
+    pub commit_timestamp: u64,
+}
+
+impl ChangeRecord {
+    /// Returns the HLC timestamp at which the change took effect. It is the version of the new
+    /// record, and all changes of a transaction share it.
+    pub fn version(&self) -> u64 {
+        match self.commit_timestamp {
+            0 => self.timestamp,
+            committed => committed,
+        }
+    }
 }
 
 /// The kind of a consumer.
@@ -55,6 +70,8 @@ pub enum ConsumerKind {
     TombstoneGc = 2,
     /// Another region of a global table.
     Region = 41,
+    /// An archive of a backup or of point-in-time recovery.
+    Archive = 8,
 }
 
 /// A consumer of the change log.
@@ -100,6 +117,9 @@ pub struct Consumer {
     /// The position at which a disabled stream ended. Empty otherwise.
     #[prost(bytes = "bytes", tag = "13")]
     pub end_position: Bytes,
+    /// For an archive: every change with a version at or below this HLC timestamp is uploaded.
+    #[prost(uint64, tag = "80")]
+    pub resolved: u64,
 }
 
 /// A range version of a partition that a split has closed.

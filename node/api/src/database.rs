@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 
+use crate::backups::Backups;
 use crate::global_tables::GlobalTables;
 use crate::tables::{NewTable, Table, TableChange};
 use crate::{
@@ -72,6 +73,11 @@ pub trait Database: Send + Sync + 'static {
 
     /// Returns the operations that involve other regions.
     fn global_tables(&self) -> &dyn GlobalTables;
+
+    /// Returns the interface for backups, or `None` if this database has none.
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        None
+    }
 
     /// Puts, updates or deletes one item.
     async fn write(

@@ -98,6 +98,7 @@ fn v1_disk_fields_keep_their_meaning() {
         old: Some(text("b9")),
         logged_bytes: 10,
         tombstone: None,
+        commit_timestamp: 0,
     };
     assert_eq!(ChangeRecord::decode(bytes_of("change")), Ok(change));
     let request = DedupEntry {
@@ -181,6 +182,7 @@ fn v1_replica_state_fields_keep_their_meaning() {
         split_index: 69,
         parent: 70,
         regions: None,
+        load_ended: false,
     };
     assert_eq!(state, expected);
     let positions = state

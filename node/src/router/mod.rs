@@ -2,15 +2,17 @@
 //! sends all other requests to the reactors.
 //!
 //! - `global_tables`: replicas in other regions, forwarded calls and conflicts.
+//! - `background`: the requests of the node's own background work.
 //! - `tables`: converts between the API's table types and metadata records.
 //! - `transactions`: submits transactions to a coordinator.
 
+mod background;
 mod global_tables;
 mod tables;
 mod transactions;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use kv_core::admission::{MemoryKind, Throttle};
@@ -30,11 +32,13 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
+pub(crate) use self::tables::{create as create_table_of, table_of};
 use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::InlineReader;
 use kv_api::Database;
+use kv_api::backups::Backups;
 use kv_api::global_tables::GlobalTables;
 use kv_dynamo::WallClock;
 
@@ -62,6 +66,8 @@ pub struct Client {
     barrier: Mutex<Option<(Instant, u64)>>,
     table_cache: RwLock<TableCache>,
     render_queue: RenderQueue,
+    /// Set before the node serves clients. It is weak, because the backup workers use this client.
+    pub(crate) backups: OnceLock<Weak<dyn Backups>>,
 }
 
 /// Caches the API form of tables for one metadata revision. Every request looks up its table, and
@@ -119,6 +125,7 @@ impl Client {
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
             render_queue: RenderQueue::default(),
+            backups: OnceLock::new(),
         }
     }
 
@@ -447,6 +454,10 @@ impl Database for Client {
 
     fn global_tables(&self) -> &dyn GlobalTables {
         self
+    }
+
+    fn backups(&self) -> Option<Arc<dyn Backups>> {
+        self.backups.get()?.upgrade()
     }
 
     async fn write(

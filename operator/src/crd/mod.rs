@@ -1,5 +1,6 @@
-//! The custom resources `KvCluster` and `KvTable`.
+//! The custom resources.
 //!
+//! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
@@ -7,6 +8,7 @@
 //! - `definitions`: generates the CRDs.
 //! - [`manifest`]: reads a YAML manifest, and reports the line and path of each error.
 
+pub mod backup;
 pub mod condition;
 mod definitions;
 pub mod manifest;
@@ -30,6 +32,6 @@ pub use status::{
     STATUS_NODES_MAX, UpgradeStatus,
 };
 pub use table::{
-    BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, ReplicaStatus,
-    TableBilling, TableKey, TableKeys, TableOrigin,
+    BillingMode, DeletionPolicy, KeyType, KvTable, KvTableSpec, KvTableStatus, PointInTimeRecovery,
+    ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
 };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kv_ring::NodeId;
 
+use super::backup::BackupConfigState;
 use super::regions::ResolvedPeers;
 use super::tls::Trust;
 use crate::crd::condition::Reason;
@@ -112,6 +113,8 @@ pub struct Inventory {
     pub nodes: BTreeMap<NodeId, NodeObject>,
     /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
     pub orphaned: Option<String>,
+    /// The backup configuration of the nodes.
+    pub backup_config: BackupConfigState,
     /// The public state of the CAs, once there are any.
     pub trust: Option<Trust>,
     /// The peer regions, if the spec has `regions`.

@@ -45,6 +45,8 @@ pub struct Declared {
     pub was_global: bool,
     /// Whether the deletion policy is `Delete`.
     pub deletes_data: bool,
+    /// The days of point-in-time recovery, if declared. 0 means disabled.
+    pub recovery_days: Option<i32>,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
 }
@@ -84,6 +86,8 @@ pub struct ObservedTable {
     pub time_to_live: Option<String>,
     /// The replicas in other regions.
     pub replicas: Vec<ReplicaStatus>,
+    /// The days of point-in-time recovery, or 0 if it is disabled or not declared.
+    pub recovery_days: i32,
 }
 
 /// A change of one setting.
@@ -91,6 +95,8 @@ pub struct ObservedTable {
 pub enum Change {
     /// Sets the billing mode and the provisioned throughput.
     Billing(TableBilling),
+    /// Sets the days of point-in-time recovery. 0 disables it.
+    Recovery(i32),
     /// Enables or disables deletion protection.
     Protection(bool),
     /// Disables TTL on this attribute. The API requires that before TTL is enabled on another one.
@@ -153,6 +159,7 @@ impl Declared {
             listed_before: status.map_or_else(Vec::new, |it| it.declared_regions.clone()),
             was_global: status.is_some_and(|it| it.global == Some(true)),
             deletes_data: object.is_deleting_table(),
+            recovery_days: spec.point_in_time_recovery.map(|recovery| recovery.days()),
             owner: object.uid().unwrap_or_default(),
         }
     }
@@ -299,7 +306,13 @@ impl Declared {
                 Some(Change::StopExpiry(existing.clone()))
             }
             (Some(wanted), None) => Some(Change::StartExpiry(wanted.clone())),
-            _ => None,
+            // Recovery comes last, because a cluster without a backup location rejects it.
+            _ => {
+                let wanted = self
+                    .recovery_days
+                    .filter(|days| *days != found.recovery_days);
+                wanted.map(Change::Recovery)
+            }
         }
     }
 
@@ -341,6 +354,8 @@ impl std::fmt::Display for Change {
                 billing.read_units.unwrap_or_default(),
                 billing.write_units.unwrap_or_default()
             ),
+            Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
+            Self::Recovery(days) => write!(f, "point-in-time recovery to {days} days"),
             Self::Protection(true) => f.write_str("deletion protection to on"),
             Self::Protection(false) => f.write_str("deletion protection to off"),
             Self::StopExpiry(attribute) => {
@@ -415,6 +430,7 @@ mod tests {
             listed_before: vec!["west".into()],
             was_global: false,
             deletes_data: false,
+            recovery_days: None,
             owner: "uid-1".into(),
         }
     }
@@ -430,6 +446,21 @@ mod tests {
             owner: owner.map(String::from),
             replicas: Vec::new(),
             time_to_live: None,
+            recovery_days: 0,
+        }
+    }
+
+    #[test]
+    fn changes_recovery_only_if_it_is_declared() {
+        for (wanted, days, expected) in [
+            (None, 7, Step::Done),
+            (Some(7), 7, Step::Done),
+            (Some(35), 0, Step::Change(Change::Recovery(35))),
+            (Some(0), 7, Step::Change(Change::Recovery(0))),
+        ] {
+            let (mut declared, mut found) = (declared(), found(State::Active, None));
+            (declared.recovery_days, found.recovery_days) = (wanted, days);
+            assert_eq!(declared.step(Some(&found)), expected);
         }
     }
 
@@ -520,6 +551,7 @@ mod tests {
         while let Step::Change(change) = wanted.step(Some(&existing)) {
             match &change {
                 Change::Billing(billing) => existing.billing = *billing,
+                Change::Recovery(days) => existing.recovery_days = *days,
                 Change::Protection(on) => existing.deletion_protection = *on,
                 Change::StopExpiry(_) => existing.time_to_live = None,
                 Change::StartExpiry(name) => existing.time_to_live = Some(name.clone()),

@@ -2,8 +2,10 @@
 //! and the restart lock. It rejects the calls that real nodes reject, and panics on calls that the
 //! operator must never make.
 //!
+//! - [`backups`]: backups and restores.
 //! - [`regions`]: the peer regions.
 
+pub mod backups;
 pub mod regions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +52,8 @@ pub struct Model {
     pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Partition>,
+    #[serde(skip)]
+    pub jobs: backups::Jobs,
     /// The restart lock: the node's ID, its incarnation, and the expiry in Unix milliseconds.
     pub restart_lock: Option<(u64, u64, u64)>,
     /// Nodes that are running but have not caught up with their peers.

@@ -6,8 +6,8 @@
 
 use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
-    Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_regions,
+    Options, Outcome, run, run_with_backfill, run_with_backups, run_with_contention,
+    run_with_growth, run_with_regions,
 };
 use rayon::prelude::*;
 
@@ -77,6 +77,14 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::ReplicatesPastIntent
         | Mutant::ExpiryWinsByTime
         | Mutant::RegionFeedThrottles => run_with_regions,
+        Mutant::RecoveryInventsCommitTimestamp
+        | Mutant::ResolvesPastIntents
+        | Mutant::AdvancesBeforeUpload
+        | Mutant::CheckpointMissesChild
+        | Mutant::ReplayMissesDeletes
+        | Mutant::ArchivesNoOldImages
+        | Mutant::AcceptsLateLoads
+        | Mutant::ExpiresAnchorScan => run_with_backups,
         _ => run,
     }
 }

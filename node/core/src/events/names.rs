@@ -27,6 +27,10 @@ pub enum Kind {
     RegionRemoved,
     TableReplicaAdded,
     TableReplicaRemoved,
+    JobStarted,
+    JobFinished,
+    JobFailed,
+    RecoveryInterrupted,
     ThrottlingStarted,
     ThrottlingEnded,
     RaftWarning,
@@ -70,7 +74,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 25] = [
+    pub const ALL: [Kind; 29] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -93,6 +97,10 @@ impl Kind {
         Kind::RegionRemoved,
         Kind::TableReplicaAdded,
         Kind::TableReplicaRemoved,
+        Kind::JobStarted,
+        Kind::JobFinished,
+        Kind::JobFailed,
+        Kind::RecoveryInterrupted,
         Kind::ThrottlingStarted,
         Kind::ThrottlingEnded,
         Kind::RaftWarning,
@@ -123,6 +131,10 @@ impl Kind {
             Kind::RegionRemoved => "region_removed",
             Kind::TableReplicaAdded => "table_replica_added",
             Kind::TableReplicaRemoved => "table_replica_removed",
+            Kind::JobStarted => "job_started",
+            Kind::JobFinished => "job_finished",
+            Kind::JobFailed => "job_failed",
+            Kind::RecoveryInterrupted => "recovery_interrupted",
             Kind::ThrottlingStarted => "throttling_started",
             Kind::ThrottlingEnded => "throttling_ended",
             Kind::RaftWarning => "raft_warning",
@@ -154,6 +166,10 @@ impl Kind {
             Kind::RegionRemoved => "a lost region is removed from all tables",
             Kind::TableReplicaAdded => "a replica of a global table was added",
             Kind::TableReplicaRemoved => "a replica of a global table was removed",
+            Kind::JobStarted => "a backup, restore, export or import started",
+            Kind::JobFinished => "a backup, restore, export or import finished",
+            Kind::JobFailed => "a backup, restore, export or import failed",
+            Kind::RecoveryInterrupted => "a table's point-in-time recovery was interrupted",
             Kind::ThrottlingStarted => "the node started to throttle requests",
             Kind::ThrottlingEnded => "the node stopped throttling requests",
             Kind::RaftWarning => "Raft reported a problem",
@@ -169,6 +185,8 @@ impl Kind {
                 | Kind::RegionDown
                 | Kind::RegionSuspended
                 | Kind::RegionRemoved
+                | Kind::JobFailed
+                | Kind::RecoveryInterrupted
                 | Kind::ThrottlingStarted
                 | Kind::RaftWarning
         )
@@ -236,6 +254,9 @@ impl Kind {
             Kind::RegionRemoved => vec![Reason::Unreachable, Reason::Size],
             Kind::TableReplicaAdded => vec![Reason::Requested, Reason::Completed],
             Kind::TableReplicaRemoved => vec![Reason::Requested, Reason::MembershipChange],
+            Kind::JobStarted => vec![Reason::Requested],
+            Kind::JobFinished => vec![Reason::Completed, Reason::Cancelled],
+            Kind::JobFailed | Kind::RecoveryInterrupted => vec![Reason::Error],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
         }
     }

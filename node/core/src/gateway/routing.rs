@@ -23,7 +23,7 @@ use bytes::Bytes;
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
 use crate::admission::Controller;
-use crate::api::{Caller, Error, Operation, Response};
+use crate::api::{ArchiveRequest, Caller, Consistency, Error, Operation, Response, Rows};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::GroupRecord;
@@ -214,10 +214,13 @@ impl Gateway {
                 Some(first) => (&first.row, e.table, false),
                 None => return,
             },
-            Some(Operation::Rows(r)) => match view.group(GroupId(r.group)) {
+            Some(
+                Operation::Rows(Rows { group, .. })
+                | Operation::Archive(ArchiveRequest { group, .. }),
+            ) => match view.group(GroupId(*group)) {
                 Some(group) => (&group.start, group.table, false),
                 // The client has learned of the partition from another node.
-                None if is_future_group(r.group, view) => {
+                None if is_future_group(*group, view) => {
                     pending.last_error = "the partition is not known to this node yet";
                     return self.back_off(id, now);
                 }
@@ -228,7 +231,10 @@ impl Gateway {
             None => return,
         };
         // Only the change logs of a deleted table remain readable.
-        let is_of_items = !matches!(pending.forward.operation, Some(Operation::Rows(_)));
+        let is_of_items = !matches!(
+            pending.forward.operation,
+            Some(Operation::Rows(_) | Operation::Archive(_))
+        );
         let is_deleted = is_of_items && view.state.is_deleted(table);
         let route = self.routes.lookup(view, table, row, back);
         let Some(CachedRoute { group, leader }) = route.filter(|_| !is_deleted) else {
@@ -335,7 +341,13 @@ impl Gateway {
             return;
         };
         if let Some(mut response) = reply.response {
-            if matches!(response, Response::Write(_)) {
+            // Only a leader responds to these. Without the hint, every request to a partition
+            // that gets no writes would first wait for a member that is down.
+            let needs_leader = match &pending.forward.operation {
+                Some(Operation::Rows(rows)) => rows.consistency() == Consistency::Strong,
+                operation => matches!(operation, Some(Operation::Archive(_))),
+            };
+            if needs_leader || matches!(response, Response::Write(_)) {
                 self.routes
                     .set_leader(view, GroupId(reply.group), Some(from));
             }

@@ -8,7 +8,7 @@
 //! ```
 //! A `Deleted` table has no name, no indexes and no enabled stream. Its partitions drop their items
 //! ([`ConsumerUpdate::empty`](crate::partition::consumers::ConsumerUpdate::empty)) but keep their
-//! change logs.
+//! change logs. A table with point-in-time recovery stays `Deleted` until its log is archived.
 
 use super::indexes::prune_index_settings;
 use super::records::{Index, Key, Record, Table, TableState};
@@ -61,6 +61,7 @@ impl Edit<'_> {
             let (table, deletes) = (table.id, true);
             return self.leave(Leave { table, deletes });
         }
+        self.before_table_deletion(&table)?;
         table.set_state(TableState::Deleting);
         let id = table.id;
         self.set(Record::Table(table));
@@ -73,7 +74,11 @@ impl Edit<'_> {
             return Ok(end.table);
         };
         if self.state.deleted.len() >= DELETED_MAX {
-            let last_end = |table: &&Table| table.streams.iter().map(|s| s.ended_ms).max();
+            // A table with an open archive has changes that are not in the bucket yet.
+            let last_end = |table: &&Table| {
+                let ended_ms = table.streams.iter().map(|s| s.ended_ms).max();
+                (!table.archives().is_empty(), ended_ms)
+            };
             if let Some(oldest) = self.state.deleted_tables().min_by_key(last_end) {
                 self.drop_table(oldest.id)?;
             }

@@ -5,6 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use kv_api::tables::StreamView;
 use prost::Message;
 
+use super::backup::{Archive, Job, TableBackup, Task};
 use super::regions::{GlobalTable, Regions};
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 use crate::tables::TableSettings;
@@ -234,6 +235,8 @@ pub struct Table {
     /// The replication state, if the table has or had replicas in other regions.
     #[prost(message, optional, boxed, tag = "141")]
     pub global: Option<Box<GlobalTable>>,
+    #[prost(message, optional, tag = "80")]
+    pub backup: Option<TableBackup>,
 }
 
 /// The attributes that an index entry contains.
@@ -481,6 +484,9 @@ pub enum Record {
     Group(GroupRecord),
     Reply(u64, Reply),
     Regions(Regions),
+    Archive(Archive),
+    Job(Job),
+    Task(Task),
 }
 
 /// The key of a record.
@@ -510,6 +516,18 @@ impl Key {
         Key { kind: b'r', id }
     }
 
+    pub fn archive(id: u64) -> Key {
+        Key { kind: b'a', id }
+    }
+
+    pub fn job(id: u64) -> Key {
+        Key { kind: b'j', id }
+    }
+
+    pub fn task(id: u64) -> Key {
+        Key { kind: b'k', id }
+    }
+
     pub fn encode(self) -> Bytes {
         let mut out = BytesMut::with_capacity(9);
         out.put_u8(self.kind);
@@ -535,6 +553,9 @@ impl Record {
             Record::Group(group) => Key::group(group.id),
             Record::Reply(number, _) => Key::reply(*number),
             Record::Regions(_) => Key::REGIONS,
+            Record::Archive(archive) => Key::archive(archive.id),
+            Record::Job(job) => Key::job(job.id),
+            Record::Task(task) => Key::task(task.id),
         }
     }
 
@@ -546,6 +567,9 @@ impl Record {
             Record::Group(r) => r.encode_to_vec(),
             Record::Reply(_, r) => r.encode_to_vec(),
             Record::Regions(r) => r.encode_to_vec(),
+            Record::Archive(r) => r.encode_to_vec(),
+            Record::Job(r) => r.encode_to_vec(),
+            Record::Task(r) => r.encode_to_vec(),
         }
         .into()
     }
@@ -562,6 +586,9 @@ impl Record {
             b'g' => Record::Group(GroupRecord::decode(value)?),
             b'r' => Record::Reply(key.id, Reply::decode(value)?),
             b'p' => Record::Regions(Regions::decode(value)?),
+            b'a' => Record::Archive(Archive::decode(value)?),
+            b'j' => Record::Job(Job::decode(value)?),
+            b'k' => Record::Task(Task::decode(value)?),
             _ => return Ok(None),
         }))
     }

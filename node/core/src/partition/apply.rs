@@ -105,6 +105,9 @@ impl Partition {
             Some(command) if matches!(command.kind, Some(CommandKind::Split(_))) => {
                 return self.apply_split(group, command, entry, fx);
             }
+            Some(command) if matches!(command.kind, Some(CommandKind::Archive(_))) => {
+                return self.apply_archive_request(command, entry, fx);
+            }
             Some(command) => self.apply_command(command, entry, fx),
             None => Applied::Skipped,
         };
@@ -170,7 +173,7 @@ impl Partition {
         };
         let is_idempotent = write.as_ref().is_some_and(RowWrite::is_from_replication);
         if let Some(write) = write {
-            self.apply_write(group, id, command.timestamp, write, entry, fx);
+            self.apply_write(group, id, command.timestamp, 0, write, entry, fx);
         }
         self.state.timestamp = self.state.timestamp.max(command.timestamp);
         // A region that catches up must not fill the dedup table that clients need.
@@ -193,11 +196,13 @@ impl Partition {
         Applied::Done
     }
 
+    /// Applies a write at `timestamp`. `commit_timestamp` is 0 unless a transaction made it.
     pub(super) fn apply_write(
         &mut self,
         group: GroupId,
         id: RequestId,
         timestamp: u64,
+        commit_timestamp: u64,
         mut write: RowWrite,
         entry: &Entry,
         fx: &mut Effects,
@@ -218,6 +223,7 @@ impl Partition {
                 old: write.old,
                 logged_bytes: self.state.logged_bytes,
                 tombstone,
+                commit_timestamp,
             };
             let key = change_key(group, self.state.range_version, entry.index, 0);
             fx.batch

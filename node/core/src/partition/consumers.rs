@@ -67,7 +67,7 @@ pub fn parent_is_drained(parent: &ChangeLogState, version: u64) -> bool {
                 end.is_some_and(|end| consumer.logged_bytes >= end.logged_bytes)
             }
             ConsumerKind::TombstoneGc => consumer.parent_group == 0,
-            ConsumerKind::Stream | ConsumerKind::Region => true,
+            ConsumerKind::Stream | ConsumerKind::Region | ConsumerKind::Archive => true,
         })
 }
 
@@ -78,6 +78,7 @@ fn excess_closed(consumer: &Consumer) -> usize {
         ConsumerKind::Index | ConsumerKind::TombstoneGc => CLOSED_MAX,
         // A feed to another region never looks at earlier range versions.
         ConsumerKind::Region => return consumer.closed.len(),
+        ConsumerKind::Archive => 0,
     };
     let done = consumer
         .closed
@@ -185,6 +186,7 @@ impl Partition {
             ConsumerRole::Index => (id, ConsumerKind::Index),
             ConsumerRole::Stream => (id, ConsumerKind::Stream),
             ConsumerRole::Region => (id, ConsumerKind::Region),
+            ConsumerRole::Archive => (id, ConsumerKind::Archive),
         };
         let mut wanted: Vec<(u64, ConsumerKind)> =
             record.change_log_consumers().map(of_reader).collect();

@@ -7,7 +7,8 @@
 //! | An entry is removed or moves, or some change while others do not. | Both items |
 //!
 //! A stream may expose either item, so both are always logged if the table has a stream. Other
-//! regions need at least the new item of every local write.
+//! regions need at least the new item of every local write. An archive needs every new item, and
+//! the old item until its first scan is complete.
 
 use bytes::Bytes;
 
@@ -46,15 +47,18 @@ impl Partition {
         let Some(definition) = &self.definition else {
             return Needed::OldAndNew;
         };
+        let archives = definition.record.archives();
         let is_known = |consumer: &Consumer| match consumer.kind() {
             ConsumerKind::Index => definition.index(consumer.id).is_some(),
             ConsumerKind::TombstoneGc | ConsumerKind::Region => true,
             ConsumerKind::Stream => false,
+            ConsumerKind::Archive => archives.iter().any(|archive| archive.id == consumer.id),
         };
-        let only_indexes = self.state.named_consumers.is_empty()
+        let needs_less = self.state.named_consumers.is_empty()
             && definition.record.streams.is_empty()
+            && archives.iter().all(|archive| !archive.needs_old_images)
             && self.state.consumers.iter().all(is_known);
-        if !only_indexes {
+        if !needs_less {
             return Needed::OldAndNew;
         }
         if active(Mutant::LogsNothingDuringBackfill)
@@ -62,7 +66,8 @@ impl Partition {
         {
             return Needed::Nothing;
         }
-        let (mut changes, mut needs_old) = (is_local && self.feeds_regions(), false);
+        let mut changes = !archives.is_empty() || (is_local && self.feeds_regions());
+        let mut needs_old = false;
         for index in &definition.global {
             let Ok((before, after)) = definition.entries(index, row, old, new) else {
                 return Needed::OldAndNew;

@@ -10,6 +10,7 @@ use super::{Error, Options, handlers};
 use crate::cli::args::{
     AdminCommand, AdminRequest, Conflicts, NoArgs, Output, RegionsCommand, Top,
 };
+use crate::cli::commands::backup;
 use crate::error_chain::chain;
 use crate::exit::Exit;
 
@@ -83,6 +84,8 @@ enum KubectlCommand {
     Conflicts(Conflicts),
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
+    #[command(flatten)]
+    Backup(backup::Command<NoArgs>),
 }
 
 /// Returns whether the program was started under the plugin's name.
@@ -138,6 +141,9 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
         KubectlCommand::Conflicts(conflicts) => {
             let (request, format) = conflicts.into_request();
             handlers::conflicts(&options, request, format).await?
+        }
+        KubectlCommand::Backup(command) => {
+            handlers::backup(&options, command.into_request().0).await?
         }
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,

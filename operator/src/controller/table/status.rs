@@ -319,6 +319,7 @@ mod tests {
             deletion_protection: false,
             owner: owner.map(String::from),
             time_to_live: None,
+            recovery_days: 0,
         }
     }
 

@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::crd::{Pod, PullSecret, Service};
+use crate::model::backup::BackupPolicy;
 use crate::model::regions::Regions;
 use crate::model::tls::Policy;
 use crate::model::{Auth, Cluster, Defaults, RestartSettings, Workload};
@@ -70,6 +71,8 @@ pub struct Desired {
     pub tls: Policy,
     /// The region and its peers.
     pub regions: Option<Regions>,
+    /// The backup settings, if the cluster has a backup location.
+    pub backup: Option<BackupPolicy>,
 }
 
 impl Desired {
@@ -122,6 +125,7 @@ impl Desired {
             drain_seconds: cluster.drain_seconds,
             tls: cluster.tls.clone(),
             regions: cluster.regions.clone(),
+            backup: cluster.backup.clone(),
         }
     }
 

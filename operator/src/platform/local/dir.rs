@@ -6,8 +6,9 @@
 //! DIR/status.json      the KvCluster with its applied spec and its status
 //! DIR/operations.json  the operation requests
 //! DIR/operator.log     the operator's output; its older part is in operator.log.1
+//! DIR/backup.json      the backup configuration, which all nodes read
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
-//! DIR/secrets/         the Secrets of peer regions, which the user provides
+//! DIR/secrets/         the Secrets that the user provides
 //! DIR/tls/             the CA and the operator's certificate
 //! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
 //! ```
@@ -83,6 +84,18 @@ impl Dir {
     #[must_use]
     pub fn operations(&self) -> PathBuf {
         self.root.join("operations.json")
+    }
+
+    /// The file with the backup configuration.
+    #[must_use]
+    pub fn backup_config(&self) -> PathBuf {
+        self.root.join(crate::platform::backup_config::FILE_NAME)
+    }
+
+    /// The parent of the directories that stand in for Secrets.
+    #[must_use]
+    pub fn secrets(&self) -> PathBuf {
+        self.root.join("secrets")
     }
 
     /// The lock file that serializes updates of the operation requests.
@@ -234,6 +247,7 @@ impl Dir {
         files.extend([
             self.old_log(),
             self.log(),
+            self.backup_config(),
             self.operations_lock(),
             self.operations(),
             self.identity(),

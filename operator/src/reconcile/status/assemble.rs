@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use super::backup::backup;
 use super::degraded::degraded;
 use super::inputs::{Facts, Inputs};
 use super::nodes::{endpoints, node_status};
@@ -143,7 +144,8 @@ fn updates(
     let degraded = degraded(inputs, facts, before);
     // A problem of this cluster matters more than one of a peer.
     let of_peers = regions.and_then(Report::degraded);
-    let degraded = of_peers.filter(|_| !degraded.holds).unwrap_or(degraded);
+    let mut degraded = of_peers.filter(|_| !degraded.holds).unwrap_or(degraded);
+    let backup = backup(inputs, before, &mut degraded);
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
             ConditionType::DataLost,
@@ -161,6 +163,7 @@ fn updates(
     let splits_blocked = progress::splits_blocked(inputs.observed.view());
     let mut updates = vec![ready, progressing, degraded, lost, hot_key, splits_blocked];
     updates.extend(regions.map(|report| report.ready.clone()));
+    updates.extend(backup);
     let inventory = inputs.observed.inventory();
     if let Some(resources) = &inventory.resources {
         updates.push(restart_pending(inputs.cluster, inventory, resources));

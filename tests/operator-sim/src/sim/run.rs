@@ -15,7 +15,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::{panics, regions, world};
+use super::{backups, panics, regions, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -246,7 +246,7 @@ impl Run {
     }
 
     /// Executes a run until an invariant is violated or the cluster is idle.
-    pub async fn execute(shared: Shared, has_regions: bool) {
+    pub async fn execute(shared: Shared, has_regions: bool, has_backups: bool) {
         let mut run = Self::new(shared);
         let faults = run.faults();
         scenario::create_foreign_objects(&run.shared);
@@ -255,6 +255,10 @@ impl Run {
         if has_regions {
             regions::create_secrets(&run.shared);
             spec["regions"] = regions::draw(&run.shared);
+        }
+        if has_backups {
+            spec["backup"] = backups::settings();
+            backups::begin(&run.shared);
         }
         scenario::create_cluster(&run.shared, &spec);
         let first = run.shared.get().between(5_000, 60_000);
@@ -272,6 +276,9 @@ impl Run {
                 .get()
                 .between(500, if is_soon { 10_000 } else { 90_000 });
             run.advance(pause).await;
+        }
+        if has_backups {
+            backups::execute(&mut run).await;
         }
         run.settle().await;
     }
@@ -330,6 +337,9 @@ impl Run {
             return Some(format!("progressing: {conditions:?}"));
         }
         if let Some(why) = regions::divergence(&self.shared, &cluster) {
+            return Some(why);
+        }
+        if let Some(why) = backups::divergence(&self.shared) {
             return Some(why);
         }
         let wanted = usize::try_from(cluster.spec.nodes).unwrap_or(0);

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_contention,
+    run_with_growth, run_with_lying_gossip, run_with_regions, run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -40,6 +40,9 @@ struct Arguments {
     /// Run three clusters that share a global table.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out"])]
     regions: bool,
+    /// Take backups and restore them, with a bucket that fails.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions"])]
+    backup: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -62,6 +65,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         contention,
         scale_out,
         regions,
+        backup,
         soak,
     } = arguments;
     let end = if soak {
@@ -76,6 +80,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if contention => (run_with_contention, " WORLD=contention"),
         _ if scale_out => (run_with_scale_out, " WORLD=scale-out"),
         _ if regions => (run_with_regions, " WORLD=regions"),
+        _ if backup => (run_with_backups, " WORLD=backup"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -27,6 +27,9 @@ impl World {
         let Some(output) = self.divert(id, reactor, output) else {
             return;
         };
+        let Some(output) = self.intercept_for_backups(id, output) else {
+            return;
+        };
         match output {
             Output::Send { to, lane: _, frame } => self.send(id, to, frame),
             Output::Append {
@@ -280,9 +283,10 @@ impl World {
             Operation::Rows(rows) => {
                 ReadResult::Response(api::Response::Rows(read::rows(store, rows)?))
             }
-            Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_) => {
-                ReadResult::Failed("a write is not read".to_owned())
-            }
+            Operation::Write(_)
+            | Operation::Prepare(_)
+            | Operation::Finish(_)
+            | Operation::Archive(_) => ReadResult::Failed("a write is not read".to_owned()),
         })
     }
 }

@@ -59,6 +59,7 @@ impl KubernetesPlatform {
             observer.identity = None;
             observer.keys = None;
             observer.peers.clear();
+            observer.backup = None;
             observer.digests.clear();
             self.set_up.clear();
         }
@@ -172,6 +173,10 @@ impl Platform for KubernetesPlatform {
             ResourceStep::RepairIdentity => self.repair_identity().await,
             ResourceStep::RepairCredentials => self.repair_credentials().await,
             ResourceStep::ApplyServices => self.apply_services().await,
+            ResourceStep::ApplyBackupConfig => {
+                let applied = self.apply_backup_config().await;
+                self.tolerate_rejection(applied)
+            }
             ResourceStep::ScaleToOne(id) => {
                 let scaled = self.scale_to_one(id).await;
                 self.tolerate_rejection(scaled)

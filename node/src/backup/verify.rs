@@ -1,0 +1,199 @@
+//! `kv-node backup verify`: reads backups back from their location, without a cluster.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kv_archive::catalog::{self, Window};
+use kv_archive::{Error, Reader, Scratch, Settings, Snapshot};
+use kv_bucket::{Access, Bucket, BucketUrl};
+use kv_core::meta::backup::Totals;
+use kv_model::encoding::item;
+
+use super::objects::Objects;
+use crate::exit::ExitStatus;
+
+/// The options of `kv-node backup verify`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// The location: s3://BUCKET/PREFIX or file:///DIRECTORY. Credentials come from the
+    /// environment, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+    url: BucketUrl,
+    /// Verify only the backups of the cluster with this id [default: all clusters].
+    #[arg(long)]
+    cluster_id: Option<String>,
+    /// Verify only the backup with this id [default: all backups, and all recovery windows as of
+    /// their latest time].
+    #[arg(long)]
+    backup_id: Option<String>,
+    /// URL of the S3 service [default: Amazon S3].
+    #[arg(long)]
+    endpoint: Option<String>,
+    /// Region of the bucket [default: AWS_REGION, or else us-east-1].
+    #[arg(long)]
+    region: Option<String>,
+    /// PEM file with CA certificates to trust in addition to those of the system.
+    #[arg(long)]
+    ca_file: Option<PathBuf>,
+    /// Directory for temporary files [default: the system's temporary directory].
+    #[arg(long)]
+    scratch_dir: Option<PathBuf>,
+}
+
+/// Prints one line for each backup and recovery window.
+///
+/// Returns [`ExitStatus::Corrupt`] if an object is missing or corrupt, [`ExitStatus::Temporary`] if
+/// the location cannot be read, and [`ExitStatus::Config`] if the options are invalid or select
+/// nothing.
+pub async fn run(options: Options) -> ExitStatus {
+    let base = options
+        .scratch_dir
+        .clone()
+        .unwrap_or_else(std::env::temp_dir);
+    let scratch = base.join(format!("ringkv-verify-{}", uuid::Uuid::new_v4()));
+    let result = verify_all(options, Bucket::local(scratch.clone(), false)).await;
+    // The directory exists only if a backup has needed it.
+    let _ = std::fs::remove_dir_all(scratch);
+    result.unwrap_or_else(|(status, message)| {
+        let _ = writeln!(std::io::stderr(), "kv-node: {message}");
+        status
+    })
+}
+
+fn open(options: &Options) -> Result<Bucket, String> {
+    let read = |path: &PathBuf| {
+        std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+    };
+    let access = Access {
+        endpoint: options.endpoint.clone(),
+        region: options.region.clone(),
+        key: None,
+        ca_pem: options.ca_file.as_ref().map(read).transpose()?,
+    };
+    Bucket::open(&options.url, &access).map_err(|error| error.to_string())
+}
+
+fn unreadable(error: Error) -> (ExitStatus, String) {
+    (ExitStatus::Temporary, error.to_string())
+}
+
+/// The results so far.
+struct Tally {
+    count: usize,
+    status: ExitStatus,
+}
+
+impl Tally {
+    /// Prints a result, unless it only shows that the location cannot be read.
+    fn print(
+        &mut self,
+        what: &str,
+        result: kv_archive::Result<Totals>,
+    ) -> Result<(), (ExitStatus, String)> {
+        let outcome = match result {
+            Ok(totals) => format!("ok, {} items, {} bytes", totals.items, totals.bytes),
+            Err(error) if error.is_permanent() => {
+                self.status = ExitStatus::Corrupt;
+                format!("FAILED: {error}")
+            }
+            Err(error) => return Err(unreadable(error)),
+        };
+        let _ = writeln!(std::io::stdout(), "{what}: {outcome}");
+        self.count += 1;
+        Ok(())
+    }
+}
+
+/// Reads the table of a recovery window as of its latest time.
+async fn verify_window(
+    bucket: Arc<Objects>,
+    scratch: Arc<Objects>,
+    window: &Window,
+) -> kv_archive::Result<Totals> {
+    if let Some(damage) = &window.damage {
+        return Err(damage.clone());
+    }
+    let snapshot = Snapshot {
+        source: catalog::locate(&*bucket, &window.directory, window.latest).await?,
+        bucket,
+        directory: window.directory.clone(),
+        time: window.latest,
+    };
+    let scratch = Scratch {
+        bucket: scratch,
+        prefix: "window/".to_owned(),
+        memory_bytes: Settings::default().sort_bytes,
+    };
+    let mut reader = Reader::open(&snapshot, Bytes::new(), Bytes::new(), scratch).await?;
+    let mut totals = Totals::default();
+    while let Some(version) = reader.next().await? {
+        if let Some(encoded) = version.item {
+            let size = item::size(&encoded).map_err(|error| Error::Corrupt {
+                name: window.directory.clone(),
+                detail: format!("an item is invalid: {error}"),
+            })?;
+            totals.items += 1;
+            totals.bytes += size as u64;
+        }
+    }
+    Ok(totals)
+}
+
+async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (ExitStatus, String)> {
+    let bucket = open(&options).map_err(|message| (ExitStatus::Config, message))?;
+    let bucket = Arc::new(Objects::new(bucket, None));
+    let scratch = Arc::new(Objects::new(scratch, None));
+    let clusters = match options.cluster_id {
+        Some(id) => vec![id],
+        None => catalog::clusters(&*bucket).await.map_err(unreadable)?,
+    };
+    let mut tally = Tally {
+        count: 0,
+        status: ExitStatus::Ok,
+    };
+    for cluster in clusters {
+        let mut ids = catalog::backup_ids(&*bucket, &cluster)
+            .await
+            .map_err(unreadable)?;
+        ids.retain(|id| options.backup_id.as_ref().is_none_or(|wanted| wanted == id));
+        for id in ids {
+            let verified = async {
+                let backup = catalog::backup(&*bucket, &cluster, &id).await?;
+                catalog::verify_backup(bucket.clone(), scratch.clone(), &backup).await
+            };
+            tally.print(&format!("backup {id} of cluster {cluster}"), verified.await)?;
+        }
+        if options.backup_id.is_some() {
+            continue;
+        }
+        match catalog::windows(&*bucket, &cluster).await {
+            Ok(windows) => {
+                for window in windows
+                    .iter()
+                    .filter(|w| w.latest > 0 || w.damage.is_some())
+                {
+                    let (table, archive) = (&window.definition.name, window.archive);
+                    let what =
+                        format!("recovery window {archive} of table {table} of cluster {cluster}");
+                    tally.print(
+                        &what,
+                        verify_window(bucket.clone(), scratch.clone(), window).await,
+                    )?;
+                }
+            }
+            Err(error) => tally.print(
+                &format!("recovery windows of cluster {cluster}"),
+                Err(error),
+            )?,
+        }
+    }
+    if tally.count == 0 {
+        let message = format!(
+            "{} has no such backup: check the URL and the ids",
+            options.url
+        );
+        return Err((ExitStatus::Config, message));
+    }
+    Ok(tally.status)
+}
