@@ -109,6 +109,10 @@ struct Dev {
     /// Seconds between scans for expired items.
     #[arg(long, default_value_t = 30)]
     ttl_interval: u64,
+    /// Throttle requests that exceed a table's provisioned units or on-demand maximum, as DynamoDB
+    /// does.
+    #[arg(long)]
+    enforce_capacity: bool,
     #[command(flatten)]
     cors: Cors,
 }
@@ -327,6 +331,7 @@ async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
         deadline: Duration::from_secs(dev.request_timeout),
         ttl_interval: Duration::from_secs(dev.ttl_interval.max(1)),
         shared: dev.shared_db,
+        enforce_capacity: dev.enforce_capacity,
         cors_origins: dev.cors.origins,
     })
     .await

@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use kv_model::expression::TooExpensive;
 
+use crate::capacity::Exceeded;
+
 /// The part of a table that receives more writes than it can handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
@@ -45,6 +47,10 @@ pub enum Error {
     /// Like [`Error::Throttled`], but the overloaded part of the table is known.
     #[error("throttled: too many writes to the same {0:?}")]
     ThrottledBy(ThrottleReason),
+    /// A table or a global index has used up its capacity. Nothing was written. A later retry may
+    /// succeed.
+    #[error("throttled: table {} has exceeded its {} limit", .0.table, .0.direction.name())]
+    CapacityExceeded(Box<Exceeded>),
     /// The item collection has reached the size limit for tables with local indexes. Nothing was
     /// written. Writes that shrink the collection are still accepted.
     #[error("the item collection is full")]

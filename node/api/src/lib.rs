@@ -7,6 +7,7 @@
 //! - [`tables`], [`table_settings`]: table descriptions and table changes.
 //! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
 //! - [`counts`]: the item counts of a partition.
+//! - [`capacity`]: capacity units, and the limits on them.
 //! - [`ids`], [`time`]: identifiers and timestamps.
 //!
 //! The prost messages of this crate are sent between nodes and stored on disk, so fields may only
@@ -14,6 +15,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod capacity;
 pub mod change_log;
 pub mod counts;
 mod database;

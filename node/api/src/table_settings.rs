@@ -1,7 +1,8 @@
 //! Table settings: tags, table class, on-demand throughput limits, the encryption key, Contributor
 //! Insights and resource policies.
 //!
-//! The API enforces the policies. The other settings are only stored and reported.
+//! The API enforces the policies, and admission control enforces the on-demand limits. The other
+//! settings are only stored and reported.
 
 /// The maximum size of a policy document, in bytes.
 pub const POLICY_BYTES_MAX: usize = 20 * 1024;

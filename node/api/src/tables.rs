@@ -25,7 +25,7 @@ pub enum TableStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Billing {
     PayPerRequest,
-    /// Capacity units per second. They are stored and reported, but not enforced.
+    /// Capacity units per second. The cluster's settings determine whether they are enforced.
     Provisioned {
         read: u64,
         write: u64,

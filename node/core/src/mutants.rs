@@ -104,6 +104,18 @@ mutants! {
     BackgroundStarves,
     /// Runs background work at full speed while it delays clients.
     BackgroundIgnoresContention,
+    /// A new metadata leader starts every token bucket full.
+    ElectionRefillsBurst,
+    /// A node takes the tokens of a duplicated grant a second time.
+    RepeatedGrantCountsTwice,
+    /// A node forgets what its requests have cost beyond its tokens.
+    ForgivesDebt,
+    /// Rounds grants down to whole capacity units, so that a small rate starves many nodes.
+    GrantsWholeUnits,
+    /// A node gets no tokens while no metadata leader responds.
+    StopsWithoutLeader,
+    /// Every node uses the whole rate while no metadata leader responds.
+    FullRateWithoutLeader,
 }
 
 /// Whether this build includes the mutants.

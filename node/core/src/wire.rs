@@ -17,7 +17,9 @@
 //! never a panic.
 //!
 //! The `heartbeats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
+//! [`capacity`] has the messages of global admission control.
 
+pub mod capacity;
 pub(crate) mod codec;
 mod heartbeats;
 
@@ -26,6 +28,7 @@ use prost::Message as _;
 use protobuf::{CodedOutputStream, Message as _};
 use raft::eraftpb;
 
+use self::capacity::{CapacityRequest, CapacityResponse};
 pub use self::heartbeats::{Heartbeat, HeartbeatFrame, Heartbeats};
 use crate::api;
 use crate::ids::GroupId;
@@ -292,6 +295,10 @@ pub enum PeerMessage {
     FollowerLeaseGrant(FollowerLeaseGrant),
     #[prost(message, tag = "13")]
     Backpressure(Backpressure),
+    #[prost(message, tag = "26")]
+    CapacityRequest(CapacityRequest),
+    #[prost(message, tag = "27")]
+    CapacityResponse(CapacityResponse),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -301,7 +308,7 @@ struct Body {
     wall_ms: u64,
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 26, 27"
     )]
     kind: Option<PeerMessage>,
 }
@@ -462,6 +469,8 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(11)) => "read-lease-request",
         (_, Some(12)) => "read-lease",
         (_, Some(13)) => "backpressure",
+        (_, Some(26)) => "capacity-request",
+        (_, Some(27)) => "capacity-response",
         _ => "unknown",
     }
 }

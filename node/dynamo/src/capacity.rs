@@ -1,16 +1,12 @@
 //! Computes and reports consumed capacity as DynamoDB does.
 //!
-//! A write costs one unit per KiB of the old or the new item, whichever is larger. A strongly
-//! consistent read costs one unit per 4 KiB, and an eventually consistent read costs half as much.
-//! Sizes are rounded up, and a request that finds or writes nothing still costs the minimum.
-//! Queries and scans add up the item sizes first and round once.
+//! [`kv_api::capacity`] defines the units. Queries and scans add up the item sizes first and round
+//! once.
 
+pub use kv_api::capacity::{read_units, write_units};
 use kv_api::{IndexCapacity, WriteResponse};
 
 use super::output::{self, Object};
-
-const WRITE_UNIT_BYTES: u64 = 1024;
-const READ_UNIT_BYTES: u64 = 4096;
 
 /// The level of detail that `ReturnConsumedCapacity` requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,21 +44,6 @@ impl Report {
             _ => Report::None,
         }
     }
-}
-
-/// Returns the capacity units of a write, given the old and the new item size in bytes.
-pub fn write_units(old_size: u64, new_size: u64) -> f64 {
-    units(old_size.max(new_size), WRITE_UNIT_BYTES)
-}
-
-/// Returns the capacity units of a read of `size` bytes.
-pub fn read_units(size: u64, strong: bool) -> f64 {
-    units(size, READ_UNIT_BYTES) * if strong { 1.0 } else { 0.5 }
-}
-
-/// The conversion is exact, because request sizes are far below 2^52 bytes.
-fn units(size: u64, unit: u64) -> f64 {
-    size.div_ceil(unit).max(1) as f64
 }
 
 /// The capacity that a request consumed in one table.

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use kv_api as api;
 
+use super::exceeded::ExceededDetails;
 use super::output;
 use super::throttle::ThrottlingDetails;
 
@@ -58,6 +59,9 @@ pub enum Error {
     /// Like [`Error::Throttling`], but caused by a hot item or a lagging index.
     #[error("{}", .0.message())]
     WriteThrottled(ThrottlingDetails),
+    /// A table or a global index has used up its capacity.
+    #[error("{}", .0.message())]
+    CapacityExceeded(ExceededDetails),
     /// The request had no effect and can be retried safely.
     #[error("{0}")]
     Unavailable(String),
@@ -167,6 +171,14 @@ impl Error {
         ))
     }
 
+    /// Sets the region of the ARN that a throttling reason contains.
+    pub(crate) fn in_region(mut self, region: &str) -> Self {
+        if let Error::CapacityExceeded(details) = &mut self {
+            region.clone_into(&mut details.region);
+        }
+        self
+    }
+
     /// Returns the name of the exception, which is also used as a metric label.
     pub fn name(&self) -> &'static str {
         self.kind().1
@@ -204,7 +216,10 @@ impl Error {
             Error::WriteThrottled(throttle) if throttle.is_provisioned() => {
                 (DYNAMODB, "ProvisionedThroughputExceededException")
             }
-            Error::Throttling(_) | Error::WriteThrottled(_) => {
+            Error::CapacityExceeded(details) if details.is_provisioned() => {
+                (DYNAMODB, "ProvisionedThroughputExceededException")
+            }
+            Error::Throttling(_) | Error::WriteThrottled(_) | Error::CapacityExceeded(_) => {
                 (AVAILABILITY, "ThrottlingException")
             }
             Error::Unavailable(_) => (AVAILABILITY, "ServiceUnavailableException"),
@@ -261,6 +276,10 @@ impl Error {
                     o.string("message", throttle.message());
                     throttle.write_reasons(o);
                 }
+                Error::CapacityExceeded(details) => {
+                    o.string("message", details.message());
+                    details.write_reasons(o);
+                }
                 _ => write_message(o, "message", &self.to_string()),
             }
         });
@@ -284,6 +303,9 @@ impl From<api::Error> for Error {
             api::Error::Throttled(_) => Error::throttled(),
             api::Error::ThrottledBy(part) => {
                 Error::WriteThrottled(ThrottlingDetails::without_table(part))
+            }
+            api::Error::CapacityExceeded(limit) => {
+                Error::CapacityExceeded(ExceededDetails::new(limit))
             }
             // This is the message of DynamoDB Local.
             api::Error::CollectionFull => Error::Named(

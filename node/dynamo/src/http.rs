@@ -271,7 +271,8 @@ async fn serve(
     }
     context.admit(body).await?;
     drop(upload);
-    let ran = operation.run(&context, body, out).await;
+    let in_region = |error: Error| error.in_region(&principal.region);
+    let ran = operation.run(&context, body, out).await.map_err(in_region);
     // A serialization error has no side effects, so the request can be retried after a repair.
     if ran != Err(Error::Serialization(None)) {
         return ran;
@@ -281,7 +282,10 @@ async fn serve(
         return ran;
     };
     out.clear();
-    operation.run(&context, &repaired, out).await
+    operation
+        .run(&context, &repaired, out)
+        .await
+        .map_err(in_region)
 }
 
 /// Returns the client's `traceparent` header (W3C Trace Context).

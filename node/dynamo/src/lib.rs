@@ -13,7 +13,7 @@
 //! - `expressions`, `legacy`, `partiql`: expressions, the legacy parameters, and PartiQL.
 //! - `operations`: the implementation of each operation.
 //! - `output`, `describe`, `capacity`: JSON responses, table descriptions and consumed capacity.
-//! - `error`, `throttle`: error responses.
+//! - `error`, `throttle`, `exceeded`: error responses.
 //! - `memory`, `metrics`: memory estimates and metrics per request.
 //!
 //! Error types, error messages and the order of checks match DynamoDB, so that clients and their
@@ -29,6 +29,7 @@ mod clock;
 mod cors;
 mod describe;
 mod error;
+mod exceeded;
 mod expressions;
 mod gzip;
 mod http;

@@ -1,6 +1,6 @@
 //! DynamoDB's errors for writes that are throttled because of a hot item or a lagging index.
 //!
-//! Throttling depends on the node's own limits, not on a table's provisioned units. The error still
+//! This throttling depends on the node's own limits, not on a table's capacity. The error still
 //! matches the table's billing mode, because clients decide from it how to react. The messages come
 //! from DynamoDB responses quoted in its clients' issue trackers. The exception is the message for
 //! on-demand indexes, which is from the API reference (`TransactionCanceledException`).
@@ -13,8 +13,8 @@ use super::output::{self, Object};
 
 const ON_DEMAND: &str = "Throughput exceeds the current capacity of your table or index. DynamoDB is automatically scaling your table or index so please try again shortly. If exceptions persist, check if you have a hot key: https://docs.aws.amazon.com/amazondynamodb/latest/developerguide/bp-partition-key-design.html";
 const ON_DEMAND_INDEX: &str = "Throughput exceeds the current capacity for one or more global secondary indexes. DynamoDB is automatically scaling your index so please try again shortly.";
-const PROVISIONED: &str = "The level of configured provisioned throughput for the table was exceeded. Consider increasing your provisioning level with the UpdateTable API.";
-const PROVISIONED_INDEX: &str = "The level of configured provisioned throughput for one or more global secondary indexes of the table was exceeded. Consider increasing your provisioning level for the under-provisioned global secondary indexes with the UpdateTable API";
+pub const PROVISIONED: &str = "The level of configured provisioned throughput for the table was exceeded. Consider increasing your provisioning level with the UpdateTable API.";
+pub const PROVISIONED_INDEX: &str = "The level of configured provisioned throughput for one or more global secondary indexes of the table was exceeded. Consider increasing your provisioning level for the under-provisioned global secondary indexes with the UpdateTable API";
 
 /// The details of a throttled write.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,24 +66,37 @@ impl ThrottlingDetails {
         }
     }
 
-    /// Writes the list of throttling reasons. The capitalization of its name depends on the
-    /// exception (see botocore's service model).
+    /// Writes the list of throttling reasons.
     pub fn write_reasons(&self, o: &mut Object<'_>) {
-        let member = match self.provisioned {
-            true => "ThrottlingReasons",
-            false => "throttlingReasons",
-        };
         let reason = match self.cause {
             ThrottleReason::Item => "TableWriteKeyRangeThroughputExceeded",
             ThrottleReason::Index => "IndexWriteKeyRangeThroughputExceeded",
         };
-        o.array(member, [reason], |reason, out| {
-            output::object(out, |o| {
-                o.string("reason", reason);
-                if let Some(resource) = &self.resource {
-                    o.string("resource", resource);
-                }
-            });
+        write_reason(o, self.provisioned, reason, self.resource.as_deref());
+    }
+}
+
+/// Writes a list with one throttling reason. The capitalization of its name depends on the
+/// exception (see botocore's service model).
+pub fn write_reason(o: &mut Object<'_>, provisioned: bool, reason: &str, resource: Option<&str>) {
+    let member = match provisioned {
+        true => "ThrottlingReasons",
+        false => "throttlingReasons",
+    };
+    o.array(member, [reason], |reason, out| {
+        output::object(out, |o| {
+            o.string("reason", reason);
+            if let Some(resource) = resource {
+                o.string("resource", resource);
+            }
         });
+    });
+}
+
+/// Returns the code of a throttled item in a transaction or in a batch of statements.
+pub fn code(provisioned: bool) -> &'static str {
+    match provisioned {
+        true => "ProvisionedThroughputExceeded",
+        false => "ThrottlingError",
     }
 }

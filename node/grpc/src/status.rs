@@ -7,7 +7,7 @@
 //! | `NOT_FOUND` | ResourceNotFound |
 //! | `FAILED_PRECONDITION` | ConditionalCheckFailed, ResourceInUse, ItemCollectionSizeLimitExceeded |
 //! | `ABORTED` | TransactionCanceled, TransactionConflict, TransactionInProgress |
-//! | `RESOURCE_EXHAUSTED` | Throttling: retry |
+//! | `RESOURCE_EXHAUSTED` | Throttling, ProvisionedThroughputExceeded: retry |
 //! | `UNAVAILABLE` | ServiceUnavailable: the call had no effect; retry |
 //! | `UNKNOWN` | InternalServerError: the call may have taken effect |
 //! | `DEADLINE_EXCEEDED` | either of the last two after the client's deadline; see the reason |
@@ -63,9 +63,24 @@ impl CallError {
         }
     }
 
+    /// Returns the metadata of `ErrorInfo`, which names the limit that a request has exceeded.
+    fn metadata(&self) -> HashMap<String, String> {
+        let CallError::Api(Error::CapacityExceeded(details)) = self else {
+            return HashMap::new();
+        };
+        let entries = [
+            ("throttlingReason", Some(details.reason())),
+            ("table", Some(details.limit.table.clone())),
+            ("index", details.limit.index.clone()),
+        ];
+        let present = |(key, value): (&str, Option<String>)| Some((key.to_owned(), value?));
+        entries.into_iter().filter_map(present).collect()
+    }
+
     /// Converts the error to a status. `late` is whether the client's deadline has passed.
     pub(super) fn status(self, request_id: &str, late: bool) -> Status {
         let reason = self.name();
+        let metadata = self.metadata();
         let (code, message, detail) = match self {
             CallError::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
             CallError::Api(error) => {
@@ -79,7 +94,7 @@ impl CallError {
                 &pb::ErrorInfo {
                     reason: reason.into(),
                     domain: DOMAIN.into(),
-                    metadata: HashMap::new(),
+                    metadata,
                 },
             ),
             any(
@@ -178,9 +193,10 @@ fn code(error: &Error, late: bool) -> Code {
         | Error::ResourceInUse(_)
         | Error::ConditionalCheckFailed { .. } => Code::FailedPrecondition,
         Error::TransactionCanceled(_) => Code::Aborted,
-        Error::LimitExceeded(_) | Error::Throttling(_) | Error::WriteThrottled(_) => {
-            Code::ResourceExhausted
-        }
+        Error::LimitExceeded(_)
+        | Error::Throttling(_)
+        | Error::WriteThrottled(_)
+        | Error::CapacityExceeded(_) => Code::ResourceExhausted,
         Error::Unavailable(_) => Code::Unavailable,
         Error::Internal(_) => Code::Unknown,
     }

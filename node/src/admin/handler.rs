@@ -12,6 +12,9 @@ use kv_proto::admin::{
     RaiseVersionResponse, ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest,
     RemoveNodeResponse, ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
+};
 use tonic::Status;
 
 /// The admin operations of a node, one method per RPC. All are idempotent, because the operator
@@ -95,11 +98,23 @@ pub trait Control: Send + Sync + 'static {
         request: SplitRequest,
     ) -> impl Future<Output = Result<SplitResponse, ControlError>> + Send;
 
-    /// Returns the busiest partitions, keys or nodes. Only the metadata leader knows them.
+    /// Returns the busiest partitions, keys, nodes or tables. Only the metadata leader knows them.
     fn top(
         &self,
         request: GetTopRequest,
     ) -> impl Future<Output = Result<GetTopResponse, ControlError>> + Send;
+
+    /// Replaces the auto scaling of a table.
+    fn set_auto_scaling(
+        &self,
+        request: SetAutoScalingRequest,
+    ) -> impl Future<Output = Result<SetAutoScalingResponse, ControlError>> + Send;
+
+    /// Summarizes the recorded usage of tables.
+    fn usage(
+        &self,
+        request: GetUsageRequest,
+    ) -> impl Future<Output = Result<GetUsageResponse, ControlError>> + Send;
 
     /// Runs a table-level DynamoDB operation. DynamoDB errors are reported in the response.
     fn control_table(

@@ -25,6 +25,9 @@ use kv_proto::admin::{
     ReleaseRestartLockRequest, ReleaseRestartLockResponse, RemoveNodeRequest, RemoveNodeResponse,
     ReserveNodeRequest, ReserveNodeResponse, SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
+};
 use kv_proto::identity::Role;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
@@ -192,6 +195,20 @@ impl<C: Control> Admin for Service<C> {
         request: Request<GetTopRequest>,
     ) -> Result<Response<GetTopResponse>, Status> {
         respond(self.control.top(request.into_inner()).await)
+    }
+
+    async fn set_auto_scaling(
+        &self,
+        request: Request<SetAutoScalingRequest>,
+    ) -> Result<Response<SetAutoScalingResponse>, Status> {
+        respond(self.control.set_auto_scaling(request.into_inner()).await)
+    }
+
+    async fn get_usage(
+        &self,
+        request: Request<GetUsageRequest>,
+    ) -> Result<Response<GetUsageResponse>, Status> {
+        respond(self.control.usage(request.into_inner()).await)
     }
 
     async fn control_table(

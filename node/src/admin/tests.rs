@@ -50,6 +50,20 @@ impl Control for StubControl {
         Err(ControlError::NotJoined)
     }
 
+    async fn set_auto_scaling(
+        &self,
+        _: kv_proto::admin::SetAutoScalingRequest,
+    ) -> Result<kv_proto::admin::SetAutoScalingResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn usage(
+        &self,
+        _: kv_proto::admin::GetUsageRequest,
+    ) -> Result<kv_proto::admin::GetUsageResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
     async fn node_status(&self) -> Result<GetNodeStatusResponse, ControlError> {
         Err(ControlError::Timeout)
     }

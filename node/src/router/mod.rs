@@ -3,9 +3,13 @@
 //!
 //! - `tables`: converts between the API's table types and metadata records.
 //! - `transactions`: submits transactions to a coordinator.
+//! - `metered`: the wrapper that charges and throttles the requests of clients.
+//! - `usage`: writes and reads the usage history.
 
+mod metered;
 mod tables;
 mod transactions;
+mod usage;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,6 +31,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
+pub use self::metered::Metered;
 use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
@@ -58,6 +63,7 @@ pub struct Client {
     barrier: Mutex<Option<(Instant, u64)>>,
     table_cache: RwLock<TableCache>,
     render_queue: RenderQueue,
+    pending_usage: usage::PendingUsage,
 }
 
 /// Caches the API form of tables for one metadata revision. Every request looks up its table, and
@@ -115,6 +121,7 @@ impl Client {
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
             render_queue: RenderQueue::default(),
+            pending_usage: Default::default(),
         }
     }
 

@@ -12,10 +12,24 @@ use rustix::time::{ClockId, clock_gettime};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Clock;
 
+fn read_us(clock: ClockId) -> u64 {
+    let time = clock_gettime(clock);
+    time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000
+}
+
 impl Clock {
+    /// Returns [`Now::mono_us`] alone.
+    pub fn mono_us(self) -> u64 {
+        read_us(ClockId::Boottime)
+    }
+
+    /// Returns the CPU time that this process has used, in microseconds.
+    pub fn cpu_time_us(self) -> u64 {
+        read_us(ClockId::ProcessCPUTime)
+    }
+
     pub fn now(self) -> Now {
-        let mono = clock_gettime(ClockId::Boottime);
-        let mono_us = mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000;
+        let mono_us = self.mono_us();
         // A wall clock before 1970 is treated as zero.
         let wall = SystemTime::now()
             .duration_since(UNIX_EPOCH)

@@ -101,17 +101,11 @@ pub struct Read {
     raw: bool,
 }
 
-/// Returns the CPU time that this process has used, in microseconds.
-fn cpu_time_us() -> u64 {
-    let spent = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    spent.tv_sec as u64 * 1_000_000 + spent.tv_nsec as u64 / 1000
-}
-
 impl ReactorTask {
     pub async fn run(mut self) {
         let mut inputs = Vec::new();
         let mut last_tick = self.mailboxes.clock.now().mono_us;
-        let (mut measured_at, mut measured) = (last_tick, cpu_time_us());
+        let (mut measured_at, mut measured) = (last_tick, self.mailboxes.clock.cpu_time_us());
         // The first step replays the log and produces the outputs of the startup.
         let mut more = block_in_place(|| self.step(&mut inputs));
         let mut timer = pin!(sleep(Duration::ZERO));
@@ -131,7 +125,7 @@ impl ReactorTask {
                 inputs.push(Input::Tick);
                 self.cancel_abandoned(&mut inputs);
                 if now >= measured_at + CPU_INTERVAL_US {
-                    let (elapsed, spent) = (now - measured_at, cpu_time_us());
+                    let (elapsed, spent) = (now - measured_at, self.mailboxes.clock.cpu_time_us());
                     let rate = spent.saturating_sub(measured) * 1_000_000 / elapsed;
                     inputs.push(Input::CpuUsage(rate));
                     (measured_at, measured) = (now, spent);

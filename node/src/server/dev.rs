@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::MetaState;
-use kv_core::meta::records::Node as NodeRecord;
+use kv_core::meta::records::{Enforcement, Node as NodeRecord, Settings};
+use kv_core::meta::wire::{Change, Configure};
 use kv_core::reactor::{Input, Tuning};
 
 use super::Node;
@@ -44,6 +45,8 @@ pub struct DevConfig {
     /// Whether all clients share one set of tables. Otherwise, if `keys` is empty, each access key
     /// and region has its own.
     pub shared: bool,
+    /// Whether provisioned units and on-demand maxima throttle requests.
+    pub enforce_capacity: bool,
 }
 
 impl Node {
@@ -117,6 +120,13 @@ impl Node {
         let runtime = prepared
             .start(&runtime_config, store, log, Arc::new(NoNetwork), hooks)
             .map_err(|error| start_failure(dir.path(), error))?;
+        let settings = Some(Settings {
+            enforcement: match config.enforce_capacity {
+                true => Enforcement::All as i32,
+                false => Enforcement::Off as i32,
+            },
+            ..Settings::default()
+        });
         if fresh || !known {
             let own = NodeRecord {
                 id: node,
@@ -129,7 +139,8 @@ impl Node {
                 )],
                 ..Default::default()
             };
-            let state = MetaState::bootstrap(cluster.to_string(), vec![own], 1, 1);
+            let mut state = MetaState::bootstrap(cluster.to_string(), vec![own], 1, 1);
+            state.cluster.settings.clone_from(&settings);
             let event = Event::Input(Input::Bootstrap(Box::new(state)));
             runtime
                 .mailboxes
@@ -165,6 +176,18 @@ impl Node {
             separate_accounts: !config.shared,
             deadline: config.deadline,
         };
-        parts.serve().await
+        let node = parts.serve().await?;
+        // The data directory may come from a start with other options.
+        if node.control.mailboxes.view().state.cluster.settings != settings {
+            let configure = Configure {
+                replication_factor: 0,
+                settings,
+            };
+            if let Err(error) = node.control.apply(Change::Configure(configure)).await {
+                node.stop().await;
+                return Err(Failure::new(ExitStatus::Internal, error));
+            }
+        }
+        Ok(node)
     }
 }

@@ -165,6 +165,7 @@ mod tests {
             deadline: Duration::from_secs(10),
             ttl_interval: Duration::ZERO,
             shared: true,
+            enforce_capacity: false,
         }
     }
 

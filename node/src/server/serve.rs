@@ -19,12 +19,12 @@ use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
-use crate::router::Client;
+use crate::router::{Client, Metered};
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
-use crate::telemetry::admission;
 use crate::telemetry::{Metrics, NodeMetrics};
+use crate::telemetry::{admission, capacity};
 use crate::transport::{self, Hint, Transport};
 use kv_frontend::Limits;
 
@@ -96,6 +96,7 @@ impl Parts {
         node_metrics.set_starts(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
         metrics.register(|registry| admission::register(&runtime.mailboxes.admission, registry));
+        metrics.register(|registry| capacity::register(&runtime.mailboxes.admission, registry));
         metrics.register(|registry| runtime.mailboxes.events.register(registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
@@ -155,7 +156,7 @@ impl Parts {
         let mut frontend_tasks = Vec::new();
         let serving = kv_dynamo::serve(
             listeners.dynamo,
-            client.clone(),
+            Arc::new(Metered(client.clone())),
             config,
             dynamo_metrics,
             frontend_shutdown.clone(),
@@ -169,7 +170,7 @@ impl Parts {
             let kv_metrics = Arc::new(metrics.register(kv_dynamo::Metrics::grpc));
             let serving = kv_grpc::serve(
                 listener,
-                client.clone(),
+                Arc::new(Metered(client.clone())),
                 kv_config,
                 kv_metrics,
                 frontend_shutdown.clone(),
@@ -181,6 +182,16 @@ impl Parts {
                         format!("the gRPC server failed: {}", error_chain(&error)),
                     ));
                 }
+            }));
+        }
+        // A dev node has no admin service through which the history could be read.
+        if transport.is_some() {
+            let recording = client.clone().record_usage();
+            let recording = frontend_shutdown
+                .clone()
+                .run_until_cancelled_owned(recording);
+            frontend_tasks.push(tokio::spawn(async move {
+                recording.await;
             }));
         }
         let probes = match listeners.metrics {

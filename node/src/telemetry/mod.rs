@@ -7,10 +7,12 @@
 //! - `metrics`: the metric registry.
 //! - `node`, [`admission`] and `background`: the metrics of the core, of admission control and of
 //!   background work.
+//! - [`capacity`]: the metrics of the capacity that tables consume.
 //! - `forwards`: traces forwarded requests. [`kv_frontend::trace`] exports the spans.
 
 pub mod admission;
 mod background;
+pub mod capacity;
 mod drops;
 mod events;
 mod forwards;

@@ -53,6 +53,7 @@ impl Server {
             keys: keys.collect(),
             deadline: Duration::from_secs(10),
             shared: true,
+            enforce_capacity: false,
         };
         let signed = !config.keys.is_empty();
         let node = Node::dev(config).await.expect("a node");

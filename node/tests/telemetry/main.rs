@@ -22,6 +22,7 @@ async fn node() -> Node {
         keys: Vec::new(),
         deadline: Duration::from_secs(10),
         shared: true,
+        enforce_capacity: false,
     };
     Node::dev(config).await.expect("a node")
 }

@@ -17,11 +17,12 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, `contention`, `growth` and `scale_out`.
+//! - Other scenarios: `backfill`, `capacity`, `contention`, `growth` and `scale_out`.
 
 mod backfill;
 mod barriers;
 mod bootstrap;
+mod capacity;
 pub mod clock;
 mod contention;
 pub mod counts;
@@ -112,6 +113,11 @@ pub fn run_with_backfill(options: Options) -> Outcome {
 /// Runs one seed that measures the speed of background work while clients compete with it.
 pub fn run_with_contention(options: Options) -> Outcome {
     run_world(options, || contention::run(options))
+}
+
+/// Runs one seed in which many nodes share a throughput limit.
+pub fn run_with_capacity(options: Options) -> Outcome {
+    run_world(options, || capacity::run(options))
 }
 
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {

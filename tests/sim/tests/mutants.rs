@@ -5,7 +5,10 @@
 //! with each mutant.
 
 use kv_core::mutants::{Mutant, activate};
-use kv_sim::{Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth};
+use kv_sim::{
+    Options, Outcome, run, run_with_backfill, run_with_capacity, run_with_contention,
+    run_with_growth,
+};
 use rayon::prelude::*;
 
 /// Returns the number of seeds within which the mutant must be caught. Bugs that need a move, a
@@ -53,6 +56,12 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::TruncatesPastTombstones
         | Mutant::AddsConsumerDespiteIntents => run_with_backfill,
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => run_with_contention,
+        Mutant::ElectionRefillsBurst
+        | Mutant::RepeatedGrantCountsTwice
+        | Mutant::ForgivesDebt
+        | Mutant::GrantsWholeUnits
+        | Mutant::StopsWithoutLeader
+        | Mutant::FullRateWithoutLeader => run_with_capacity,
         _ => run,
     }
 }

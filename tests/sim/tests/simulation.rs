@@ -1,14 +1,14 @@
 //! Runs seeds of the node simulator. Each seed covers sixty simulated seconds.
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
-//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS`, `SCALE_OUT_SEEDS` and
-//! `REPLAY_SEEDS`.
+//! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `CONTENTION_SEEDS`, `SCALE_OUT_SEEDS`,
+//! `CAPACITY_SEEDS` and `REPLAY_SEEDS`.
 //! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
 //! the prefix `simulation_`.
 
 use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_lying_gossip, run_with_scale_out,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_capacity, run_with_contention,
+    run_with_growth, run_with_lying_gossip, run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -114,6 +114,12 @@ fn simulation_builds_correct_indexes_on_a_live_table() {
 fn simulation_gives_background_work_its_guaranteed_share() {
     let seeds = setting("CONTENTION_SEEDS", 1);
     run_seeds(run_with_contention, Some("contention"), 0, seeds);
+}
+
+#[test]
+fn simulation_holds_throughput_to_its_limit() {
+    let seeds = setting("CAPACITY_SEEDS", 6);
+    run_seeds(run_with_capacity, Some("capacity"), 0, seeds);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::capacity::Quotas;
 use super::{Charge, Throttle, Usage};
 
 /// The maximum number of requests in flight in one reactor's gateway.
@@ -172,6 +173,8 @@ pub struct Controller {
     /// By kind and size class.
     usage: [[Usage; 2]; MemoryKind::ALL.len()],
     throttled: [AtomicU64; Throttle::ALL.len()],
+    /// The capacity of the tables.
+    pub quotas: Quotas,
 }
 
 impl Default for Controller {
@@ -187,6 +190,7 @@ impl Controller {
             memory: usize::try_from(memory.max(MEMORY_MIN)).unwrap_or(usize::MAX),
             usage: Default::default(),
             throttled: Default::default(),
+            quotas: Quotas::default(),
         }
     }
 

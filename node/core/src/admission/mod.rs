@@ -7,6 +7,7 @@
 //! | `controller` | The limits, and the decisions for client requests and index updates. |
 //! | `throttle` | The reasons for throttling, with their error messages. |
 //! | `memory` | Accounts for memory that all partitions of a node share. |
+//! | [`capacity`] | Throughput limits for the whole cluster, and fairness between tables. |
 //! | [`background`] | Limits the share of time that background work may use under contention. |
 //! | [`snapshot_bandwidth`] | Divides the node's bandwidth for replica moves among its reactors. |
 //! | [`space_backoff`] | Rejects new learners for a while after the disk was low on space. |
@@ -15,6 +16,7 @@
 //! front ends limit their own memory for connections, bodies and responses. See `docs/limits.md`.
 
 pub mod background;
+pub mod capacity;
 mod controller;
 mod memory;
 pub mod snapshot_bandwidth;

@@ -19,11 +19,12 @@ pub enum Throttle {
     DedupMemory,
     IntentMemory,
     ReadMemory,
+    TableShare,
 }
 
 impl Throttle {
     /// All reasons, in the order of their discriminants.
-    pub const ALL: [Throttle; 14] = [
+    pub const ALL: [Throttle; 15] = [
         Throttle::NodeQueue,
         Throttle::NodeTransactions,
         Throttle::PartitionQueue,
@@ -38,6 +39,7 @@ impl Throttle {
         Throttle::DedupMemory,
         Throttle::IntentMemory,
         Throttle::ReadMemory,
+        Throttle::TableShare,
     ];
 
     /// The label of this reason in metrics and logs.
@@ -57,6 +59,7 @@ impl Throttle {
             Throttle::DedupMemory => "dedup_memory",
             Throttle::IntentMemory => "intent_memory",
             Throttle::ReadMemory => "read_memory",
+            Throttle::TableShare => "table_share",
         }
     }
 
@@ -84,6 +87,9 @@ impl Throttle {
             }
             Throttle::IntentMemory => "the node's memory for transactions in progress is full",
             Throttle::ReadMemory => "the node's memory for items that are being read is full",
+            Throttle::TableShare => {
+                "the cluster is overloaded, and this table has the most requests"
+            }
         }
     }
 

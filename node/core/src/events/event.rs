@@ -43,7 +43,7 @@ pub struct NodeName {
 impl TableName {
     pub(super) fn of(table: &Table, index: Option<&Index>) -> TableName {
         if table.account == TRANSACTIONS_ACCOUNT {
-            return TableName::internal("(transactions)");
+            return TableName::internal(&format!("({})", table.name.trim_start_matches('\u{1}')));
         }
         TableName {
             account: Some(table.account.clone()),
@@ -97,6 +97,12 @@ impl Event {
             true => Some(TableName::internal("(metadata)")),
             false => TableName::of_keyspace(state, keyspace),
         };
+        self
+    }
+
+    /// Sets the table or the global index.
+    pub fn with_keyspace(mut self, state: &MetaState, keyspace: u64) -> Event {
+        self.table = TableName::of_keyspace(state, keyspace);
         self
     }
 

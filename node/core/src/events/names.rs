@@ -23,6 +23,8 @@ pub enum Kind {
     IndexDeleted,
     ThrottlingStarted,
     ThrottlingEnded,
+    CapacityExceeded,
+    CapacityScaled,
     RaftWarning,
 }
 
@@ -64,7 +66,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 19] = [
+    pub const ALL: [Kind; 21] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -83,6 +85,8 @@ impl Kind {
         Kind::IndexDeleted,
         Kind::ThrottlingStarted,
         Kind::ThrottlingEnded,
+        Kind::CapacityExceeded,
+        Kind::CapacityScaled,
         Kind::RaftWarning,
     ];
 
@@ -107,6 +111,8 @@ impl Kind {
             Kind::IndexDeleted => "index_deleted",
             Kind::ThrottlingStarted => "throttling_started",
             Kind::ThrottlingEnded => "throttling_ended",
+            Kind::CapacityExceeded => "capacity_exceeded",
+            Kind::CapacityScaled => "capacity_scaled",
             Kind::RaftWarning => "raft_warning",
         }
     }
@@ -132,6 +138,8 @@ impl Kind {
             Kind::IndexDeleted => "an index was deleted",
             Kind::ThrottlingStarted => "the node started to throttle requests",
             Kind::ThrottlingEnded => "the node stopped throttling requests",
+            Kind::CapacityExceeded => "a table or index started to exceed its capacity",
+            Kind::CapacityScaled => "auto scaling changed the provisioned units",
             Kind::RaftWarning => "Raft reported a problem",
         }
     }
@@ -140,7 +148,11 @@ impl Kind {
     pub fn is_warning(self) -> bool {
         matches!(
             self,
-            Kind::NodeDown | Kind::NodeFailed | Kind::ThrottlingStarted | Kind::RaftWarning
+            Kind::NodeDown
+                | Kind::NodeFailed
+                | Kind::ThrottlingStarted
+                | Kind::CapacityExceeded
+                | Kind::RaftWarning
         )
     }
 
@@ -200,6 +212,7 @@ impl Kind {
             Kind::ThrottlingStarted | Kind::ThrottlingEnded => {
                 Throttle::ALL.map(Reason::Throttled).to_vec()
             }
+            Kind::CapacityExceeded | Kind::CapacityScaled => vec![Reason::Load],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
         }
     }

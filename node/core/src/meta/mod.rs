@@ -4,17 +4,18 @@
 //! - [`records`] defines the stored rows.
 //! - [`wire`] defines the commands, and the messages to and from the leader.
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
-//!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
+//!   [`deletion`], [`indexes`], [`splits`], `auto_scaling`, `keyspaces` and `topology`.
 //! - [`capacity`] limits the number of replicas per node.
 //! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
 //! - [`view`] is the immutable snapshot that routing uses.
 //! - [`shared`] is the map that lets revisions share their records.
 
+mod auto_scaling;
 pub mod capacity;
 pub mod deletion;
 #[cfg(test)]
-mod fixtures;
+pub(crate) mod fixtures;
 pub mod indexes;
 mod keyspaces;
 pub mod records;

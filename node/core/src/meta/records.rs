@@ -75,6 +75,25 @@ pub struct Settings {
     /// The share of time that each kind of background work keeps under contention. 0 means 25%.
     #[prost(uint32, tag = "65")]
     pub background_share_percent: u32,
+    #[prost(enumeration = "Enforcement", tag = "84")]
+    pub enforcement: i32,
+    /// The read units per second that each table and global index may use. 0 means no limit.
+    #[prost(uint64, tag = "85")]
+    pub table_read_units_max: u64,
+    /// The same for write units.
+    #[prost(uint64, tag = "86")]
+    pub table_write_units_max: u64,
+}
+
+/// The capacity limits that throttle requests. Usage is metered in every mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
+#[repr(i32)]
+pub enum Enforcement {
+    /// On-demand maxima and the cluster's table limit.
+    Limits = 0,
+    Off = 1,
+    /// Provisioned units too.
+    All = 2,
 }
 
 /// The default for how long a node may be down before it is marked failed, in ms.
@@ -230,6 +249,30 @@ pub struct Table {
     pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
     pub settings: Option<TableSettings>,
+    /// It has no effect while billing is on demand.
+    #[prost(message, optional, tag = "84")]
+    pub auto_scaling: Option<AutoScaling>,
+}
+
+/// The auto scaling of a table and each of its global indexes. A direction without a policy keeps
+/// its units.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct AutoScaling {
+    #[prost(message, optional, tag = "1")]
+    pub read: Option<ScalingPolicy>,
+    #[prost(message, optional, tag = "2")]
+    pub write: Option<ScalingPolicy>,
+}
+
+/// The bounds of provisioned units per second, and the utilization to aim for.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ScalingPolicy {
+    #[prost(uint64, tag = "1")]
+    pub min: u64,
+    #[prost(uint64, tag = "2")]
+    pub max: u64,
+    #[prost(uint32, tag = "3")]
+    pub target_percent: u32,
 }
 
 /// The attributes that an index entry contains.
@@ -558,7 +601,7 @@ impl Record {
     }
 }
 
-/// The account of the table of transaction records. No client request can name it.
+/// The account of the internal tables. No client request can name it.
 pub const TRANSACTIONS_ACCOUNT: &str = "\u{1}ringkv";
 /// The name of the table of transaction records. No client request can name it.
 pub const TRANSACTIONS_TABLE: &str = "\u{1}transactions";

@@ -366,6 +366,8 @@ impl MetaState {
             Some(Change::ReleaseRestartLock(c)) => edit.release_restart_lock(c),
             Some(Change::RaiseVersion(version)) => edit.raise_version(*version),
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
+            Some(Change::SetAutoScaling(c)) => edit.set_auto_scaling(c),
+            Some(Change::ScaleUnits(c)) => edit.scale_units(c),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the metadata command: upgrade all nodes first",
@@ -597,6 +599,7 @@ impl Edit<'_> {
             streams,
             ttl: new.ttl.clone(),
             settings,
+            auto_scaling: None,
         }));
         Ok(id)
     }

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::records::{Index, KeyAttribute, Stream, TtlSettings};
+use super::records::{AutoScaling, Index, KeyAttribute, Stream, TtlSettings};
+use crate::api::capacity::Direction;
 use crate::ids::RequestId;
 use crate::tables::TableSettingsChange;
 
@@ -68,6 +69,10 @@ pub enum Change {
     /// Requests a partition split.
     #[prost(message, tag = "70")]
     BeginSplit(BeginSplit),
+    #[prost(message, tag = "84")]
+    SetAutoScaling(SetAutoScaling),
+    #[prost(message, tag = "85")]
+    ScaleUnits(ScaleUnits),
 }
 
 /// Reserves a node id for a name. Repeating the command returns the same id.
@@ -153,6 +158,38 @@ pub struct UpdateTable {
     pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
     pub settings: Option<TableSettingsChange>,
+}
+
+/// Replaces or removes the auto scaling of a table.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SetAutoScaling {
+    #[prost(message, required, tag = "1")]
+    pub table: TableName,
+    #[prost(message, optional, tag = "2")]
+    pub auto_scaling: Option<AutoScaling>,
+}
+
+/// The decisions of auto scaling.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ScaleUnits {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: Vec<UnitsChange>,
+    /// The metadata leader's wall clock, in ms since the Unix epoch.
+    #[prost(uint64, tag = "2")]
+    pub at_ms: u64,
+}
+
+/// New provisioned units for a table or a global index. It is skipped unless they are still `from`.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct UnitsChange {
+    #[prost(uint64, tag = "1")]
+    pub keyspace: u64,
+    #[prost(enumeration = "Direction", tag = "2")]
+    pub direction: i32,
+    #[prost(uint64, tag = "3")]
+    pub from: u64,
+    #[prost(uint64, tag = "4")]
+    pub to: u64,
 }
 
 /// A change to a table's global indexes.
@@ -247,7 +284,7 @@ pub struct MetaRequest {
     pub proposed_by: u64,
     #[prost(
         oneof = "Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 84, 85"
     )]
     pub change: Option<Change>,
 }

@@ -5,11 +5,13 @@
 //! - `schedule`: the leader's scheduling loop, for nodes, replicas and load.
 //! - `housekeeping`: the lifecycle of tables, indexes and streams.
 //! - `builds`, `blocked_splits`: index build progress and blocked splits, for the cluster's status.
+//! - `throughput`: token buckets, usage and auto scaling.
 
 mod blocked_splits;
 mod builds;
 mod housekeeping;
 mod schedule;
+mod throughput;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +24,7 @@ use self::blocked_splits::RejectedSplits;
 use self::builds::Builds;
 pub use self::builds::IndexBuild;
 pub use self::housekeeping::{IndexPhases, Timing};
+use self::throughput::Throughput;
 use crate::consensus::RaftGroup;
 use crate::events::{MetadataEvents, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
@@ -139,6 +142,7 @@ pub struct Metadata {
     balance: Balancer,
     progress: Progress,
     builds: Builds,
+    throughput: Throughput,
     /// When this replica began to serve as leader, in monotonic µs.
     served_from: u64,
     /// Since when the metadata has had a leader without a long gap, as far as this replica knows,
@@ -183,6 +187,7 @@ impl Metadata {
             balance: Balancer::default(),
             progress: Progress::default(),
             builds: Builds::default(),
+            throughput: Throughput::default(),
             served_from: 0,
             has_leader_from: 0,
             has_leader_at: 0,
@@ -427,6 +432,9 @@ impl Metadata {
             self.events.on_split_begun(&self.state, split.group, reason);
         }
         if let Some(before) = before {
+            if let Some(Change::ScaleUnits(scale)) = &request.change {
+                self.record_scaling(scale);
+            }
             self.events
                 .on_applied(&before, &self.state, rows, is_automatic);
         }

@@ -100,6 +100,8 @@ impl Reactor {
                 on_backpressure(&mut self.cx, GroupId(message.group))
             }
             PeerMessage::NodeReport(report) => on_node_report(&mut self.cx, report),
+            PeerMessage::CapacityRequest(request) => self.on_capacity_request(from, &request),
+            PeerMessage::CapacityResponse(response) => self.on_capacity_response(&response),
         }
     }
 

@@ -20,8 +20,10 @@
 //! | `messages` | The dispatch of frames, peer messages and the gateway's responses. |
 //! | `ready` | The Raft ready loop. |
 //! | `views` | Publishes and applies metadata views. |
+//! | `capacity` | The messages and the periodic work of global admission control. |
 //! | `status` | What metrics and invariant checks read. |
 
+mod capacity;
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod messages;

@@ -40,6 +40,7 @@ impl Reactor {
         for input in inputs {
             self.on_input(input);
         }
+        self.request_capacity();
         let mut actions = Vec::new();
         self.cx.gateway.on_time(&self.cx.view, now, &mut actions);
         self.execute_gateway_actions(actions);

@@ -24,7 +24,9 @@ impl Reactor {
             return;
         }
         // This measures how late the tick is, and sets the share for the work below.
-        self.tick_background(self.cx.now.mono_us.saturating_sub(self.last_tick + TICK_US));
+        let delay_us = self.cx.now.mono_us.saturating_sub(self.last_tick + TICK_US);
+        self.tick_background(delay_us);
+        self.tick_capacity(delay_us);
         self.last_tick = self.cx.now.mono_us;
         self.cx.ticks += 1;
         // Heartbeats precede other messages, and the work below sees role changes.

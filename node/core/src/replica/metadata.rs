@@ -188,6 +188,7 @@ pub fn run_control_loops(cx: &mut Context) {
         // New placement tokens come first, because they hold back the moves of `schedule`.
         placement_token_changes = metadata.rebalance_tokens(group, tuning.balance_delay_us, now);
         metadata.schedule(group, now);
+        metadata.tick_throughput(group, now);
         transfers = metadata.balance_load(group, f64::from(tuning.hot_requests), now);
     });
     cx.counts.placement_token_changes += placement_token_changes;

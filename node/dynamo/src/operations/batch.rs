@@ -50,6 +50,7 @@ pub fn classify_outcomes<T>(
             Err(
                 error @ (api::Error::Throttled(_)
                 | api::Error::ThrottledBy(_)
+                | api::Error::CapacityExceeded(_)
                 | api::Error::Unavailable(_)),
             ) => {
                 rejection = Some(error);

@@ -110,6 +110,7 @@ pub async fn read_page(
     let mut whole = PageResponse::default();
     let limit = u64::from(page_request.limit);
     let (keyspace, number) = target.place();
+    let mut reached = None;
     // An empty end key means that the range is unbounded.
     while end.is_empty() || start < end {
         let page = Page {
@@ -126,7 +127,14 @@ pub async fn read_page(
             index: number.into(),
             fetch: page_request.fetch,
         };
-        let page = context.page(page).await?;
+        let page = match context.page(page).await {
+            // The earlier parts have been charged, and might use up the capacity of every retry too.
+            Err(Error::CapacityExceeded(_)) if reached.is_some() => {
+                whole.last = reached;
+                break;
+            }
+            page => page?,
+        };
         let bytes = page.items.iter().map(|item| ITEM_HANDLE_BYTES + item.len());
         context.memory.try_grow(bytes.sum())?;
         whole.items.extend(page.items);
@@ -139,6 +147,7 @@ pub async fn read_page(
             whole.last = Some(last);
             break;
         }
+        reached = Some(last.clone());
         if page_request.reverse {
             end = last;
         } else {

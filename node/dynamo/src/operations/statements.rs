@@ -216,6 +216,7 @@ async fn execute_select(
         ReadPlan::Queries(values) => Some(values),
     };
     let count = values.as_ref().map_or(1, Vec::len);
+    let first_query = token.query;
     while token.query < count {
         let key = token.key.take();
         let options = RequestOptions {
@@ -231,6 +232,10 @@ async fn execute_select(
                 query::query(context, planned, bytes).await
             }
         };
+        // The earlier queries have been charged, and might use up the capacity of every retry too.
+        if token.query > first_query && matches!(page, Err(Error::CapacityExceeded(_))) {
+            break;
+        }
         let page = page.map_err(strip_expression_names)?;
         limit = limit.map(|limit| limit.saturating_sub_unsigned(page.scanned));
         bytes = bytes.saturating_sub(page.scanned_bytes);
@@ -705,6 +710,7 @@ fn code(error: &Error) -> &'static str {
             "ProvisionedThroughputExceeded"
         }
         Error::Throttling(_) | Error::WriteThrottled(_) => "ThrottlingError",
+        Error::CapacityExceeded(details) => crate::throttle::code(details.is_provisioned()),
         Error::Named("DuplicateItemException", _) => "DuplicateItem",
         Error::Named("ItemCollectionSizeLimitExceededException", _) => {
             "ItemCollectionSizeLimitExceeded"

@@ -4,7 +4,9 @@
 //! - `splits`: manual splits.
 //! - `tables`: table-level DynamoDB operations.
 //! - `top`: the busiest partitions, keys and nodes.
+//! - `capacity`: the usage of tables, and their auto scaling.
 
+mod capacity;
 mod splits;
 mod tables;
 mod top;
@@ -103,7 +105,7 @@ impl NodeControl {
     }
 
     /// Applies a change and returns its result value. A rejection becomes an error.
-    async fn apply(&self, change: Change) -> Result<u64, ControlError> {
+    pub(crate) async fn apply(&self, change: Change) -> Result<u64, ControlError> {
         self.joined()?;
         let outcome = self.change(change).await?;
         match outcome.rejection() {
@@ -359,6 +361,9 @@ impl Control for NodeControl {
                 .as_ref()
                 .map(|f| f.issuer.clone())
                 .unwrap_or_default(),
+            cpu_time_us: self.mailboxes.clock.cpu_time_us(),
+            clock_us: self.mailboxes.clock.mono_us(),
+            cores: self.mailboxes.reactors(),
             ca_fingerprints: fingerprint.map(|f| f.cas).unwrap_or_default(),
         })
     }
@@ -497,7 +502,22 @@ impl Control for NodeControl {
             .ok_or(ControlError::NotLeader {
                 leader: view.meta_leader,
             })?;
-        top::respond(&view, &scheduler_status, &request)
+        let rates = self.usage_rates().await.unwrap_or_default();
+        top::respond(&view, &scheduler_status, &rates, &request)
+    }
+
+    async fn set_auto_scaling(
+        &self,
+        request: admin::SetAutoScalingRequest,
+    ) -> Result<admin::SetAutoScalingResponse, ControlError> {
+        self.replace_auto_scaling(request).await
+    }
+
+    async fn usage(
+        &self,
+        request: admin::GetUsageRequest,
+    ) -> Result<admin::GetUsageResponse, ControlError> {
+        self.usage_history(request).await
     }
 
     async fn control_table(

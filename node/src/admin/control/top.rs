@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use kv_core::admission::capacity::UsageRates;
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
 use kv_core::meta::records::{GroupRecord, Table};
@@ -13,7 +14,7 @@ use kv_model::json::{write_item, write_value};
 use kv_model::value::{AttributeValue, Item};
 use kv_proto::admin::{GetTopRequest, GetTopResponse, HotKey, TopNode, TopPartition};
 
-use super::splits;
+use super::{capacity, splits};
 use crate::admin::ControlError;
 
 /// The default number of rows in a response.
@@ -32,6 +33,7 @@ const HOT_KEYS_MAX: usize = 16;
 pub fn respond(
     view: &View,
     scheduler_status: &SchedulerStatus,
+    rates: &UsageRates,
     request: &GetTopRequest,
 ) -> Result<GetTopResponse, ControlError> {
     let limit = match request.limit {
@@ -46,10 +48,14 @@ pub fn respond(
         }
         "keys" => reply.keys = keys(view, scheduler_status, limit),
         "nodes" => reply.nodes = nodes(view, scheduler_status),
+        "tables" => {
+            reply.tables = capacity::top_tables(&view.state, rates);
+            reply.tables.truncate(limit);
+        }
         _ => {
             return Err(ControlError::Invalid {
                 field: "kind",
-                problem: "must be one of partitions, keys, nodes",
+                problem: "must be one of partitions, keys, nodes, tables",
             });
         }
     }
@@ -336,7 +342,12 @@ mod tests {
             limit,
             ..Default::default()
         };
-        respond(&view(), &scheduler_status(), &request)
+        respond(
+            &view(),
+            &scheduler_status(),
+            &UsageRates::default(),
+            &request,
+        )
     }
 
     #[test]
@@ -367,7 +378,13 @@ mod tests {
                 table: table.into(),
                 ..Default::default()
             };
-            let rows = respond(&view(), &scheduler_status(), &request)?.partitions;
+            let rows = respond(
+                &view(),
+                &scheduler_status(),
+                &UsageRates::default(),
+                &request,
+            )?
+            .partitions;
             Ok(rows.iter().map(|row| row.group).collect())
         };
         assert_eq!(of("", ""), Ok(vec![8, 7, 9]));

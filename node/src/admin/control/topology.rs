@@ -109,6 +109,9 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
         rebalance_paused,
         split_paused,
         background_share_percent,
+        enforcement,
+        table_read_units_max,
+        table_write_units_max,
     } = request.settings.unwrap_or_default();
     Change::Configure(Configure {
         replication_factor,
@@ -121,6 +124,9 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
             rebalance_paused,
             split_paused,
             background_share_percent,
+            enforcement,
+            table_read_units_max,
+            table_write_units_max,
         }),
     })
 }
@@ -135,6 +141,9 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         rebalance_paused,
         split_paused,
         background_share_percent,
+        enforcement,
+        table_read_units_max,
+        table_write_units_max,
     } = settings;
     admin::Settings {
         replication_factor,
@@ -146,6 +155,9 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         rebalance_paused,
         split_paused,
         background_share_percent,
+        enforcement,
+        table_read_units_max,
+        table_write_units_max,
     }
 }
 

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_contention, run_with_growth,
-    run_with_lying_gossip, run_with_scale_out,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_capacity, run_with_contention,
+    run_with_growth, run_with_lying_gossip, run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -37,6 +37,9 @@ struct Arguments {
     /// Scale out from three nodes to six.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention"])]
     scale_out: bool,
+    /// Many nodes share a throughput limit.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out"])]
+    capacity: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -58,6 +61,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         backfill,
         contention,
         scale_out,
+        capacity,
         soak,
     } = arguments;
     let end = if soak {
@@ -71,6 +75,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         (_, _, true) => (run_with_backfill, " WORLD=backfill"),
         _ if contention => (run_with_contention, " WORLD=contention"),
         _ if scale_out => (run_with_scale_out, " WORLD=scale-out"),
+        _ if capacity => (run_with_capacity, " WORLD=capacity"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use kv_api::capacity::TRANSACTION_FACTOR as FACTOR;
 use kv_api::ids::TableId;
 use kv_api::tables::Table;
 use kv_api::{self as api, GetResponse, TransactError, TransactResult};
@@ -31,17 +32,16 @@ use super::write::{Collections, write_collections};
 use super::{Context, Execute, Operation, read};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::{Error, Reason};
+use crate::exceeded::ExceededDetails;
 use crate::expressions::Selection;
 use crate::input::{Structure, TRANSACT_GET_ITEMS, TRANSACT_WRITE_ITEMS};
 use crate::memory::ItemWriter;
 use crate::output;
 use crate::requests::{ReadItem, TransactGetItems, TransactWriteItems, WriteItem};
-use crate::throttle::ThrottlingDetails;
+use crate::throttle::{self, ThrottlingDetails};
 
 /// The maximum total size of a transaction's items and values, in bytes.
 const TRANSACTION_BYTES_MAX: u64 = 4 << 20;
-/// A transactional read or write costs twice as much as a normal one.
-const FACTOR: f64 = 2.0;
 
 /// The result of `TransactWriteItems`.
 #[derive(Debug)]
@@ -420,11 +420,14 @@ fn reason(error: api::Error, table: &Table, region: &str) -> Reason {
         api::Error::Throttled(_) => Reason::new("ThrottlingError", Error::from(error).to_string()),
         api::Error::ThrottledBy(part) => {
             let throttle = ThrottlingDetails::of(part, table, region);
-            let code = match throttle.is_provisioned() {
-                true => "ProvisionedThroughputExceeded",
-                false => "ThrottlingError",
-            };
-            Reason::new(code, throttle.message())
+            Reason::new(
+                throttle::code(throttle.is_provisioned()),
+                throttle.message(),
+            )
+        }
+        api::Error::CapacityExceeded(limit) => {
+            let details = ExceededDetails::new(limit);
+            Reason::new(throttle::code(details.is_provisioned()), details.message())
         }
         api::Error::CollectionFull => Reason::new(
             "ItemCollectionSizeLimitExceeded",

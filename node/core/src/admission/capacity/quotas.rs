@@ -1,0 +1,255 @@
+//! The capacity state of a node, and its exchange with the metadata leader.
+//!
+//! The threads that serve clients take [tickets](Ticket). The first reactor sends the requests for
+//! tokens and delivers the grants. A node has one request outstanding, and accepts only the response
+//! to its latest one.
+//!
+//! Locks are taken in this order: the exchange, the map of tables, a table, the set of due tables.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+
+use parking_lot::{Mutex, RwLock};
+
+use super::SECOND_US;
+use super::fairness::{Fairness, TableQueue, UNLIMITED, WINDOW_US};
+use super::meters::{MeterReading, Meters};
+use super::ticket::{Admission, Claim, Demand, Ticket};
+use crate::meta::MetaState;
+use crate::mutants::{Mutant, active};
+use crate::wire::capacity::{CapacityRequest, CapacityResponse};
+
+/// A request without a response is replaced after this long, in µs.
+const RESPONSE_TIMEOUT_US: u64 = 500_000;
+/// A request takes no further tables once it has this many reports. It then has about 300 KiB.
+const REPORTS_MAX: usize = 4096;
+/// A table counts as active for this long after its last request, in µs.
+pub(super) const ACTIVE_US: u64 = 5 * SECOND_US;
+/// The counters of a table are dropped after this long without requests, in µs.
+const IDLE_US: u64 = 3600 * SECOND_US;
+
+#[derive(Debug, Default)]
+pub(super) struct TableState {
+    pub meters: Meters,
+    pub queue: TableQueue,
+    used_at_us: u64,
+}
+
+pub(super) type SharedTable = Arc<Mutex<TableState>>;
+
+/// The state that only the first reactor uses.
+#[derive(Debug, Default)]
+struct Exchange {
+    sequence: u64,
+    /// When the latest request was sent, and its tables, until it has a response.
+    outstanding: Option<(u64, Vec<u64>)>,
+    /// The previous request was lost. Usage is then kept until a leader responds again.
+    is_cut_off: bool,
+    rolled_at_us: u64,
+    /// The number of active tables on this node, and in the cluster as of the last response.
+    active_tables: [u32; 2],
+    fairness: Fairness,
+    window_began_us: u64,
+}
+
+/// The capacity state of a node. All its threads share it.
+#[derive(Debug)]
+pub struct Quotas {
+    /// The tables that have had requests, by id.
+    tables: RwLock<BTreeMap<u64, SharedTable>>,
+    /// The tables that the next request includes.
+    due: Mutex<BTreeSet<u64>>,
+    /// Whether [`Quotas::next_request`] may have work, so that most steps need no lock.
+    has_work: AtomicBool,
+    /// The slots that each table may use.
+    slots: AtomicU32,
+    exchange: Mutex<Exchange>,
+}
+
+impl Default for Quotas {
+    fn default() -> Quotas {
+        Quotas {
+            tables: RwLock::default(),
+            due: Mutex::default(),
+            has_work: AtomicBool::new(false),
+            slots: AtomicU32::new(UNLIMITED),
+            exchange: Mutex::default(),
+        }
+    }
+}
+
+impl Quotas {
+    /// Begins the admission of a request. Returns `None` if the table does not exist.
+    pub fn ticket(
+        &self,
+        state: &MetaState,
+        demand: Demand,
+        now_us: u64,
+    ) -> Option<(Ticket<'_>, Admission)> {
+        let record = state.table_of_keyspace(demand.keyspace)?;
+        let known = self.tables.read().get(&record.id).cloned();
+        let table =
+            known.unwrap_or_else(|| self.tables.write().entry(record.id).or_default().clone());
+        let mut locked = table.lock();
+        locked.meters.refresh(state, record);
+        locked.used_at_us = now_us;
+        let (claim, admission) = Claim::open(self, record.id, &mut locked, demand, now_us);
+        drop(locked);
+        Some((Ticket { table, claim }, admission))
+    }
+
+    /// The slots that each table may use.
+    pub(super) fn slots(&self) -> u32 {
+        self.slots.load(Ordering::Relaxed)
+    }
+
+    /// The limit on each table's requests in progress, if the node is overloaded.
+    pub fn concurrency_limit(&self) -> Option<u32> {
+        Some(self.slots()).filter(|slots| *slots != UNLIMITED)
+    }
+
+    /// Includes a table in the next request if one of its leases has just asked for a grant, and
+    /// returns whether that is so.
+    pub(super) fn note_asks(&self, table: u64, state: &mut TableState) -> bool {
+        let has_asked = std::mem::take(&mut state.meters.has_asked);
+        if has_asked {
+            self.mark_due([table]);
+        }
+        has_asked
+    }
+
+    fn mark_due(&self, tables: impl IntoIterator<Item = u64>) {
+        self.due.lock().extend(tables);
+        self.has_work.store(true, Ordering::Release);
+    }
+
+    /// Does the periodic work. `delay_us` is how late the tick is, and `reactors` is the number of
+    /// reactors of the node.
+    pub fn tick(&self, state: &MetaState, delay_us: u64, reactors: u32, now_us: u64) {
+        let exchange = &mut *self.exchange.lock();
+        let is_lost = |(sent_us, _): &mut (u64, _)| now_us >= *sent_us + RESPONSE_TIMEOUT_US;
+        if let Some((_, tables)) = exchange.outstanding.take_if(is_lost) {
+            exchange.is_cut_off = true;
+            self.mark_due(tables);
+        }
+        if now_us >= exchange.rolled_at_us + SECOND_US {
+            let elapsed_us = now_us - std::mem::replace(&mut exchange.rolled_at_us, now_us);
+            exchange.active_tables[0] = self.roll(state, elapsed_us, now_us);
+        }
+        exchange.fairness.on_tick(delay_us);
+        if now_us >= exchange.window_began_us + WINDOW_US {
+            exchange.window_began_us = now_us;
+            let tables = self.tables.read();
+            for table in tables.values() {
+                let queue = &mut table.lock().queue;
+                exchange.fairness.collect(queue, reactors);
+            }
+            let has_neighbours = exchange.active_tables.iter().any(|tables| *tables > 1);
+            let slots = exchange.fairness.adjust(has_neighbours, reactors);
+            if self.slots.swap(slots, Ordering::Relaxed).min(slots) != UNLIMITED {
+                let tables = tables.values();
+                tables.for_each(|table| table.lock().queue.advance(slots));
+            }
+        }
+    }
+
+    /// Begins the periodic request, and drops the tables that are gone or idle. Returns the number
+    /// of active tables.
+    fn roll(&self, state: &MetaState, elapsed_us: u64, now_us: u64) -> u32 {
+        let (mut active_tables, mut unused) = (0, Vec::new());
+        for (id, table) in self.tables.read().iter() {
+            let mut locked = table.lock();
+            let idle_us = now_us.saturating_sub(locked.used_at_us);
+            active_tables += u32::from(idle_us < ACTIVE_US);
+            let record = state.tables.get(id);
+            record.inspect(|record| locked.meters.refresh(state, record));
+            // A request may have seen a newer view than the reactor has.
+            let is_gone = record.is_none() && *id < state.cluster.next_table;
+            if !is_gone && locked.meters.roll(elapsed_us, now_us) {
+                self.mark_due([*id]);
+            } else if is_gone || idle_us > IDLE_US {
+                unused.push(*id);
+            }
+        }
+        if !unused.is_empty() {
+            let mut tables = self.tables.write();
+            for id in unused {
+                // A ticket holds the other references.
+                if tables.get(&id).is_some_and(|t| Arc::strong_count(t) == 1) {
+                    tables.remove(&id);
+                }
+            }
+        }
+        active_tables
+    }
+
+    /// Returns the request to send to the metadata leader now, if any. If no leader is known, the
+    /// caller drops it.
+    pub fn next_request(&self, incarnation: u64, now_us: u64) -> Option<CapacityRequest> {
+        if !self.has_work.load(Ordering::Relaxed) || !self.has_work.swap(false, Ordering::Acquire) {
+            return None;
+        }
+        let mut exchange = self.exchange.lock();
+        if exchange.outstanding.is_some() {
+            return None;
+        }
+        let (mut request, mut included) = (CapacityRequest::default(), Vec::new());
+        while request.leases.len() + request.usage.len() < REPORTS_MAX {
+            let Some(id) = self.due.lock().pop_first() else {
+                break;
+            };
+            if let Some(table) = self.tables.read().get(&id) {
+                let meters = &mut table.lock().meters;
+                meters.report(&mut request, !exchange.is_cut_off, now_us);
+                included.push(id);
+            }
+        }
+        if included.is_empty() {
+            return None;
+        }
+        exchange.sequence += 1;
+        exchange.outstanding = Some((now_us, included));
+        (request.incarnation, request.sequence) = (incarnation, exchange.sequence);
+        Some(request)
+    }
+
+    /// Takes the grants of a response, unless it is repeated or belongs to an earlier request.
+    pub fn on_response(
+        &self,
+        state: &MetaState,
+        incarnation: u64,
+        response: &CapacityResponse,
+        now_us: u64,
+    ) {
+        let mut exchange = self.exchange.lock();
+        if (response.incarnation, response.sequence) != (incarnation, exchange.sequence) {
+            return;
+        }
+        if exchange.outstanding.take().is_none() && !active(Mutant::RepeatedGrantCountsTwice) {
+            return;
+        }
+        exchange.is_cut_off = false;
+        exchange.active_tables[1] = response.active_tables;
+        let tables = self.tables.read();
+        for grant in &response.grants {
+            let record = state.table_of_keyspace(grant.bucket.keyspace);
+            if let Some(table) = record.and_then(|record| tables.get(&record.id)) {
+                let meters = &mut table.lock().meters;
+                meters.on_grant(grant, response.term, now_us);
+            }
+        }
+        // Tables may have become due while the request was outstanding.
+        self.has_work.store(true, Ordering::Release);
+    }
+
+    /// Returns up to `limit` of the meters that have counted anything, oldest table first.
+    pub fn readings(&self, limit: usize) -> Vec<MeterReading> {
+        let mut readings = Vec::new();
+        for table in self.tables.read().values() {
+            let room = limit - readings.len();
+            readings.extend(table.lock().meters.readings().take(room));
+        }
+        readings
+    }
+}

@@ -1,0 +1,299 @@
+//! Tests of a node and a leader that exchange their messages without delay. The simulator covers
+//! several nodes, faults and elections.
+
+use std::task::Waker;
+
+use super::*;
+use crate::api::capacity::{Direction, LimitKind};
+use crate::ids::NodeId;
+use crate::meta::MetaState;
+use crate::meta::fixtures::{apply, attribute, named, single_node_cluster};
+use crate::meta::records::{AutoScaling, Enforcement, Index, ScalingPolicy, Settings};
+use crate::meta::wire::{
+    Change, Configure, CreateTable, MetaRejection, ScaleUnits, SetAutoScaling, TableName,
+};
+use crate::time::{Now, TICK_US};
+use crate::wire::capacity::{UnitUsage, UsageReport};
+
+/// The keyspaces of the fixture.
+const TABLE: u64 = 1;
+const INDEX: u64 = 2;
+const NEIGHBOUR: u64 = 3;
+
+struct Node {
+    state: MetaState,
+    quotas: Quotas,
+    broker: parking_lot::Mutex<Broker>,
+}
+
+/// Returns a node with a table of 10 units that has an index of 1 unit, and an on-demand table.
+fn node(enforcement: Enforcement, table_limit: u64) -> Node {
+    let mut state = single_node_cluster();
+    let settings = Settings {
+        enforcement: enforcement as i32,
+        table_read_units_max: table_limit,
+        ..Settings::default()
+    };
+    let configure = Configure {
+        replication_factor: 0,
+        settings: Some(settings),
+    };
+    apply(&mut state, Change::Configure(configure));
+    let index = Index {
+        name: "i".into(),
+        hash: vec![attribute("g")],
+        read_units: 1,
+        write_units: 1,
+        ..Index::default()
+    };
+    let table = CreateTable {
+        table: named(),
+        hash: attribute("k"),
+        read_units: 10,
+        write_units: 10,
+        indexes: vec![index],
+        ..CreateTable::default()
+    };
+    apply(&mut state, Change::CreateTable(table));
+    apply(&mut state, Change::TableReady(TABLE));
+    let neighbour = CreateTable {
+        table: TableName {
+            name: "neighbour".into(),
+            ..named()
+        },
+        hash: attribute("k"),
+        ..CreateTable::default()
+    };
+    apply(&mut state, Change::CreateTable(neighbour));
+    Node {
+        state,
+        quotas: Quotas::default(),
+        broker: Default::default(),
+    }
+}
+
+impl Node {
+    fn exchange(&self, now_us: u64) {
+        while let Some(request) = self.quotas.next_request(1, now_us) {
+            let mut broker = self.broker.lock();
+            let response = broker.on_request(&self.state, 1, NodeId(1), &request, now_us);
+            self.quotas
+                .on_response(&self.state, 1, &response.unwrap(), now_us);
+        }
+    }
+
+    fn tick(&self, now_us: u64) {
+        self.quotas.tick(&self.state, 0, 1, now_us);
+        self.exchange(now_us);
+    }
+
+    fn open(&self, keyspace: u64, direction: Direction, now_us: u64) -> (Ticket<'_>, Admission) {
+        let demand = Demand {
+            keyspace,
+            direction,
+            is_page: false,
+            items: 1,
+            units_min: 1.0,
+        };
+        let (mut ticket, mut admission) = self.quotas.ticket(&self.state, demand, now_us).unwrap();
+        self.exchange(now_us);
+        if matches!(admission, Admission::Wait { .. }) {
+            admission = ticket.poll(now_us, Waker::noop());
+        }
+        (ticket, admission)
+    }
+
+    /// Sends up to `count` requests at one instant, each of which costs one unit, and one more in
+    /// the index. Returns the number that were admitted before the first rejection.
+    fn flood(&self, keyspace: u64, direction: Direction, count: u32) -> (u32, Option<Rejected>) {
+        for admitted in 0..count {
+            match self.open(keyspace, direction, SECOND_US) {
+                (ticket, Admission::Admitted { .. }) => ticket.finish(1.0, |_| 1.0, SECOND_US),
+                (_, Admission::Rejected(rejected)) => return (admitted, Some(rejected)),
+                (_, Admission::Wait { .. }) => panic!("the leader has not decided"),
+            }
+        }
+        (count, None)
+    }
+}
+
+fn limit_of(rejected: Option<Rejected>) -> (LimitKind, Option<String>) {
+    match rejected {
+        Some(Rejected::Limit(exceeded)) => (exceeded.kind, exceeded.index),
+        other => panic!("no limit was exceeded: {other:?}"),
+    }
+}
+
+#[test]
+fn a_new_table_has_its_full_burst() {
+    let (admitted, rejected) = node(Enforcement::All, 0).flood(TABLE, Direction::Read, 9000);
+    assert_eq!(admitted, 3000);
+    assert_eq!(limit_of(rejected), (LimitKind::Provisioned, None));
+}
+
+#[test]
+fn an_index_without_capacity_throttles_writes_to_its_table() {
+    let node = node(Enforcement::All, 0);
+    let (admitted, rejected) = node.flood(TABLE, Direction::Write, 9000);
+    assert!((300..=301).contains(&admitted), "{admitted}");
+    let index = Some("i".to_owned());
+    assert_eq!(limit_of(rejected), (LimitKind::Provisioned, index));
+    assert_eq!(node.flood(INDEX, Direction::Read, 9000).0, 300);
+    assert_eq!(node.flood(TABLE, Direction::Read, 9000).0, 3000);
+}
+
+#[test]
+fn each_mode_enforces_its_limits_and_counts_the_others() {
+    let limits = node(Enforcement::Limits, 0);
+    assert_eq!(limits.flood(TABLE, Direction::Read, 4000), (4000, None));
+    let reading = limits.quotas.readings(10).remove(0);
+    assert_eq!(reading.total.consumed, 4000.0);
+    assert_eq!(reading.total.throttled_requests, 0);
+    assert!((999..=1000).contains(&reading.unenforced_requests));
+
+    let (admitted, rejected) = node(Enforcement::Limits, 50).flood(NEIGHBOUR, Direction::Read, 99);
+    assert_eq!(admitted, 50);
+    assert_eq!(limit_of(rejected), (LimitKind::TableLimit, None));
+    let off = node(Enforcement::Off, 50);
+    assert_eq!(off.flood(NEIGHBOUR, Direction::Read, 99), (99, None));
+}
+
+#[test]
+fn an_idle_node_stops_sending_once_the_bucket_is_full_again() {
+    let node = node(Enforcement::All, 0);
+    node.flood(TABLE, Direction::Read, 1000);
+    let mut last_request_s = 0;
+    for second in 2..200 {
+        let now_us = second * SECOND_US;
+        node.quotas.tick(&node.state, 0, 1, now_us);
+        if let Some(request) = node.quotas.next_request(1, now_us) {
+            let mut broker = node.broker.lock();
+            let response = broker.on_request(&node.state, 1, NodeId(1), &request, now_us);
+            let quotas = &node.quotas;
+            quotas.on_response(&node.state, 1, &response.unwrap(), now_us);
+            last_request_s = second;
+        }
+    }
+    assert!((100..=102).contains(&last_request_s), "{last_request_s}");
+}
+
+/// Runs 100 requests of 50 ms at a time for three seconds. Returns the time at the end.
+fn overload(node: &Node, with_neighbour: bool) -> u64 {
+    let mut now_us = 0;
+    for _ in 0..30 {
+        let tickets: Vec<_> = (0..100)
+            .map(|_| node.open(NEIGHBOUR, Direction::Write, now_us))
+            .collect();
+        for (ticket, admission) in tickets {
+            if matches!(admission, Admission::Admitted { .. }) {
+                ticket.finish(1.0, |_| 0.0, now_us + 50_000);
+            }
+        }
+        if with_neighbour {
+            let (_, admission) = node.open(TABLE, Direction::Read, now_us);
+            assert_eq!(admission, Admission::Admitted { must_yield: false });
+        }
+        now_us += TICK_US;
+        node.tick(now_us);
+    }
+    now_us
+}
+
+#[test]
+fn a_table_without_neighbours_may_use_the_whole_node() {
+    let node = node(Enforcement::Off, 0);
+    overload(&node, false);
+    assert_eq!(node.quotas.concurrency_limit(), None);
+}
+
+#[test]
+fn under_overload_the_busy_table_queues_and_is_throttled_first() {
+    let node = node(Enforcement::Off, 0);
+    let mut now_us = overload(&node, true);
+    assert_eq!(node.quotas.concurrency_limit(), Some(16));
+
+    let open = || node.open(NEIGHBOUR, Direction::Write, now_us);
+    let mut running: Vec<_> = (0..16).map(|_| open().0).collect();
+    let [(mut first, _), (mut second, waits)] = [open(), open()];
+    let until_us = now_us + SECOND_US;
+    assert_eq!(waits, Admission::Wait { until_us });
+    running.pop();
+    assert_eq!(second.poll(now_us, Waker::noop()), waits);
+    let admitted = first.poll(now_us, Waker::noop());
+    assert!(matches!(admitted, Admission::Admitted { .. }));
+    let overload = Admission::Rejected(Rejected::Overload);
+    assert_eq!(second.poll(until_us, Waker::noop()), overload);
+    let queued: Vec<_> = (0..1024).map(|_| open().0).collect();
+    assert_eq!(open().1, overload);
+
+    drop((running, first, second, queued));
+    for _ in 0..30 {
+        now_us += TICK_US;
+        node.open(TABLE, Direction::Read, now_us);
+        node.open(NEIGHBOUR, Direction::Read, now_us);
+        node.tick(now_us);
+    }
+    assert_eq!(node.quotas.concurrency_limit(), None);
+}
+
+#[test]
+fn the_leader_scales_a_table_and_its_index_by_their_demand() {
+    let mut state = node(Enforcement::All, 0).state;
+    let mut set = |min, target_percent| {
+        let policy = ScalingPolicy {
+            min,
+            max: 100,
+            target_percent,
+        };
+        let auto_scaling = Some(AutoScaling {
+            read: None,
+            write: Some(policy),
+        });
+        let change = SetAutoScaling {
+            table: named(),
+            auto_scaling,
+        };
+        apply(&mut state, Change::SetAutoScaling(change)).rejection()
+    };
+    for (min, target) in [(0, 50), (101, 50), (1, 19), (1, 91)] {
+        assert_eq!(set(min, target), MetaRejection::Invalid);
+    }
+    assert_eq!(set(1, 50), MetaRejection::None);
+
+    let (mut ledger, mut scaler) = (UsageLedger::default(), scaling::AutoScaler::default());
+    let report = |keyspace, consumed, throttled| UsageReport {
+        keyspace,
+        direction: Direction::Write as i32,
+        usage: UnitUsage {
+            consumed,
+            throttled,
+            throttled_requests: 0,
+        },
+    };
+    let at = |minute: u64| Now {
+        mono_us: minute * 60 * SECOND_US,
+        wall_ms: minute * 60_000,
+    };
+    assert_eq!(ledger.close_minute(at(1)), None);
+    let mut changes = Vec::new();
+    for minute in 2..=3 {
+        let reports = [report(TABLE, 480.0, 0.0), report(INDEX, 20.0, 460.0)];
+        ledger.record(&state, &reports, at(minute).mono_us);
+        changes = scaler.on_minute(&state, &ledger.close_minute(at(minute)).unwrap());
+    }
+    let scale = ScaleUnits { changes, at_ms: 7 };
+    apply(&mut state, Change::ScaleUnits(scale.clone()));
+    let table = state.tables.get(&TABLE).unwrap();
+    assert_eq!((table.read_units, table.write_units), (10, 16));
+    assert_eq!(table.indexes[0].write_units, 2);
+    let history = table.settings.as_ref().unwrap().index_settings("i");
+    assert_eq!(history.unwrap().units.unwrap().increased_ms, 7);
+
+    let revision = state.revision();
+    apply(&mut state, Change::ScaleUnits(scale));
+    assert_eq!(
+        state.revision(),
+        revision,
+        "the units are no longer the same"
+    );
+}

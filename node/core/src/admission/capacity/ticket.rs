@@ -1,0 +1,267 @@
+//! One client request, from its admission until its cost is known.
+//!
+//! ```text
+//!   Quotas::ticket ─► poll: tokens ─► poll: a slot ─► the request runs ─► finish or drop
+//!                       │ 50 ms          │ 1 s
+//!                       └────────────────┴─► rejected, and charged nothing
+//! ```
+
+use std::task::Waker;
+
+use super::fairness::{Entry, QUEUE_WAIT_US, UNLIMITED, slots_of};
+use super::lease::Supply;
+use super::meters::Charges;
+use super::quotas::{Quotas, SharedTable, TableState};
+use crate::api::capacity::{Direction, Exceeded};
+
+/// How long a request waits for the leader to grant tokens, in µs.
+const TOKEN_WAIT_US: u64 = 50_000;
+/// The shortest time after which a request checks for tokens again, in µs.
+const TOKEN_POLL_US: u64 = 1_000;
+
+/// What is known about a request before it runs.
+#[derive(Clone, Copy, Debug)]
+pub struct Demand {
+    /// The table or the global index that the request addresses.
+    pub keyspace: u64,
+    pub direction: Direction,
+    /// Whether the request reads a range.
+    pub is_page: bool,
+    /// The number of items, which is above 1 only for a transaction.
+    pub items: u32,
+    /// The least that the request can cost, in capacity units.
+    pub units_min: f64,
+}
+
+/// Why a request was not admitted. It has had no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rejected {
+    Limit(Exceeded),
+    /// The cluster is overloaded, and the table has more requests than its share.
+    Overload,
+}
+
+/// The result of [`Ticket::poll`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// The request may run. If `must_yield` is set, it must first let other ready tasks run, so
+    /// that its table's queue also covers the wait for a CPU.
+    Admitted {
+        must_yield: bool,
+    },
+    /// Poll again at this time, in monotonic µs, or when the waker is called.
+    Wait {
+        until_us: u64,
+    },
+    Rejected(Rejected),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    NeedsTokens,
+    /// The estimate is charged, and the request has this number in its table's queue.
+    Queued(u64),
+    Running,
+    Ended,
+}
+
+/// A request's claim on the capacity of its table. If an admitted ticket is dropped, the request
+/// may have run, so its estimated cost stays charged.
+#[derive(Debug)]
+pub struct Ticket<'q> {
+    pub(super) table: SharedTable,
+    pub(super) claim: Claim<'q>,
+}
+
+/// The part of a ticket that changes while its table is locked.
+#[derive(Debug)]
+pub(super) struct Claim<'q> {
+    quotas: &'q Quotas,
+    table: u64,
+    demand: Demand,
+    charges: Charges,
+    slots: u32,
+    stage: Stage,
+    /// When the stage began, in monotonic µs.
+    since_us: u64,
+    /// A limit that is not enforced would have rejected the request.
+    is_excused: bool,
+    needs_reactor: bool,
+}
+
+impl Ticket<'_> {
+    /// Tries again to admit a request that had to wait. After [`Quotas::ticket`], call this at once
+    /// to register the waker.
+    pub fn poll(&mut self, now_us: u64, waker: &Waker) -> Admission {
+        self.claim.advance(&mut self.table.lock(), now_us, waker)
+    }
+
+    /// Whether the first reactor must be woken, so that it asks the leader for tokens now. Returns
+    /// true only once for each such need.
+    pub fn take_needs_reactor(&mut self) -> bool {
+        std::mem::take(&mut self.claim.needs_reactor)
+    }
+
+    /// Replaces the estimate with the cost of a request that has succeeded: `units` in the keyspace
+    /// that it addressed, and for a write, `index_units` in each global index.
+    pub fn finish(mut self, units: f64, index_units: impl Fn(&str) -> f64, now_us: u64) {
+        let is_write = self.claim.demand.direction == Direction::Write;
+        self.settle(true, now_us, |index, _| match index {
+            Some(index) if is_write => index_units(index),
+            _ => units,
+        });
+    }
+
+    /// Replaces the estimate with the cost of a request that has failed and changed no index.
+    pub fn fail(mut self, units: f64, now_us: u64) {
+        let is_write = self.claim.demand.direction == Direction::Write;
+        self.settle(false, now_us, |index, _| match index {
+            Some(_) if is_write => 0.0,
+            _ => units,
+        });
+    }
+
+    /// Debt that arises here is reported at the next tick, or when it holds up another request.
+    fn settle(&mut self, succeeded: bool, now_us: u64, cost: impl Fn(Option<&str>, f64) -> f64) {
+        let mut state = self.table.lock();
+        self.claim.end(&mut state, succeeded, now_us, cost);
+        self.claim.quotas.note_asks(self.claim.table, &mut state);
+    }
+}
+
+impl<'q> Claim<'q> {
+    /// Estimates the cost of a request, and makes the first attempt to admit it.
+    pub(super) fn open(
+        quotas: &'q Quotas,
+        table: u64,
+        state: &mut TableState,
+        demand: Demand,
+        now_us: u64,
+    ) -> (Claim<'q>, Admission) {
+        let charges = state.meters.offer(&demand, now_us);
+        let mut claim = Claim {
+            quotas,
+            table,
+            demand,
+            slots: slots_of(charges.first().map_or(0.0, |(_, units)| *units)),
+            charges,
+            stage: Stage::NeedsTokens,
+            since_us: now_us,
+            is_excused: false,
+            needs_reactor: false,
+        };
+        let admission = claim.advance(state, now_us, Waker::noop());
+        (claim, admission)
+    }
+
+    fn advance(&mut self, state: &mut TableState, now_us: u64, waker: &Waker) -> Admission {
+        let admission = match self.stage {
+            Stage::NeedsTokens => match self.take_tokens(state, now_us) {
+                Ok(()) => self.take_slots(state, now_us, waker),
+                Err(admission) => admission,
+            },
+            Stage::Queued(number) if state.queue.is_waiting(number, waker) => {
+                let until_us = self.since_us + QUEUE_WAIT_US;
+                match now_us < until_us {
+                    true => Admission::Wait { until_us },
+                    false => self.reject_overload(state, now_us),
+                }
+            }
+            Stage::Queued(_) | Stage::Running => self.start(state, now_us),
+            Stage::Ended => Admission::Rejected(Rejected::Overload),
+        };
+        self.needs_reactor |= self.quotas.note_asks(self.table, state);
+        admission
+    }
+
+    fn take_tokens(&mut self, state: &mut TableState, now_us: u64) -> Result<(), Admission> {
+        let (meters, direction) = (&mut state.meters, self.demand.direction);
+        let [enforced, unenforced] = meters.shortages(direction, &self.charges, now_us);
+        if let Some(shortage) = enforced {
+            let waited_us = now_us.saturating_sub(self.since_us);
+            if shortage.supply == Supply::Unknown && waited_us < TOKEN_WAIT_US {
+                let next_us = (2 * waited_us).clamp(TOKEN_POLL_US, TOKEN_WAIT_US);
+                let until_us = self.since_us + next_us;
+                return Err(Admission::Wait { until_us });
+            }
+            self.stage = Stage::Ended;
+            let exceeded = meters.reject(direction, shortage);
+            return Err(Admission::Rejected(Rejected::Limit(exceeded)));
+        }
+        if let Some(shortage) = unenforced.filter(|s| s.supply == Supply::Exhausted) {
+            meters.excuse(direction, shortage);
+            self.is_excused = true;
+        }
+        for &(keyspace, units) in &self.charges {
+            meters.charge((keyspace, direction), (units, 0.0), self.is_excused, now_us);
+        }
+        Ok(())
+    }
+
+    fn take_slots(&mut self, state: &mut TableState, now_us: u64, waker: &Waker) -> Admission {
+        match state.queue.enter(self.slots, self.quotas.slots(), waker) {
+            Entry::Running => self.start(state, now_us),
+            Entry::Waiting(number) => {
+                (self.stage, self.since_us) = (Stage::Queued(number), now_us);
+                let until_us = now_us + QUEUE_WAIT_US;
+                Admission::Wait { until_us }
+            }
+            Entry::Full => self.reject_overload(state, now_us),
+        }
+    }
+
+    fn start(&mut self, state: &TableState, now_us: u64) -> Admission {
+        (self.stage, self.since_us) = (Stage::Running, now_us);
+        let must_yield = state.queue.is_busy && self.quotas.slots() != UNLIMITED;
+        Admission::Admitted { must_yield }
+    }
+
+    fn reject_overload(&mut self, state: &mut TableState, now_us: u64) -> Admission {
+        self.end(state, false, now_us, |_, _| 0.0);
+        Admission::Rejected(Rejected::Overload)
+    }
+
+    /// Releases the slots and corrects the charges. `cost` gets an index's name and the estimate.
+    fn end(
+        &mut self,
+        state: &mut TableState,
+        succeeded: bool,
+        now_us: u64,
+        cost: impl Fn(Option<&str>, f64) -> f64,
+    ) {
+        let (direction, limit) = (self.demand.direction, self.quotas.slots());
+        match std::mem::replace(&mut self.stage, Stage::Ended) {
+            Stage::Queued(number) => state.queue.leave(Some(number), self.slots, limit),
+            Stage::Running => state.queue.leave(None, self.slots, limit),
+            Stage::NeedsTokens | Stage::Ended => {}
+        }
+        if succeeded {
+            let latency_us = now_us.saturating_sub(self.since_us);
+            state.queue.record(direction, latency_us);
+        }
+        for &(keyspace, estimate) in &self.charges {
+            let meters = &mut state.meters;
+            let cost = |index: Option<&str>| cost(index, estimate);
+            let error = meters.consume(keyspace, &self.demand, succeeded, cost) - estimate;
+            if error != 0.0 {
+                meters.charge(
+                    (keyspace, direction),
+                    (error, error),
+                    self.is_excused,
+                    now_us,
+                );
+            }
+        }
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        let now_us = self.claim.since_us;
+        match self.claim.stage {
+            Stage::Queued(_) => self.settle(false, now_us, |_, _| 0.0),
+            Stage::Running => self.settle(false, now_us, |_, estimate| estimate),
+            Stage::NeedsTokens | Stage::Ended => {}
+        }
+    }
+}
