@@ -68,6 +68,20 @@ fn append(path: &Path, line: &str) -> std::io::Result<()> {
 
 #[tonic::async_trait]
 impl Admin for Fake {
+    async fn set_auto_scaling(
+        &self,
+        _: Request<SetAutoScalingRequest>,
+    ) -> Result<Response<SetAutoScalingResponse>, Status> {
+        Err(Status::unimplemented("the fake node has no tables"))
+    }
+
+    async fn get_usage(
+        &self,
+        _: Request<GetUsageRequest>,
+    ) -> Result<Response<GetUsageResponse>, Status> {
+        Ok(Response::default())
+    }
+
     async fn get_identity(
         &self,
         _: Request<GetIdentityRequest>,

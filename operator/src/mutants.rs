@@ -30,6 +30,10 @@ mutants! {
     TakesUnknownForDead,
     /// Writes the status in every reconcile, even if it is unchanged.
     WritesUnchangedStatus,
+    /// Counts the load of rebalancing toward the recommended number of nodes.
+    RecommendsDuringMoves,
+    /// Lowers the recommended number of nodes until they are full.
+    RecommendsWithoutMargin,
 }
 
 #[cfg(feature = "mutants")]

@@ -4,8 +4,9 @@ mod rule_checker;
 
 use kv_operator::crd::rules;
 use kv_operator::crd::{
-    Auth, AuthMode, Background, Bytes, Day, Growth, KvCluster, KvClusterSpec, Maintenance,
-    MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Storage, Tls, Upgrade,
+    Auth, AuthMode, Background, Bytes, Capacity, Day, Growth, KvCluster, KvClusterSpec,
+    Maintenance, MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Storage, TableLimit,
+    Tls, Upgrade,
 };
 use proptest::prelude::*;
 use rule_checker::RuleChecker;
@@ -414,6 +415,16 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
         alone(KvClusterSpec {
             background: Some(Background {
                 guaranteed_share_percent: Some(0),
+            }),
+            ..base()
+        }),
+        alone(KvClusterSpec {
+            capacity: Some(Capacity {
+                enforce: None,
+                table_limit: Some(TableLimit {
+                    read_units: Some(1),
+                    write_units: Some(0),
+                }),
             }),
             ..base()
         }),

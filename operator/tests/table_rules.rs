@@ -3,7 +3,8 @@
 mod rule_checker;
 
 use kv_operator::crd::{
-    BillingMode, KeyType, KvTable, KvTableSpec, TableBilling, TableKey, TableKeys, table_rules,
+    AutoScaling, BillingMode, KeyType, KvTable, KvTableSpec, ScalingPolicy, TableBilling, TableKey,
+    TableKeys, table_rules,
 };
 use proptest::prelude::*;
 use rule_checker::RuleChecker;
@@ -39,6 +40,26 @@ fn billed(mode: BillingMode, read_units: Option<i64>, write_units: Option<i64>) 
             mode,
             read_units,
             write_units,
+            auto_scaling: None,
+        }),
+        ..spec()
+    }
+}
+
+fn scaled(mode: BillingMode, min: i64, max: i64) -> KvTableSpec {
+    let policy = Some(ScalingPolicy {
+        min,
+        max,
+        target_percent: None,
+    });
+    KvTableSpec {
+        billing: Some(TableBilling {
+            mode,
+            auto_scaling: Some(AutoScaling {
+                read: policy,
+                write: policy,
+            }),
+            ..TableBilling::default()
         }),
         ..spec()
     }
@@ -70,6 +91,8 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
         alone(billed(BillingMode::Provisioned, Some(1), None)),
         alone(billed(BillingMode::PayPerRequest, Some(1), None)),
         alone(billed(BillingMode::Provisioned, Some(1), Some(0))),
+        alone(scaled(BillingMode::PayPerRequest, 1, 2)),
+        alone(scaled(BillingMode::Provisioned, 3, 2)),
         alone(KvTableSpec {
             time_to_live: Some(String::new()),
             ..spec()
@@ -132,12 +155,24 @@ fn specs() -> impl Strategy<Value = KvTableSpec> {
         1_000_000_000_001,
     ]));
     let mode = prop::sample::select(vec![BillingMode::PayPerRequest, BillingMode::Provisioned]);
-    let billing =
-        (mode, units.clone(), units).prop_map(|(mode, read_units, write_units)| TableBilling {
+    let bound = prop::sample::select(vec![0_i64, 1, 5, 1_000_000_000_000, 1_000_000_000_001]);
+    let target = prop::option::of(prop::sample::select(vec![19, 20, 90, 91]));
+    let policy =
+        (bound.clone(), bound, target).prop_map(|(min, max, target_percent)| ScalingPolicy {
+            min,
+            max,
+            target_percent,
+        });
+    let policy = prop::option::of(policy);
+    let scaling = (policy.clone(), policy).prop_map(|(read, write)| AutoScaling { read, write });
+    let billing = (mode, units.clone(), units, prop::option::of(scaling)).prop_map(
+        |(mode, read_units, write_units, auto_scaling)| TableBilling {
             mode,
             read_units,
             write_units,
-        });
+            auto_scaling,
+        },
+    );
     (
         cluster,
         prop::option::of(table),

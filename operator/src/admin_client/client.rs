@@ -11,6 +11,9 @@ use kv_proto::admin::{
     GetNodeStatusRequest, GetProgressRequest, GetProgressResponse, GetTopRequest, GetTopResponse,
     SplitRequest, SplitResponse,
 };
+use kv_proto::admin::{
+    GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
+};
 use kv_proto::client::{self, ClientTls};
 use kv_ring::NodeId;
 use tokio::task::JoinSet;
@@ -288,6 +291,38 @@ impl AdminClients {
         self.any(addresses, |mut client| {
             let request = request.clone();
             async move { client.control_table(request).await }
+        })
+        .await
+    }
+
+    /// Replaces the auto scaling of a table.
+    ///
+    /// # Errors
+    /// See [`Self::top`].
+    pub async fn set_auto_scaling(
+        &mut self,
+        addresses: &[String],
+        request: SetAutoScalingRequest,
+    ) -> Result<SetAutoScalingResponse, Error> {
+        self.any(addresses, |mut client| {
+            let request = request.clone();
+            async move { client.set_auto_scaling(request).await }
+        })
+        .await
+    }
+
+    /// Returns one page of the recorded usage of tables.
+    ///
+    /// # Errors
+    /// See [`Self::top`].
+    pub async fn usage(
+        &mut self,
+        addresses: &[String],
+        request: GetUsageRequest,
+    ) -> Result<GetUsageResponse, Error> {
+        self.any(addresses, |mut client| {
+            let request = request.clone();
+            async move { client.get_usage(request).await }
         })
         .await
     }

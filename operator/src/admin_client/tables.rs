@@ -1,12 +1,14 @@
 //! Table-level DynamoDB operations, sent as DynamoDB JSON through the admin service.
 
-use kv_proto::admin::{ControlTableRequest, ControlTableResponse};
+use kv_proto::admin::{self, ControlTableRequest, ControlTableResponse};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{AdminClients, client};
-use crate::crd::{BillingMode, KeyType, TableBilling, TableKey, TableKeys};
+use crate::crd::{
+    AutoScaling, BillingMode, KeyType, ScalingPolicy, TableBilling, TableKey, TableKeys,
+};
 use crate::plan::table::{Change, Declared, ObservedTable, State};
 
 /// The tag that marks a table as created for a `KvTable`. Its value is the `KvTable`'s UID.
@@ -242,6 +244,7 @@ impl Table {
                 },
                 read_units: units(self.provisioned_throughput.read_capacity_units),
                 write_units: units(self.provisioned_throughput.write_capacity_units),
+                auto_scaling: None,
             },
             deletion_protection: self.deletion_protection_enabled,
             owner: None,
@@ -337,6 +340,26 @@ impl Tables<'_> {
         ignore_exception(self.call(operation, body).await, IN_USE)
     }
 
+    /// Replaces the auto scaling of a table, and returns whether it was different.
+    ///
+    /// # Errors
+    /// No node responded, or the table no longer exists.
+    pub async fn scale(&mut self, name: &str, scaling: AutoScaling) -> Result<bool, Error> {
+        let policy = |policy: ScalingPolicy| admin::ScalingPolicy {
+            min: policy.min.unsigned_abs(),
+            max: policy.max.unsigned_abs(),
+            target_percent: policy.target_percent().unsigned_abs(),
+        };
+        let request = admin::SetAutoScalingRequest {
+            account: self.account.to_owned(),
+            table: name.to_owned(),
+            read: scaling.read.map(policy),
+            write: scaling.write.map(policy),
+        };
+        let reply = self.clients.set_auto_scaling(self.addresses, request);
+        Ok(reply.await?.changed)
+    }
+
     /// Deletes a table. The call succeeds if the table does not exist.
     ///
     /// # Errors
@@ -370,7 +393,8 @@ fn create_request(declared: &Declared) -> Value {
         "Tags": [{"Key": OWNER_TAG, "Value": declared.owner}],
         "DeletionProtectionEnabled": declared.deletion_protection.unwrap_or(false),
     });
-    add_billing(&mut body, declared.billing.unwrap_or_default());
+    let billing = declared.billing.unwrap_or_default();
+    add_billing(&mut body, billing.applied_to(&TableBilling::default()));
     body
 }
 
@@ -549,6 +573,7 @@ mod tests {
             mode: BillingMode::Provisioned,
             read_units: Some(5),
             write_units: Some(6),
+            auto_scaling: None,
         });
         let body = create_request(&declared);
         assert_eq!(body["ProvisionedThroughput"]["WriteCapacityUnits"], 6);
@@ -560,6 +585,7 @@ mod tests {
             mode: BillingMode::Provisioned,
             read_units: Some(5),
             write_units: Some(6),
+            auto_scaling: None,
         };
         let (_, mut body) = update_request("orders", &Change::Billing(billing));
         let index = |name: &str, units: i64| Index {

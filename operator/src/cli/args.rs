@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::cli::commands::cost::CostRequest;
 use crate::cli::commands::operation::Operation;
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::SplitTarget;
@@ -154,6 +155,38 @@ pub struct Top {
     pub limit: u32,
     #[command(flatten)]
     pub format: Output,
+}
+
+// The arguments of `cost`.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub struct Cost {
+    /// File with the prices, such as examples/prices.yaml.
+    #[arg(long, value_name = "YAML")]
+    prices: PathBuf,
+    /// Name of the table [default: all tables].
+    #[arg(long)]
+    table: Option<String>,
+    /// Number of past days to consider, at most 35.
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=35))]
+    days: u32,
+    /// ID of the account that owns the tables.
+    #[arg(long, default_value = "000000000000")]
+    account: String,
+    #[command(flatten)]
+    format: Output,
+}
+
+impl From<Cost> for CostRequest {
+    fn from(cost: Cost) -> Self {
+        Self {
+            prices: cost.prices,
+            table: cost.table,
+            account: cost.account,
+            days: cost.days,
+            format: cost.format.output,
+        }
+    }
 }
 
 #[derive(Debug, Args)]

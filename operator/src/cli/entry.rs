@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::args::{AdminCommand, AdminRequest, Dir, Output, Top};
+use super::args::{AdminCommand, AdminRequest, Cost, Dir, Output, Top};
 use super::local::{self, run};
 use super::{crds, kubectl};
 use crate::controller;
@@ -132,12 +132,19 @@ enum LocalCommand {
         #[command(flatten)]
         format: Output,
     },
-    /// Show the busiest partitions, keys or nodes. Refreshes every second in a terminal.
+    /// Show the busiest partitions, keys, nodes or tables. Refreshes every second in a terminal.
     Top {
         #[command(flatten)]
         cluster: Dir,
         #[command(flatten)]
         top: Top,
+    },
+    /// Compare the cost of billing modes and table classes for the recorded usage.
+    Cost {
+        #[command(flatten)]
+        cluster: Dir,
+        #[command(flatten)]
+        cost: Cost,
     },
     #[command(flatten)]
     Admin(AdminCommand<Dir>),
@@ -324,6 +331,10 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
             } = top;
             return local::admin::top(&dir, kind, limit, format.output).await;
         }
+        LocalCommand::Cost {
+            cluster: Dir { dir },
+            cost,
+        } => local::admin::cost(&dir, cost.into()).await?,
         LocalCommand::Admin(admin) => {
             let (request, Dir { dir }) = admin.into_request();
             line(match request {

@@ -1,11 +1,13 @@
 //! The custom resources `KvCluster` and `KvTable`.
 //!
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
+//! - `capacity`: the capacity settings of both.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
 //! - `definitions`: generates the CRDs.
 //! - [`manifest`]: reads a YAML manifest, and reports the line and path of each error.
 
+mod capacity;
 pub mod condition;
 mod definitions;
 pub mod manifest;
@@ -15,6 +17,7 @@ mod status;
 pub mod table;
 pub mod table_rules;
 
+pub use capacity::{AutoScaling, Capacity, Enforce, ScalingPolicy, TableLimit};
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
 pub use spec::{
     Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, KvCluster, KvClusterSpec,

@@ -507,6 +507,20 @@ pub const RULES: &[Rule] = &[
         }),
     },
     Rule {
+        field: "capacity",
+        cel: "!has(self.capacity) || !has(self.capacity.tableLimit) || \
+              ((!has(self.capacity.tableLimit.readUnits) || (self.capacity.tableLimit.readUnits >= 1 && self.capacity.tableLimit.readUnits <= 1000000000000)) && \
+              (!has(self.capacity.tableLimit.writeUnits) || (self.capacity.tableLimit.writeUnits >= 1 && self.capacity.tableLimit.writeUnits <= 1000000000000)))",
+        message: "tableLimit.readUnits and tableLimit.writeUnits must be between 1 and 1000000000000",
+        got: None,
+        check: Check::Spec(|spec| {
+            let limit = spec.capacity.and_then(|capacity| capacity.table_limit);
+            let limit = limit.unwrap_or_default();
+            let mut units = limit.read_units.into_iter().chain(limit.write_units);
+            units.all(|units| (1..=super::capacity::UNITS_MAX).contains(&units))
+        }),
+    },
+    Rule {
         field: "partitions",
         cel: "!has(self.partitions) || !has(self.partitions.maxBytes) || \
               string(self.partitions.maxBytes).matches('^([1-9][0-9]{5,14}|[1-9][0-9]{2,8}Ki|[1-9][0-9]{2,8}k|[1-9][0-9]{0,6}[MGT]i?)$')",

@@ -8,6 +8,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::capacity::Capacity;
 use super::status::KvClusterStatus;
 
 /// The default of `spec.replicationFactor`, if the cluster has enough nodes.
@@ -90,6 +91,10 @@ pub struct KvClusterSpec {
     /// How background work shares the nodes with client requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub background: Option<Background>,
+
+    /// Throughput limits of the tables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
 
     /// Partition size limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -34,6 +34,11 @@ pub struct KvClusterStatus {
     pub nodes_ready: String,
     /// Number of zones that contain nodes.
     pub zones: i32,
+    /// Number of nodes that the use of CPUs and disks calls for. The operator does not act on it.
+    /// It rises after five minutes of high load, and falls after an hour of low load. Kubernetes
+    /// only.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recommended_nodes: Option<u32>,
     /// The change in progress. Omitted if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanStatus>,

@@ -5,7 +5,7 @@ use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::IndexBuildStatus;
+use super::{AutoScaling, IndexBuildStatus, ScalingPolicy};
 
 /// Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes,
 /// streams and tags.
@@ -122,17 +122,46 @@ impl KeyType {
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TableBilling {
-    /// `PayPerRequest` for on-demand capacity, or `Provisioned` with `readUnits` and `writeUnits`.
+    /// `PayPerRequest` for on-demand capacity, or `Provisioned` with fixed units or `autoScaling`.
     /// Required.
     pub mode: BillingMode,
-    /// Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`,
-    /// and not allowed otherwise.
+    /// Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`
+    /// unless `autoScaling.read` is set, and not allowed otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_units: Option<i64>,
-    /// Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`,
-    /// and not allowed otherwise.
+    /// Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`
+    /// unless `autoScaling.write` is set, and not allowed otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write_units: Option<i64>,
+    /// Scales the provisioned units of the table and of each global index with their usage. Only
+    /// with mode `Provisioned`. Default: the units are fixed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auto_scaling: Option<AutoScaling>,
+}
+
+impl TableBilling {
+    /// Returns the auto scaling of the read units and of the write units.
+    #[must_use]
+    pub fn policies(&self) -> [Option<ScalingPolicy>; 2] {
+        let scaling = self.auto_scaling.unwrap_or_default();
+        [scaling.read, scaling.write]
+    }
+
+    /// Returns the mode and the units to set on a table that now has `current`. Scaled units keep
+    /// their value, or start at their minimum.
+    #[must_use]
+    pub fn applied_to(&self, current: &Self) -> Self {
+        let [read, write] = self.policies();
+        let scaled = |policy: Option<ScalingPolicy>, now: Option<i64>| {
+            policy.map(|policy| now.unwrap_or(policy.min))
+        };
+        Self {
+            mode: self.mode,
+            read_units: self.read_units.or(scaled(read, current.read_units)),
+            write_units: self.write_units.or(scaled(write, current.write_units)),
+            auto_scaling: None,
+        }
+    }
 }
 
 /// Billing mode of a table.

@@ -3,14 +3,13 @@
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 
+use super::capacity::UNITS_MAX;
 use super::condition::Reason;
 use super::rules::{self, Check, NAME_CHARS_MAX, Rule, Violation};
 use super::table::{BillingMode, KvTableSpec, TableBilling, TableKey};
 
 /// The maximum length of an attribute name.
 const ATTRIBUTE_CHARS_MAX: usize = 255;
-/// The maximum capacity units per second that the API accepts.
-const UNITS_MAX: i64 = 1_000_000_000_000;
 
 /// All rules, in the order in which violations are reported.
 pub const RULES: &[Rule<KvTableSpec>] = &[
@@ -50,12 +49,17 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
     Rule {
         field: "billing",
         cel: "!has(self.billing) || self.billing.mode != 'Provisioned' || \
-              (has(self.billing.readUnits) && has(self.billing.writeUnits))",
-        message: "readUnits and writeUnits are required when mode is Provisioned",
+              (has(self.billing.readUnits) != (has(self.billing.autoScaling) && has(self.billing.autoScaling.read)) && \
+              has(self.billing.writeUnits) != (has(self.billing.autoScaling) && has(self.billing.autoScaling.write)))",
+        message: "readUnits and writeUnits are required when mode is Provisioned, except that \
+            units with autoScaling must be omitted",
         got: None,
         check: Check::Spec(|spec| {
             spec.billing.is_none_or(|billing| {
-                billing.mode != BillingMode::Provisioned || units(&billing).count() == 2
+                let [read, write] = billing.policies();
+                billing.mode != BillingMode::Provisioned
+                    || (billing.read_units.is_some() != read.is_some()
+                        && billing.write_units.is_some() != write.is_some())
             })
         }),
     },
@@ -81,6 +85,32 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         check: Check::Spec(|spec| {
             spec.billing
                 .is_none_or(|billing| units(&billing).all(|units| (1..=UNITS_MAX).contains(&units)))
+        }),
+    },
+    Rule {
+        field: "billing",
+        cel: "!has(self.billing) || self.billing.mode == 'Provisioned' || !has(self.billing.autoScaling)",
+        message: "autoScaling requires mode Provisioned",
+        got: None,
+        check: Check::Spec(|spec| {
+            spec.billing.is_none_or(|billing| {
+                billing.mode == BillingMode::Provisioned || billing.auto_scaling.is_none()
+            })
+        }),
+    },
+    Rule {
+        field: "billing",
+        cel: "!has(self.billing) || !has(self.billing.autoScaling) || \
+              ((!has(self.billing.autoScaling.read) || (self.billing.autoScaling.read.min >= 1 && self.billing.autoScaling.read.min <= self.billing.autoScaling.read.max && self.billing.autoScaling.read.max <= 1000000000000 && \
+              (!has(self.billing.autoScaling.read.targetPercent) || (self.billing.autoScaling.read.targetPercent >= 20 && self.billing.autoScaling.read.targetPercent <= 90)))) && \
+              (!has(self.billing.autoScaling.write) || (self.billing.autoScaling.write.min >= 1 && self.billing.autoScaling.write.min <= self.billing.autoScaling.write.max && self.billing.autoScaling.write.max <= 1000000000000 && \
+              (!has(self.billing.autoScaling.write.targetPercent) || (self.billing.autoScaling.write.targetPercent >= 20 && self.billing.autoScaling.write.targetPercent <= 90)))))",
+        message: "autoScaling needs 1 <= min <= max <= 1000000000000, and a targetPercent between \
+            20 and 90",
+        got: None,
+        check: Check::Spec(|spec| {
+            let policies = spec.billing.unwrap_or_default().policies();
+            policies.iter().flatten().all(|policy| policy.is_valid())
         }),
     },
     Rule {

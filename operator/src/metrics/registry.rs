@@ -38,6 +38,7 @@ struct Inner {
     conditions: Family<Vec<(&'static str, String)>, Gauge>,
     /// At most one series per existing cluster.
     volumes_grow: Family<Vec<(&'static str, String)>, Gauge>,
+    recommended_nodes: Family<Vec<(&'static str, String)>, Gauge>,
     table_reconciles: Family<Vec<(&'static str, &'static str)>, Counter>,
     tables: Gauge,
     is_leader: Gauge,
@@ -104,6 +105,12 @@ impl Default for Metrics {
              or 0)",
             Clone::clone(&volumes_grow),
         );
+        let recommended_nodes = Family::default();
+        registry.register(
+            "recommended_nodes",
+            "Number of nodes that the load of a KvCluster calls for, by namespace and name",
+            Clone::clone(&recommended_nodes),
+        );
         let (table_reconciles, tables) = (Family::default(), Gauge::default());
         registry.register(
             "table_reconciles",
@@ -132,6 +139,7 @@ impl Default for Metrics {
             clusters,
             conditions,
             volumes_grow,
+            recommended_nodes,
             table_reconciles,
             tables,
             is_leader,
@@ -198,9 +206,19 @@ impl Metrics {
         gauge.set(i64::from(is_growing));
     }
 
+    /// Records the recommended number of nodes of a cluster, or removes its series.
+    pub fn set_recommended_nodes(&self, namespace: &str, name: &str, nodes: Option<u32>) {
+        let (labels, family) = (cluster_labels(namespace, name), &self.0.recommended_nodes);
+        match nodes {
+            Some(nodes) => _ = family.get_or_create(&labels).set(i64::from(nodes)),
+            None => _ = family.remove(&labels),
+        }
+    }
+
     /// Removes the series of a deleted cluster.
     pub fn forget_cluster(&self, namespace: &str, name: &str) {
         self.set_conditions(namespace, name, &[]);
+        self.set_recommended_nodes(namespace, name, None);
         let labels = cluster_labels(namespace, name);
         self.0.volumes_grow.remove(&labels);
     }

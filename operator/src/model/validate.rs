@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_proto::admin::Settings;
+use kv_proto::admin::{Enforcement, Settings};
 use kv_ring::Token;
 
 use super::tls::Policy;
@@ -11,7 +11,9 @@ use super::{
     windows,
 };
 use crate::crd::rules::{self, Violation};
-use crate::crd::{AuthMode, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration};
+use crate::crd::{
+    AuthMode, Enforce, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration,
+};
 
 /// The default of `spec.drainSeconds`.
 const DRAIN_SECONDS_DEFAULT: u32 = 10;
@@ -94,6 +96,8 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
         .partitions
         .as_ref()
         .and_then(|partitions| partitions.max_bytes.as_ref());
+    let capacity = spec.capacity.unwrap_or_default();
+    let limit = capacity.table_limit.unwrap_or_default();
     Settings {
         replication_factor: count(spec.replication_factor()),
         repair_after_ms: u64::try_from(repair_after.as_millis()).unwrap_or(u64::MAX),
@@ -107,6 +111,13 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
         rebalance_paused: rebalance.paused.unwrap_or(false),
         split_paused: false,
         background_share_percent: background.guaranteed_share_percent.map_or(0, count),
+        enforcement: match capacity.enforce.unwrap_or_default() {
+            Enforce::None => Enforcement::Off.into(),
+            Enforce::Limits => Enforcement::Limits.into(),
+            Enforce::All => Enforcement::All.into(),
+        },
+        table_read_units_max: limit.read_units.map_or(0, i64::unsigned_abs),
+        table_write_units_max: limit.write_units.map_or(0, i64::unsigned_abs),
     }
 }
 
@@ -260,6 +271,7 @@ mod tests {
             "{nodes: 3, storage: {size: 5Gi}}",
             "{nodes: 3, rebalance: {paused: true}}",
             "{nodes: 3, background: {guaranteedSharePercent: 50}}",
+            "{nodes: 3, capacity: {enforce: All, tableLimit: {readUnits: 9}}}",
             "{nodes: 3, service: {type: NodePort}}",
             "{nodes: 3, monitoring: {annotations: true}}",
             "{nodes: 3, tls: {rotatedAt: now}}",

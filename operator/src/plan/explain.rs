@@ -192,7 +192,15 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
             // The spec has no such field.
             split_paused: _,
             background_share_percent,
+            enforcement: _,
+            table_read_units_max,
+            table_write_units_max,
         } = settings;
+        let enforce = match settings.enforcement() {
+            kv_proto::admin::Enforcement::Off => "None",
+            kv_proto::admin::Enforcement::Limits => "Limits",
+            kv_proto::admin::Enforcement::All => "All",
+        };
         let number = |number: u64| match number {
             0 => "default".to_owned(),
             number => number.to_string(),
@@ -207,6 +215,15 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
             (
                 "background.guaranteedSharePercent",
                 number((*background_share_percent).into()),
+            ),
+            ("capacity.enforce", enforce.to_owned()),
+            (
+                "capacity.tableLimit.readUnits",
+                number(*table_read_units_max),
+            ),
+            (
+                "capacity.tableLimit.writeUnits",
+                number(*table_write_units_max),
             ),
         ]
     });

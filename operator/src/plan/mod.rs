@@ -19,6 +19,7 @@
 //! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
 //! - [`explain`]: the action and the reason of each step, for logs and Kubernetes Events.
 //! - [`preview`]: the output of the `plan` command.
+//! - [`recommend`]: the recommended number of nodes.
 //! - [`table`]: the planner for a `KvTable`.
 //!
 //! # Invariants
@@ -36,6 +37,7 @@ pub mod members;
 pub mod membership;
 mod planner;
 pub mod preview;
+pub mod recommend;
 pub mod resources;
 mod restart;
 mod rotation;

@@ -171,7 +171,9 @@ impl Declared {
         {
             return Some(Change::Protection(wanted));
         }
-        if let Some(wanted) = self.billing
+        if let Some(wanted) = self
+            .billing
+            .map(|billing| billing.applied_to(&found.billing))
             && wanted != found.billing
         {
             return Some(Change::Billing(wanted));
@@ -270,6 +272,7 @@ mod tests {
             mode: BillingMode::Provisioned,
             read_units: Some(read),
             write_units: Some(write),
+            auto_scaling: None,
         }
     }
 

@@ -14,10 +14,12 @@
 //!
 //! - [`api`]: the model of the API server.
 //! - [`sim`]: the simulator, with its scenarios, faults and invariants.
+//! - [`autoscaling`]: a separate model of a cluster that follows the recommended number of nodes.
 //! - [`clock`]: the simulated wall clock.
 //! - [`suite`]: conformance tests that both the model and a real API server must pass.
 
 pub mod api;
+pub mod autoscaling;
 pub mod clock;
 pub mod sim;
 pub mod suite;

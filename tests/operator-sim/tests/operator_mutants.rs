@@ -17,9 +17,15 @@ fn likely_seed(mutant: Mutant) -> u64 {
     }
 }
 
-/// Runs one seed with the bug `active`, and returns the failure, if any.
-fn failure(active: Option<Mutant>, seed: u64) -> Option<String> {
+/// Runs one seed of the mutant's scenario with the bug `active`, and returns the failure, if any.
+fn failure(mutant: Mutant, active: Option<Mutant>, seed: u64) -> Option<String> {
     activate(active);
+    if matches!(
+        mutant,
+        Mutant::RecommendsDuringMoves | Mutant::RecommendsWithoutMargin
+    ) {
+        return kv_operator_sim::autoscaling::run(seed).err();
+    }
     let options = Options {
         seed,
         with_text: false,
@@ -34,9 +40,9 @@ fn hunt(mutant: Mutant) -> Result<String, String> {
     let (seed, reason) = (first..=SEEDS_MAX)
         .chain(1..first)
         .par_bridge()
-        .find_map_any(|seed| Some((seed, failure(Some(mutant), seed)?)))
+        .find_map_any(|seed| Some((seed, failure(mutant, Some(mutant), seed)?)))
         .ok_or_else(|| format!("not caught by {SEEDS_MAX} seeds"))?;
-    match failure(None, seed) {
+    match failure(mutant, None, seed) {
         None => Ok(format!("caught by seed {seed}: {reason}")),
         Some(control) => Err(format!("seed {seed} fails without the mutant: {control}")),
     }

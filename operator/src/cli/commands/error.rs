@@ -33,6 +33,14 @@ pub enum Error {
         /// The underlying error.
         source: std::io::Error,
     },
+    /// The file with the prices is invalid.
+    #[error("{} does not have the format of examples/prices.yaml", file.display())]
+    InvalidPrices {
+        /// The path as given on the command line.
+        file: PathBuf,
+        /// The parser's error.
+        source: serde_yaml::Error,
+    },
     /// The spec is invalid, which admission should have prevented.
     #[error(transparent)]
     Invalid(#[from] validate::Error),
@@ -112,7 +120,9 @@ impl Error {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            Self::InvalidManifest { .. } | Self::Invalid(_) => Exit::DataError,
+            Self::InvalidManifest { .. } | Self::InvalidPrices { .. } | Self::Invalid(_) => {
+                Exit::DataError
+            }
             Self::NoFile { .. } => Exit::NoInput,
             Self::Read { source, .. } => Exit::from_io(source),
             Self::Request {

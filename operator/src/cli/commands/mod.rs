@@ -2,9 +2,10 @@
 //!
 //! - [`show`]: the `status` command.
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
-//! - [`plan`], [`split`], [`top`]: the commands of the same names.
+//! - [`cost`], [`plan`], [`split`], [`top`]: the commands of the same names.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
+pub mod cost;
 mod error;
 pub mod manifest_file;
 mod observed;

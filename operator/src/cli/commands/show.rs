@@ -83,6 +83,11 @@ fn table(object: &KvCluster) -> String {
         let rows: Vec<[String; 7]> = rows.into_iter().map(without_pid).collect();
         text.push_str(&columns(&rows));
     }
+    if let Some(nodes) = status.recommended_nodes
+        && i64::from(nodes) != i64::from(object.spec.nodes)
+    {
+        let _ = writeln!(text, "recommended nodes: {nodes}");
+    }
     if let Some(plan) = &status.plan {
         let _ = writeln!(text, "plan: {}", plan_line(plan));
     }

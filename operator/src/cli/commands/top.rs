@@ -1,9 +1,11 @@
-//! `top`: shows the busiest partitions, keys or nodes.
+//! `top`: shows the busiest partitions, keys, nodes or tables.
 
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
-use kv_proto::admin::{GetTopRequest, GetTopResponse, HotKey, TopNode, TopPartition};
+use kv_proto::admin::{
+    CapacityRate, GetTopRequest, GetTopResponse, HotKey, TopNode, TopPartition, TopTable,
+};
 use serde_json::json;
 
 use super::show::{Format, columns, size};
@@ -23,6 +25,8 @@ pub enum Kind {
     Keys,
     /// Nodes, by CPU.
     Nodes,
+    /// Tables and global indexes, by consumed capacity.
+    Tables,
 }
 
 /// Prints the list once. If the output is a table in a terminal, refreshes it until the program is
@@ -89,6 +93,7 @@ async fn query(
         Kind::Partitions => "partitions",
         Kind::Keys => "keys",
         Kind::Nodes => "nodes",
+        Kind::Tables => "tables",
     };
     let request = GetTopRequest {
         kind: name.to_owned(),
@@ -145,6 +150,7 @@ fn rate(number: f64) -> String {
 
 fn table(cluster: &ObservedCluster, kind: Kind, reply: GetTopResponse) -> String {
     match kind {
+        Kind::Tables => capacity_table(reply.tables),
         Kind::Partitions => {
             let head = [
                 "PARTITION",
@@ -210,11 +216,63 @@ fn table(cluster: &ObservedCluster, kind: Kind, reply: GetTopResponse) -> String
     }
 }
 
+/// Formats consumed and allowed units. A limit that is not enforced is in parentheses.
+fn capacity_table(tables: Vec<TopTable>) -> String {
+    if tables.is_empty() {
+        return "no tables to show: none had requests in the last measurement of 10 seconds\n"
+            .to_owned();
+    }
+    let head = [
+        "TABLE",
+        "INDEX",
+        "READ UNITS/S",
+        "READ LIMIT",
+        "WRITE UNITS/S",
+        "WRITE LIMIT",
+        "THROTTLED/S",
+    ];
+    let limit = |rate: CapacityRate| match (rate.limit, rate.enforced) {
+        (0, _) => "-".to_owned(),
+        (limit, true) => limit.to_string(),
+        (limit, false) => format!("({limit})"),
+    };
+    let rows = tables.into_iter().map(|row| {
+        let (read, write) = (row.read.unwrap_or_default(), row.write.unwrap_or_default());
+        [
+            row.table,
+            if row.index.is_empty() {
+                "-".to_owned()
+            } else {
+                row.index
+            },
+            rate(read.consumed),
+            limit(read),
+            rate(write.consumed),
+            limit(write),
+            rate(read.throttled_requests + write.throttled_requests),
+        ]
+    });
+    let all = std::iter::once(head.map(String::from)).chain(rows);
+    columns(&all.collect::<Vec<_>>())
+}
+
+fn capacity(row: &TopTable) -> serde_json::Value {
+    let [read, write] = [row.read, row.write].map(|rate| {
+        let rate = rate.unwrap_or_default();
+        json!({
+            "unitsPerSecond": rate.consumed, "throttledPerSecond": rate.throttled_requests,
+            "limit": (rate.limit > 0).then_some(rate.limit), "enforced": rate.enforced,
+        })
+    });
+    json!({ "table": row.table, "index": row.index, "read": read, "write": write })
+}
+
 fn value(kind: Kind, reply: GetTopResponse) -> serde_json::Value {
     match kind {
         Kind::Partitions => reply.partitions.iter().map(partition).collect(),
         Kind::Keys => reply.keys.iter().map(key).collect(),
         Kind::Nodes => reply.nodes.iter().map(node).collect(),
+        Kind::Tables => reply.tables.iter().map(capacity).collect(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Parser, Subcommand};
 
 use super::{Error, Options, handlers};
-use crate::cli::args::{AdminCommand, AdminRequest, NoArgs, Output, Top};
+use crate::cli::args::{AdminCommand, AdminRequest, Cost, NoArgs, Output, Top};
 use crate::error_chain::chain;
 use crate::exit::Exit;
 
@@ -63,12 +63,17 @@ enum KubectlCommand {
         #[command(flatten)]
         format: Output,
     },
-    /// Show the busiest partitions, keys or nodes. Refreshes every second in a terminal.
+    /// Show the busiest partitions, keys, nodes or tables. Refreshes every second in a terminal.
     Top {
         #[command(flatten)]
         top: Top,
         /// Name of the KvCluster [default: the only one in the namespace].
         name: Option<String>,
+    },
+    /// Compare the cost of billing modes and table classes for the recorded usage.
+    Cost {
+        #[command(flatten)]
+        cost: Cost,
     },
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
@@ -117,6 +122,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
             } = top;
             return handlers::top(&options, name.as_deref(), kind, limit, format.output).await;
         }
+        KubectlCommand::Cost { cost } => handlers::cost(&options, cost.into()).await?,
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,
             AdminRequest::Split(target) => handlers::split(&options, target).await?,

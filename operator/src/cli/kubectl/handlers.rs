@@ -13,6 +13,7 @@ use super::observe::{ALL, ANY, list_owned, observe};
 use super::select::{find, unique_name};
 use super::server::Server;
 use super::{Error, Options, operations};
+use crate::cli::commands::cost::{self, CostRequest};
 use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, SplitTarget};
@@ -167,6 +168,16 @@ pub async fn top(
         None => observe(&server, &object, ANY).await,
     };
     top::top(observed, kind, limit, format, refresh).await
+}
+
+/// Compares the cost of the tables.
+///
+/// # Errors
+/// Fails if the prices are invalid or no node responds.
+pub async fn cost(options: &Options, request: CostRequest) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(cost::cost(&mut observed, request).await?)
 }
 
 /// Requests a split, and returns the message to print.

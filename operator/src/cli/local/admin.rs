@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::{Error, operations, program, run, status};
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
+use crate::cli::commands::cost::{self, CostRequest};
 use crate::cli::commands::operation::{self, Operation};
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, SplitTarget};
@@ -68,6 +69,15 @@ pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<
     let (_, _, observed) = observe(root).await?;
     let refresh = async |_: Option<ObservedCluster>| Ok::<_, Error>(observe(root).await?.2);
     top::top(observed, kind, limit, format, refresh).await
+}
+
+/// Compares the cost of the tables.
+///
+/// # Errors
+/// Fails if the prices are invalid or no node responds.
+pub async fn cost(root: &Path, request: CostRequest) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(cost::cost(&mut observed, request).await?)
 }
 
 /// Requests a split, and returns the message to print.

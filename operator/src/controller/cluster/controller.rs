@@ -122,6 +122,7 @@ async fn reconcile<D: DataPlane>(
     metrics.reconciled(outcome, start.elapsed());
     metrics.set_conditions(&namespace, &name, reconciler.conditions());
     metrics.set_volumes_grow(&namespace, &name, reconciler.volumes_grow());
+    metrics.set_recommended_nodes(&namespace, &name, reconciler.recommended_nodes());
     Ok(context.requeue(&object, result.map_err(Error::Failed)?))
 }
 

@@ -15,6 +15,7 @@ use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::event::Journal;
 use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
+use crate::plan::recommend::{Recommender, Sample};
 use crate::platform::Observe;
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::desired::Desired;
@@ -44,6 +45,7 @@ pub struct ClusterReconciler<D> {
     journal: Journal,
     requeue: Requeue,
     volumes_grow: bool,
+    recommender: Recommender,
     failures: u32,
 }
 
@@ -57,6 +59,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             journal: Journal::default(),
             requeue: Requeue::default(),
             volumes_grow: false,
+            recommender: Recommender::default(),
             failures: 0,
         }
     }
@@ -75,6 +78,11 @@ impl<D: DataPlane> ClusterReconciler<D> {
     pub fn conditions(&self) -> &[Condition] {
         let written = self.written.get();
         written.map_or(&[], |status| &status.conditions)
+    }
+
+    /// Returns the recommended number of nodes that was last written.
+    pub fn recommended_nodes(&self) -> Option<u32> {
+        self.written.get()?.recommended_nodes
     }
 
     /// Whether every volume grows automatically when its disk fills.
@@ -141,7 +149,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             now,
         };
         let result = reconcile::run(platform, &mut self.dataplane, &request, &mut self.journal);
-        let outcome = match result.await {
+        let mut outcome = match result.await {
             Ok(outcome) => outcome,
             Err(error) => {
                 // This error lasts until an administrator intervenes, so the log is not enough.
@@ -156,6 +164,10 @@ impl<D: DataPlane> ClusterReconciler<D> {
             }
         };
         self.volumes_grow = outcome.volumes_grow;
+        let (view, is_idle) = (outcome.observed.view(), !outcome.is_busy);
+        let sample = Sample::of(&cluster, view, is_idle, self.volumes_grow, now.as_second());
+        let recommended = &mut outcome.status.recommended_nodes;
+        *recommended = Some(self.recommender.observe(*recommended, sample));
         let interval = self.requeue.after(&outcome, platform, object);
         let is_written = self.write_status(context, object, &outcome.status).await?;
         Ok(if is_written {

@@ -389,7 +389,7 @@ async fn target(
 async fn converge(
     object: &KvTable,
     target: &Target,
-    changes: &mut Vec<Change>,
+    changes: &mut Vec<String>,
 ) -> Result<Option<(Seen, Duration)>, tables::Error> {
     let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
         return Ok(None);
@@ -411,7 +411,7 @@ async fn converge(
             }
             (Step::Change(change), Some(found)) if changes.len() < CHANGES_MAX => {
                 match tables.change(&declared.name, &change).await {
-                    Ok(()) => changes.push(change),
+                    Ok(()) => changes.push(change.to_string()),
                     Err(error) if error.is_rejection() => {
                         let why = format!("cannot set {change}: {error}");
                         let seen = Seen::Table(found, Some(Difference::Setting(why)));
@@ -419,6 +419,16 @@ async fn converge(
                     }
                     Err(error) => return Err(error),
                 }
+            }
+            (Step::Done, Some(found)) => {
+                // `DescribeTable` does not show auto scaling, so the nodes compare it themselves.
+                let scaling = declared.billing.map(|b| b.auto_scaling.unwrap_or_default());
+                if let Some(scaling) = scaling
+                    && tables.scale(&declared.name, scaling).await?
+                {
+                    changes.push(scaling.to_string());
+                }
+                return Ok(Some(settled(Step::Done, found)));
             }
             (step, Some(found)) => return Ok(Some(settled(step, found))),
             (_, None) => return Ok(Some((Seen::Absent, BUSY))),
@@ -509,7 +519,7 @@ fn api_of_clusters(context: &Context, object: &KvTable) -> Api<KvCluster> {
     api(context, object)
 }
 
-fn changed(object: &KvTable, change: &Change) -> Event {
+fn changed(object: &KvTable, change: &impl std::fmt::Display) -> Event {
     Event::new(
         Kind::TableChanged,
         format!("set {change} on table {}", object.table_name()),

@@ -79,6 +79,8 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         nodes_up: i32::try_from(facts.serving).unwrap_or(i32::MAX),
         nodes_ready: format!("{}/{}", facts.serving, facts.desired),
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
+        // It depends on measurements over time, which the controller keeps.
+        recommended_nodes: before.recommended_nodes,
         plan: progress::plan(plan.get(), applied, view),
         index_builds: progress::index_builds(view, &before.index_builds),
         upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),

@@ -202,7 +202,8 @@ pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     let message = format!(
         "a single key receives more requests than a partition can serve, so splitting cannot help: \
          {}; find the key with `kubectl ringkv top keys` (locally, `kv-operator local top keys`) \
-         and spread its load over several keys",
+         and spread its load over several keys, as \
+         the guide to write sharding describes (docs/data-modelling.md#hot-keys)",
         found.join(", ")
     );
     ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
