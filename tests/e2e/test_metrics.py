@@ -20,6 +20,7 @@ def test_alerts_and_dashboards_use_exported_metrics(cluster):
     rides.start()
     client = rides.client(rides.names[0])
     create_table(client, "table")
+    client.update_table(TableName="table", OnDemandThroughput={"MaxWriteRequestUnits": 100})
     client.put_item(TableName="table", Item={"id": {"S": "a"}})
     with pytest.raises(ClientError, match="ResourceNotFoundException"):
         client.describe_table(TableName="none")

@@ -15,6 +15,8 @@ def window(**fields):
 
 #: (spec, invalid field, expected message)
 INVALID_SPECS = [
+    ({"nodes": 3, "capacity": {"tableLimit": {"readUnits": 0}}}, "spec.capacity", "must be between 1 and"),
+    ({"nodes": 3, "capacity": {"enforce": "Some"}}, "spec.capacity.enforce", "Limits"),
     ({"nodes": 0}, "spec.nodes", "must be at least 1, got 0"),
     ({"nodes": 1001}, "spec.nodes", "must be at most 1000, got 1001"),
     ({"nodes": 2, "replicationFactor": 3}, "spec.replicationFactor", "each replica needs its own node, got 3 replicas for 2 nodes"),
@@ -49,6 +51,12 @@ INVALID_UPDATES = [
 KEYS = {"partition": {"name": "id", "type": "String"}}
 #: (spec, updated spec or None, invalid field, expected message)
 INVALID_TABLES = [
+    (
+        {"clusterName": "rides", "keys": KEYS, "billing": {"mode": "Provisioned", "readUnits": 1, "autoScaling": {"write": {"min": 9, "max": 5}}}},
+        None,
+        "spec.billing",
+        "min <= max",
+    ),
     ({"clusterName": "Rides", "keys": KEYS}, None, "spec.clusterName", "must be the name of a KvCluster"),
     ({"clusterName": "rides", "keys": KEYS, "tableName": "a/b"}, None, "spec.tableName", "must be 3 to 255 characters"),
     ({"clusterName": "rides", "keys": {"partition": {"name": "", "type": "String"}}}, None, "spec.keys", "attribute names must be 1 to 255"),
@@ -85,7 +93,7 @@ def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
     assert status != 0
     status, text = dry_run(api_server, namespace, {"nodes": 3}, name="r" * 41)
     assert status != 0 and "at most 40 characters" in text, text
-    for name in ("cluster.yaml", "table.yaml"):
+    for name in ("cluster.yaml", "table.yaml", "autoscaler.yaml"):
         output = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
         assert "serverside-applied" in output
 

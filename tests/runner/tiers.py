@@ -25,6 +25,7 @@ TEST_SEEDS = {
     "BACKFILL_SEEDS": "24",
     "CONTENTION_SEEDS": "6",
     "SCALE_OUT_SEEDS": "8",
+    "CAPACITY_SEEDS": "120",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }
@@ -145,6 +146,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),

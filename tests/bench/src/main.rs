@@ -88,6 +88,8 @@ enum Part {
     Spread,
     /// The lag of indexes and streams behind writes.
     Lag,
+    /// Throughput limits, fairness between tables, and the CPU time of admission.
+    Capacity,
     /// Parsing and validating an UpdateItem request.
     Parse,
 }
@@ -250,6 +252,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
     }
     if setup.wants(Part::Lag) {
         cases::lag::run(setup, &mut report).await.context("lag")?;
+    }
+    if setup.wants(Part::Capacity) {
+        cases::capacity::run(setup, &mut report)
+            .await
+            .context("capacity")?;
     }
     if setup.wants(Part::Parse) {
         cases::parse::run(setup, &mut report).context("parse")?;

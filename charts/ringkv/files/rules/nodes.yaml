@@ -188,6 +188,18 @@ groups:
         {{ $value | humanize }} per second, with the reason "{{ $labels.reason }}". Clients get errors
         and retry. The runbook lists the cause and the remedy for each reason.
       runbook_url: docs/runbooks/alerts.md#ringkvrequeststhrottled
+  - alert: RingkvCapacityExceeded
+    expr: >-
+      sum by (namespace, ringkv_cluster, table, index, direction)
+      (rate(ringkv_capacity_throttled_total{enforced="true"}[2m])) > 1
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Table {{ $labels.table }} of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} exceeds its {{ $labels.direction }} capacity
+      description: >-
+        A limit of the table, or of its index "{{ $labels.index }}", has been throttling requests for
+        15 minutes, currently {{ $value | humanize }} per second. Raise the limit or lower the load.
+      runbook_url: docs/runbooks/alerts.md#ringkvcapacityexceeded
   - alert: RingkvPartitionMemoryHigh
     # Large or small requests are throttled at half of a budget, so the threshold is below that.
     expr: >-

@@ -3,11 +3,13 @@
 //! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
 //! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
+//! - Limits and fairness: [`capacity`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
 
 pub mod backfill;
 pub mod balance;
+pub mod capacity;
 pub mod cluster;
 pub mod foreground;
 pub mod get;
