@@ -21,7 +21,7 @@ use kv_api::{
     RequestClass, Rows, RowsResponse, TransactError, TransactResult, Write, WriteResponse,
 };
 use kv_core::admission::Throttle;
-use kv_core::admission::capacity::{Admission, Demand, Rejected, Ticket};
+use kv_core::admission::capacity::{Admission, Demand, Rejected, Reservation};
 use kv_model::encoding::item;
 
 use super::Client;
@@ -31,8 +31,8 @@ use crate::runtime::mailbox::{Event, TransactResponse};
 #[derive(Debug)]
 pub struct Metered(pub Arc<Client>);
 
-/// The ticket of a request, or `None` if the request is not charged.
-type Admitted<'c> = Option<Ticket<'c>>;
+/// The reservation of a request, or `None` if the request is not charged.
+type Admitted<'c> = Option<Reservation<'c>>;
 
 /// Returns the size of an encoded item, or a number that rounds up to the same units.
 fn billed_size(encoded: &[u8], unit_bytes: u64) -> u64 {
@@ -69,7 +69,7 @@ fn failure_units(error: &Error, units_min: f64) -> f64 {
 
 /// Charges writes to one table. `factor` applies to the items, and not to their index entries.
 fn finish_writes<'w>(
-    ticket: Ticket<'_>,
+    reservation: Reservation<'_>,
     writes: impl Iterator<Item = &'w WriteResponse> + Clone,
     factor: f64,
     now_us: u64,
@@ -82,7 +82,7 @@ fn finish_writes<'w>(
         let entries = entries().filter(|entry| !entry.local && entry.index == name);
         entries.map(|entry| entry.units).sum::<u64>() as f64
     };
-    ticket.finish(items.sum::<f64>() * factor + local as f64, global, now_us);
+    reservation.finish(items.sum::<f64>() * factor + local as f64, global, now_us);
 }
 
 fn single(keyspace: u64, direction: Direction, units_min: f64) -> Demand {
@@ -100,9 +100,9 @@ impl Metered {
         self.0.mailboxes.clock.mono_us()
     }
 
-    /// Wakes the reactor that asks the metadata leader for tokens, if the ticket needs that.
-    fn wake_reactor(&self, ticket: &mut Ticket<'_>) {
-        if ticket.take_needs_reactor() {
+    /// Wakes the reactor that asks the metadata leader for tokens, if the reservation needs that.
+    fn wake_reactor(&self, reservation: &mut Reservation<'_>) {
+        if reservation.take_needs_reactor() {
             // A reactor with a full mailbox is already awake.
             let _ = self.0.mailboxes.to_reactor(0, Event::Wake);
         }
@@ -114,15 +114,15 @@ impl Metered {
         }
         let mailboxes = &self.0.mailboxes;
         let quotas = &mailboxes.admission.quotas;
-        let opened = quotas.ticket(&mailboxes.view.load().state, demand, self.now_us());
+        let opened = quotas.reserve(&mailboxes.view.load().state, demand, self.now_us());
         // The router reports a table that does not exist.
-        let Some((mut ticket, mut admission)) = opened else {
+        let Some((mut reservation, mut admission)) = opened else {
             return Ok(None);
         };
-        self.wake_reactor(&mut ticket);
+        self.wake_reactor(&mut reservation);
         if matches!(admission, Admission::Wait { .. }) {
             // Boxed, because the future of every request would otherwise be larger.
-            admission = Box::pin(self.wait(&mut ticket)).await;
+            admission = Box::pin(self.wait(&mut reservation)).await;
         }
         match admission {
             Admission::Rejected(Rejected::Limit(limit)) => {
@@ -134,17 +134,17 @@ impl Metered {
             Admission::Admitted { must_yield: true } => tokio::task::yield_now().await,
             Admission::Admitted { must_yield: false } | Admission::Wait { .. } => {}
         }
-        Ok(Some(ticket))
+        Ok(Some(reservation))
     }
 
-    /// Polls a ticket until it is admitted or rejected.
-    async fn wait(&self, ticket: &mut Ticket<'_>) -> Admission {
+    /// Polls a reservation until it is admitted or rejected.
+    async fn wait(&self, reservation: &mut Reservation<'_>) -> Admission {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         poll_fn(|context| {
             loop {
                 let now_us = self.now_us();
-                let admission = ticket.poll(now_us, context.waker());
-                self.wake_reactor(ticket);
+                let admission = reservation.poll(now_us, context.waker());
+                self.wake_reactor(reservation);
                 let Admission::Wait { until_us } = admission else {
                     return Poll::Ready(admission);
                 };
@@ -158,14 +158,14 @@ impl Metered {
         .await
     }
 
-    /// Admits a transaction with one ticket per table. `items` has the table of each item, and the
+    /// Admits a transaction with one reservation per table. `items` has the table of each item, and the
     /// least that the item would cost outside a transaction.
     async fn admit_transaction(
         &self,
         caller: &Caller,
         direction: Direction,
         items: &[(u64, f64)],
-    ) -> Result<Vec<(Demand, Ticket<'_>)>, TransactError> {
+    ) -> Result<Vec<(Demand, Reservation<'_>)>, TransactError> {
         let mut demands: BTreeMap<u64, Demand> = BTreeMap::new();
         for &(table, units) in items {
             let units = units * TRANSACTION_FACTOR;
@@ -177,17 +177,17 @@ impl Metered {
                 .or_insert(single(table, direction, units));
         }
         // Tables are admitted in the order of their ids, so transactions never wait in a circle.
-        let mut tickets: Vec<(Demand, Ticket<'_>)> = Vec::new();
+        let mut reservations: Vec<(Demand, Reservation<'_>)> = Vec::new();
         for demand in demands.into_values() {
             let error = match self.admit(caller, demand).await {
-                Ok(ticket) => {
-                    tickets.extend(ticket.map(|ticket| (demand, ticket)));
+                Ok(reservation) => {
+                    reservations.extend(reservation.map(|reservation| (demand, reservation)));
                     continue;
                 }
                 Err(error) => error,
             };
-            for (_, ticket) in tickets {
-                ticket.fail(0.0, self.now_us());
+            for (_, reservation) in reservations {
+                reservation.fail(0.0, self.now_us());
             }
             if !matches!(error, Error::CapacityExceeded(_)) {
                 return Err(TransactError::Failed(error));
@@ -196,36 +196,36 @@ impl Metered {
                 |(table, _): &(u64, f64)| (*table == demand.keyspace).then(|| error.clone());
             return Err(TransactError::Cancelled(items.iter().map(reason).collect()));
         }
-        Ok(tickets)
+        Ok(reservations)
     }
 
     /// Charges a transaction that has ended. As in DynamoDB, a cancelled one is charged too.
     fn finish_transaction(
         &self,
-        tickets: Vec<(Demand, Ticket<'_>)>,
+        reservations: Vec<(Demand, Reservation<'_>)>,
         items: &[(u64, f64)],
         result: &TransactResponse,
     ) {
         let now_us = self.now_us();
-        for (demand, ticket) in tickets {
+        for (demand, reservation) in reservations {
             let positions = (0..items.len()).filter(|at| items[*at].0 == demand.keyspace);
             match result {
                 Ok(TransactResult::Written(written)) => {
                     let written = positions.filter_map(|at| written.get(at));
-                    finish_writes(ticket, written, TRANSACTION_FACTOR, now_us);
+                    finish_writes(reservation, written, TRANSACTION_FACTOR, now_us);
                 }
                 Ok(TransactResult::Read(found)) => {
                     let found = positions.filter_map(|at| found.get(at));
                     let units: f64 = found.map(|got| get_units(got, true)).sum();
-                    ticket.finish(units * TRANSACTION_FACTOR, |_| 0.0, now_us);
+                    reservation.finish(units * TRANSACTION_FACTOR, |_| 0.0, now_us);
                 }
-                Err(TransactError::Cancelled(_)) => ticket.fail(demand.units_min, now_us),
+                Err(TransactError::Cancelled(_)) => reservation.fail(demand.units_min, now_us),
                 Err(TransactError::Failed(error)) => {
-                    ticket.fail(failure_units(error, demand.units_min), now_us);
+                    reservation.fail(failure_units(error, demand.units_min), now_us);
                 }
                 Ok(TransactResult::AlreadyCommitted(_))
                 | Err(TransactError::Mismatch | TransactError::InProgress) => {
-                    ticket.fail(0.0, now_us)
+                    reservation.fail(0.0, now_us)
                 }
             }
         }
@@ -244,16 +244,16 @@ impl Database for Metered {
     ) -> Result<WriteResponse, Error> {
         let units_min = write_units_min(&write);
         let demand = single(write.table, Direction::Write, units_min);
-        let ticket = self.admit(caller, demand).await?;
-        write.return_index_capacity |= ticket.is_some();
+        let reservation = self.admit(caller, demand).await?;
+        write.return_index_capacity |= reservation.is_some();
         let result = self.0.write(caller, write, deadline).await;
-        match (ticket, &result) {
+        match (reservation, &result) {
             (None, _) => {}
-            (Some(ticket), Ok(written)) => {
-                finish_writes(ticket, std::iter::once(written), 1.0, self.now_us());
+            (Some(reservation), Ok(written)) => {
+                finish_writes(reservation, std::iter::once(written), 1.0, self.now_us());
             }
-            (Some(ticket), Err(error)) => {
-                ticket.fail(failure_units(error, units_min), self.now_us())
+            (Some(reservation), Err(error)) => {
+                reservation.fail(failure_units(error, units_min), self.now_us())
             }
         }
         result
@@ -267,14 +267,14 @@ impl Database for Metered {
     ) -> Result<GetResponse, Error> {
         let is_strong = get.consistency() == Consistency::Strong;
         let demand = single(get.table, Direction::Read, read_units(0, is_strong));
-        let ticket = self.admit(caller, demand).await?;
+        let reservation = self.admit(caller, demand).await?;
         let result = self.0.get(caller, get, deadline).await;
-        match (ticket, &result) {
+        match (reservation, &result) {
             (None, _) => {}
-            (Some(ticket), Ok(got)) => {
-                ticket.finish(get_units(got, is_strong), |_| 0.0, self.now_us())
+            (Some(reservation), Ok(got)) => {
+                reservation.finish(get_units(got, is_strong), |_| 0.0, self.now_us())
             }
-            (Some(ticket), Err(_)) => ticket.fail(0.0, self.now_us()),
+            (Some(reservation), Err(_)) => reservation.fail(0.0, self.now_us()),
         }
         result
     }
@@ -291,15 +291,15 @@ impl Database for Metered {
             is_page: true,
             ..single(page.table, Direction::Read, unit)
         };
-        let ticket = self.admit(caller, demand).await?;
+        let reservation = self.admit(caller, demand).await?;
         let result = self.0.page(caller, page, deadline).await;
-        match (ticket, &result) {
+        match (reservation, &result) {
             (None, _) => {}
-            (Some(ticket), Ok(paged)) => {
+            (Some(reservation), Ok(paged)) => {
                 let units = read_units(paged.bytes, is_strong) + paged.fetched as f64 * unit;
-                ticket.finish(units, |_| 0.0, self.now_us());
+                reservation.finish(units, |_| 0.0, self.now_us());
             }
-            (Some(ticket), Err(_)) => ticket.fail(0.0, self.now_us()),
+            (Some(reservation), Err(_)) => reservation.fail(0.0, self.now_us()),
         }
         result
     }
@@ -315,17 +315,17 @@ impl Database for Metered {
             .iter()
             .map(|w| (w.table, write_units_min(w)))
             .collect();
-        let tickets = self
+        let reservations = self
             .admit_transaction(caller, Direction::Write, &items)
             .await?;
         for write in &mut writes {
-            write.return_index_capacity |= !tickets.is_empty();
+            write.return_index_capacity |= !reservations.is_empty();
         }
         let result = self
             .0
             .transact(caller, client_token, writes, deadline)
             .await;
-        self.finish_transaction(tickets, &items, &result);
+        self.finish_transaction(reservations, &items, &result);
         result
     }
 
@@ -336,11 +336,11 @@ impl Database for Metered {
         deadline: Instant,
     ) -> TransactResponse {
         let items: Vec<_> = gets.iter().map(|get| (get.table, 1.0)).collect();
-        let tickets = self
+        let reservations = self
             .admit_transaction(caller, Direction::Read, &items)
             .await?;
         let result = self.0.transact_read(caller, gets, deadline).await;
-        self.finish_transaction(tickets, &items, &result);
+        self.finish_transaction(reservations, &items, &result);
         result
     }
 

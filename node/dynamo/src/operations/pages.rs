@@ -128,7 +128,7 @@ pub async fn read_page(
             fetch: page_request.fetch,
         };
         let page = match context.page(page).await {
-            // The earlier parts have been charged, and might use up the capacity of every retry too.
+            // The earlier parts have been charged, and could use up the capacity of every retry.
             Err(Error::CapacityExceeded(_)) if reached.is_some() => {
                 whole.last = reached;
                 break;

@@ -163,10 +163,10 @@ fn admission_us(time: Duration) -> anyhow::Result<f64> {
     while began.elapsed() < time {
         for _ in 0..10_000 {
             let future = black_box(Box::new([0_u8; 512]));
-            let (ticket, _) = quotas
-                .ticket(&state, demand, now_us())
+            let (reservation, _) = quotas
+                .reserve(&state, demand, now_us())
                 .context("no table")?;
-            ticket.finish(1.0, |_| 0.0, now_us());
+            reservation.finish(1.0, |_| 0.0, now_us());
             drop(future);
         }
         requests += 10_000;

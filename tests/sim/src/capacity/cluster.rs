@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::task::Waker;
 
-use kv_core::admission::capacity::{Admission, Broker, Demand, Quotas, Ticket};
+use kv_core::admission::capacity::{Admission, Broker, Demand, Quotas, Reservation};
 use kv_core::api::capacity::{Direction, LimitKind};
 use kv_core::ids::NodeId;
 use kv_core::meta::MetaState;
@@ -34,9 +34,9 @@ pub struct Decision {
 enum Event<'q> {
     Arrival,
     Tick(usize),
-    /// Polls a ticket that waits. The number is the cost of its request.
-    Poll(usize, Ticket<'q>, f64),
-    Finish(Ticket<'q>, f64, usize),
+    /// Polls a reservation that waits. The number is the cost of its request.
+    Poll(usize, Reservation<'q>, f64),
+    Finish(Reservation<'q>, f64, usize),
     Request(usize, CapacityRequest),
     Response(usize, CapacityResponse),
     Restart,
@@ -112,7 +112,7 @@ impl<'p> Cluster<'p> {
 
     /// Runs to the end, and returns the decisions in the order of their times.
     pub fn run(mut self) -> Vec<Decision> {
-        // Tickets borrow the state of their node, so every start has its own from the beginning.
+        // Reservations borrow the state of their node, so every start has its own from the beginning.
         let starts = |_| (0..=self.plan.restarts.len()).map(|_| Quotas::default());
         let nodes: Vec<Vec<Quotas>> = (0..self.restarts.len())
             .map(starts)
@@ -169,17 +169,17 @@ impl<'p> Cluster<'p> {
                     units_min: 1.0,
                 };
                 let (quotas, clock) = (&nodes[node][self.restarts[node]], &self.clocks[node]);
-                let (ticket, admission) =
-                    quotas.ticket(&self.state, demand, clock.mono_us(at_us))?;
+                let (reservation, admission) =
+                    quotas.reserve(&self.state, demand, clock.mono_us(at_us))?;
                 let cost = self.random.between(1, self.plan.cost_max + 1) as f64;
-                self.on_admission(queue, at_us, node, ticket, admission, cost)
+                self.on_admission(queue, at_us, node, reservation, admission, cost)
             }
-            Event::Poll(node, mut ticket, cost) => {
-                let admission = ticket.poll(now_us(node), Waker::noop());
-                self.on_admission(queue, at_us, node, ticket, admission, cost)
+            Event::Poll(node, mut reservation, cost) => {
+                let admission = reservation.poll(now_us(node), Waker::noop());
+                self.on_admission(queue, at_us, node, reservation, admission, cost)
             }
-            Event::Finish(ticket, cost, node) => {
-                ticket.finish(cost, |_| 0.0, now_us(node));
+            Event::Finish(reservation, cost, node) => {
+                reservation.finish(cost, |_| 0.0, now_us(node));
                 None
             }
             Event::Tick(node) => {
@@ -228,20 +228,20 @@ impl<'p> Cluster<'p> {
         queue: &mut Queue<'q>,
         at_us: u64,
         node: usize,
-        mut ticket: Ticket<'q>,
+        mut reservation: Reservation<'q>,
         admission: Admission,
         cost: f64,
     ) -> Option<usize> {
-        let woken = ticket.take_needs_reactor().then_some(node);
+        let woken = reservation.take_needs_reactor().then_some(node);
         let is_admitted = match admission {
             Admission::Wait { until_us } => {
                 let poll_at_us = self.clocks[node].when(until_us, at_us + 1);
-                push(queue, poll_at_us, Event::Poll(node, ticket, cost));
+                push(queue, poll_at_us, Event::Poll(node, reservation, cost));
                 return woken;
             }
             Admission::Admitted { .. } => {
                 let end_us = at_us + self.random.between(100, SERVICE_US);
-                push(queue, end_us, Event::Finish(ticket, cost, node));
+                push(queue, end_us, Event::Finish(reservation, cost, node));
                 true
             }
             Admission::Rejected(_) => false,

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::lease::{Lease, Supply};
 use super::limits::{Limit, equal_share, limits_of};
-use super::ticket::Demand;
+use super::reservation::Demand;
 use crate::api::capacity::{Direction, Exceeded, LimitKind};
 use crate::meta::MetaState;
 use crate::meta::records::Table;

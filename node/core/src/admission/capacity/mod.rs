@@ -3,17 +3,17 @@
 //! Database Service" (Elhemali et al., USENIX ATC 2022). See `docs/architecture/capacity.md`.
 //!
 //! ```text
-//!   any node                                            metadata leader
-//!   request ─► Ticket ─► lease ── CapacityRequest ────► Broker: one token bucket per limit
-//!                │         ◄───── CapacityResponse ──── UsageLedger ─► auto scaling, history
-//!                └─► the table's queue ─► router
+//!   any node                                               metadata leader
+//!   request ─► Reservation ─► lease ── CapacityRequest ──► Broker: one token bucket per limit
+//!                  │            ◄───── CapacityResponse ── UsageLedger ─► auto scaling, history
+//!                  └─► the table's queue ─► router
 //! ```
 //!
 //! | Module | Runs on | Purpose |
 //! | --- | --- | --- |
 //! | `limits` | Both | Derives the limits from the metadata. |
 //! | `quotas` | Any node | The tables of a node, and its exchange with the leader. |
-//! | `ticket` | Any node | One request, from its admission until its cost is known. |
+//! | `reservation` | Any node | One request, from its admission until its cost is known. |
 //! | `meters` | Any node | The usage and the leases of a table and its global indexes. |
 //! | `lease` | Any node | The tokens that a node holds of one bucket. |
 //! | `fairness` | Any node | Limits the concurrent requests per table under overload. |
@@ -36,17 +36,17 @@ mod ledger;
 mod limits;
 mod meters;
 mod quotas;
+mod reservation;
 pub mod scaling;
 #[cfg(test)]
 mod tests;
-mod ticket;
 
 pub use broker::Broker;
 pub use ledger::{ClosedMinute, MeterId, UsageLedger, UsageRates};
 pub use limits::{BURST_SECONDS, Limit, limits_of};
 pub use meters::MeterReading;
 pub use quotas::Quotas;
-pub use ticket::{Admission, Demand, Rejected, Ticket};
+pub use reservation::{Admission, Demand, Rejected, Reservation};
 
 const SECOND_US: u64 = 1_000_000;
 /// Amounts below this are rounding errors.

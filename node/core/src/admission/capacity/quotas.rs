@@ -1,8 +1,8 @@
 //! The capacity state of a node, and its exchange with the metadata leader.
 //!
-//! The threads that serve clients take [tickets](Ticket). The first reactor sends the requests for
-//! tokens and delivers the grants. A node has one request outstanding, and accepts only the response
-//! to its latest one.
+//! The threads that serve clients make [reservations](Reservation). The first reactor sends the
+//! requests for tokens and delivers the grants. A node has one request outstanding, and accepts
+//! only the response to its latest one.
 //!
 //! Locks are taken in this order: the exchange, the map of tables, a table, the set of due tables.
 
@@ -15,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use super::SECOND_US;
 use super::fairness::{Fairness, TableQueue, UNLIMITED, WINDOW_US};
 use super::meters::{MeterReading, Meters};
-use super::ticket::{Admission, Claim, Demand, Ticket};
+use super::reservation::{Admission, Demand, Progress, Reservation};
 use crate::meta::MetaState;
 use crate::mutants::{Mutant, active};
 use crate::wire::capacity::{CapacityRequest, CapacityResponse};
@@ -81,12 +81,12 @@ impl Default for Quotas {
 
 impl Quotas {
     /// Begins the admission of a request. Returns `None` if the table does not exist.
-    pub fn ticket(
+    pub fn reserve(
         &self,
         state: &MetaState,
         demand: Demand,
         now_us: u64,
-    ) -> Option<(Ticket<'_>, Admission)> {
+    ) -> Option<(Reservation<'_>, Admission)> {
         let record = state.table_of_keyspace(demand.keyspace)?;
         let known = self.tables.read().get(&record.id).cloned();
         let table =
@@ -94,9 +94,9 @@ impl Quotas {
         let mut locked = table.lock();
         locked.meters.refresh(state, record);
         locked.used_at_us = now_us;
-        let (claim, admission) = Claim::open(self, record.id, &mut locked, demand, now_us);
+        let (progress, admission) = Progress::open(self, record.id, &mut locked, demand, now_us);
         drop(locked);
-        Some((Ticket { table, claim }, admission))
+        Some((Reservation { table, progress }, admission))
     }
 
     /// The slots that each table may use.
@@ -175,7 +175,7 @@ impl Quotas {
         if !unused.is_empty() {
             let mut tables = self.tables.write();
             for id in unused {
-                // A ticket holds the other references.
+                // A reservation holds the other references.
                 if tables.get(&id).is_some_and(|t| Arc::strong_count(t) == 1) {
                     tables.remove(&id);
                 }

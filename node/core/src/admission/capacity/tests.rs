@@ -87,7 +87,12 @@ impl Node {
         self.exchange(now_us);
     }
 
-    fn open(&self, keyspace: u64, direction: Direction, now_us: u64) -> (Ticket<'_>, Admission) {
+    fn open(
+        &self,
+        keyspace: u64,
+        direction: Direction,
+        now_us: u64,
+    ) -> (Reservation<'_>, Admission) {
         let demand = Demand {
             keyspace,
             direction,
@@ -95,12 +100,13 @@ impl Node {
             items: 1,
             units_min: 1.0,
         };
-        let (mut ticket, mut admission) = self.quotas.ticket(&self.state, demand, now_us).unwrap();
+        let (mut reservation, mut admission) =
+            self.quotas.reserve(&self.state, demand, now_us).unwrap();
         self.exchange(now_us);
         if matches!(admission, Admission::Wait { .. }) {
-            admission = ticket.poll(now_us, Waker::noop());
+            admission = reservation.poll(now_us, Waker::noop());
         }
-        (ticket, admission)
+        (reservation, admission)
     }
 
     /// Sends up to `count` requests at one instant, each of which costs one unit, and one more in
@@ -108,7 +114,9 @@ impl Node {
     fn flood(&self, keyspace: u64, direction: Direction, count: u32) -> (u32, Option<Rejected>) {
         for admitted in 0..count {
             match self.open(keyspace, direction, SECOND_US) {
-                (ticket, Admission::Admitted { .. }) => ticket.finish(1.0, |_| 1.0, SECOND_US),
+                (reservation, Admission::Admitted { .. }) => {
+                    reservation.finish(1.0, |_| 1.0, SECOND_US)
+                }
                 (_, Admission::Rejected(rejected)) => return (admitted, Some(rejected)),
                 (_, Admission::Wait { .. }) => panic!("the leader has not decided"),
             }
@@ -181,12 +189,12 @@ fn an_idle_node_stops_sending_once_the_bucket_is_full_again() {
 fn overload(node: &Node, with_neighbour: bool) -> u64 {
     let mut now_us = 0;
     for _ in 0..30 {
-        let tickets: Vec<_> = (0..100)
+        let reservations: Vec<_> = (0..100)
             .map(|_| node.open(NEIGHBOUR, Direction::Write, now_us))
             .collect();
-        for (ticket, admission) in tickets {
+        for (reservation, admission) in reservations {
             if matches!(admission, Admission::Admitted { .. }) {
-                ticket.finish(1.0, |_| 0.0, now_us + 50_000);
+                reservation.finish(1.0, |_| 0.0, now_us + 50_000);
             }
         }
         if with_neighbour {

@@ -1,9 +1,9 @@
 //! One client request, from its admission until its cost is known.
 //!
 //! ```text
-//!   Quotas::ticket ─► poll: tokens ─► poll: a slot ─► the request runs ─► finish or drop
-//!                       │ 50 ms          │ 1 s
-//!                       └────────────────┴─► rejected, and charged nothing
+//!   Quotas::reserve ─► poll: tokens ─► poll: a slot ─► the request runs ─► finish or drop
+//!                        │ 50 ms         │ 1 s
+//!                        └───────────────┴─► rejected, and charged nothing
 //! ```
 
 use std::task::Waker;
@@ -41,7 +41,7 @@ pub enum Rejected {
     Overload,
 }
 
-/// The result of [`Ticket::poll`].
+/// The result of [`Reservation::poll`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// The request may run. If `must_yield` is set, it must first let other ready tasks run, so
@@ -65,17 +65,17 @@ enum Stage {
     Ended,
 }
 
-/// A request's claim on the capacity of its table. If an admitted ticket is dropped, the request
-/// may have run, so its estimated cost stays charged.
+/// A request's share of the capacity of its table. If an admitted reservation is dropped, the
+/// request may have run, so its estimated cost stays charged.
 #[derive(Debug)]
-pub struct Ticket<'q> {
+pub struct Reservation<'q> {
     pub(super) table: SharedTable,
-    pub(super) claim: Claim<'q>,
+    pub(super) progress: Progress<'q>,
 }
 
-/// The part of a ticket that changes while its table is locked.
+/// The part of a reservation that changes while its table is locked.
 #[derive(Debug)]
-pub(super) struct Claim<'q> {
+pub(super) struct Progress<'q> {
     quotas: &'q Quotas,
     table: u64,
     demand: Demand,
@@ -89,23 +89,23 @@ pub(super) struct Claim<'q> {
     needs_reactor: bool,
 }
 
-impl Ticket<'_> {
-    /// Tries again to admit a request that had to wait. After [`Quotas::ticket`], call this at once
+impl Reservation<'_> {
+    /// Tries again to admit a request that had to wait. After [`Quotas::reserve`], call this at once
     /// to register the waker.
     pub fn poll(&mut self, now_us: u64, waker: &Waker) -> Admission {
-        self.claim.advance(&mut self.table.lock(), now_us, waker)
+        self.progress.advance(&mut self.table.lock(), now_us, waker)
     }
 
     /// Whether the first reactor must be woken, so that it asks the leader for tokens now. Returns
     /// true only once for each such need.
     pub fn take_needs_reactor(&mut self) -> bool {
-        std::mem::take(&mut self.claim.needs_reactor)
+        std::mem::take(&mut self.progress.needs_reactor)
     }
 
     /// Replaces the estimate with the cost of a request that has succeeded: `units` in the keyspace
     /// that it addressed, and for a write, `index_units` in each global index.
     pub fn finish(mut self, units: f64, index_units: impl Fn(&str) -> f64, now_us: u64) {
-        let is_write = self.claim.demand.direction == Direction::Write;
+        let is_write = self.progress.demand.direction == Direction::Write;
         self.settle(true, now_us, |index, _| match index {
             Some(index) if is_write => index_units(index),
             _ => units,
@@ -114,7 +114,7 @@ impl Ticket<'_> {
 
     /// Replaces the estimate with the cost of a request that has failed and changed no index.
     pub fn fail(mut self, units: f64, now_us: u64) {
-        let is_write = self.claim.demand.direction == Direction::Write;
+        let is_write = self.progress.demand.direction == Direction::Write;
         self.settle(false, now_us, |index, _| match index {
             Some(_) if is_write => 0.0,
             _ => units,
@@ -124,12 +124,14 @@ impl Ticket<'_> {
     /// Debt that arises here is reported at the next tick, or when it holds up another request.
     fn settle(&mut self, succeeded: bool, now_us: u64, cost: impl Fn(Option<&str>, f64) -> f64) {
         let mut state = self.table.lock();
-        self.claim.end(&mut state, succeeded, now_us, cost);
-        self.claim.quotas.note_asks(self.claim.table, &mut state);
+        self.progress.end(&mut state, succeeded, now_us, cost);
+        self.progress
+            .quotas
+            .note_asks(self.progress.table, &mut state);
     }
 }
 
-impl<'q> Claim<'q> {
+impl<'q> Progress<'q> {
     /// Estimates the cost of a request, and makes the first attempt to admit it.
     pub(super) fn open(
         quotas: &'q Quotas,
@@ -137,9 +139,9 @@ impl<'q> Claim<'q> {
         state: &mut TableState,
         demand: Demand,
         now_us: u64,
-    ) -> (Claim<'q>, Admission) {
+    ) -> (Progress<'q>, Admission) {
         let charges = state.meters.offer(&demand, now_us);
-        let mut claim = Claim {
+        let mut progress = Progress {
             quotas,
             table,
             demand,
@@ -150,8 +152,8 @@ impl<'q> Claim<'q> {
             is_excused: false,
             needs_reactor: false,
         };
-        let admission = claim.advance(state, now_us, Waker::noop());
-        (claim, admission)
+        let admission = progress.advance(state, now_us, Waker::noop());
+        (progress, admission)
     }
 
     fn advance(&mut self, state: &mut TableState, now_us: u64, waker: &Waker) -> Admission {
@@ -255,10 +257,10 @@ impl<'q> Claim<'q> {
     }
 }
 
-impl Drop for Ticket<'_> {
+impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let now_us = self.claim.since_us;
-        match self.claim.stage {
+        let now_us = self.progress.since_us;
+        match self.progress.stage {
             Stage::Queued(_) => self.settle(false, now_us, |_, _| 0.0),
             Stage::Running => self.settle(false, now_us, |_, estimate| estimate),
             Stage::NeedsTokens | Stage::Ended => {}
