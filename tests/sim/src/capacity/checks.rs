@@ -2,6 +2,7 @@
 
 use kv_core::admission::capacity::BURST_SECONDS;
 use kv_core::api::capacity::LimitKind;
+use kv_core::wire::capacity::{CapacityRequest, CapacityResponse};
 
 use super::cluster::{Decision, SERVICE_US};
 use super::{Case, Plan, RUN_US, SECOND};
@@ -21,6 +22,52 @@ pub fn check(plan: &Plan, history: &[Decision]) -> Result<(), String> {
         Case::Overload | Case::Burst | Case::Scans | Case::Scarcity => {
             rate_is_reached(plan, history, SETTLED_US, RUN_US)?;
             no_node_starves(plan, history)
+        }
+    }
+}
+
+/// Checks that a node takes each grant at most once. Between two requests, it can claim only the
+/// tokens of one grant, and what trickles in at no more than the rate.
+#[derive(Clone, Debug, Default)]
+pub struct GrantAudit {
+    /// The node's latest request, and when it was sent.
+    latest: Option<(CapacityRequest, u64)>,
+    granted: f64,
+}
+
+impl GrantAudit {
+    pub fn on_response(&mut self, response: &CapacityResponse) {
+        let number = (response.incarnation, response.sequence);
+        if let Some((request, _)) = &self.latest
+            && (request.incarnation, request.sequence) == number
+        {
+            let tokens = response.grants.iter().map(|grant| grant.tokens);
+            self.granted = self.granted.max(tokens.sum());
+        }
+    }
+
+    pub fn on_request(
+        &mut self,
+        plan: &Plan,
+        request: &CapacityRequest,
+        at_us: u64,
+    ) -> Result<(), String> {
+        // A request without a lease reports only usage.
+        let Some(new) = request.leases.first() else {
+            return Ok(());
+        };
+        let granted = std::mem::take(&mut self.granted);
+        let Some((previous, sent_us)) = self.latest.replace((request.clone(), at_us)) else {
+            return Ok(());
+        };
+        let old = previous.leases[0];
+        let trickle = 1.01 * (plan.rate * (at_us - sent_us + 1)) as f64 / SECOND as f64;
+        let claimed = new.claimed - old.claimed;
+        match new.lease == old.lease && claimed > granted + trickle {
+            true => Err(format!(
+                "at {at_us} µs, a node has claimed {claimed:.1} tokens from a grant of {granted:.1}"
+            )),
+            false => Ok(()),
         }
     }
 }

@@ -11,6 +11,7 @@ use kv_core::meta::records::{Enforcement, Node, NodeState, Settings, Table, Tabl
 use kv_core::time::TICK_US;
 use kv_core::wire::capacity::{CapacityRequest, CapacityResponse};
 
+use super::checks::GrantAudit;
 use super::{Case, Plan, RUN_US, SECOND};
 use crate::clock::Clock;
 use crate::network::Network;
@@ -53,6 +54,7 @@ pub struct Cluster<'p> {
     /// The term of the leader, and its buckets.
     leader: (u64, Broker),
     history: Vec<Decision>,
+    audits: Vec<GrantAudit>,
 }
 
 /// The events by time and order of creation.
@@ -107,11 +109,12 @@ impl<'p> Cluster<'p> {
             restarts: vec![0; plan.weights.len()],
             leader: (1, Broker::default()),
             history: Vec::new(),
+            audits: vec![GrantAudit::default(); plan.weights.len()],
         }
     }
 
-    /// Runs to the end, and returns the decisions in the order of their times.
-    pub fn run(mut self) -> Vec<Decision> {
+    /// Runs to the end or to the first failure. Also returns the decisions, ordered by time.
+    pub fn run(mut self) -> (Result<(), String>, Vec<Decision>) {
         // Reservations borrow the state of their node, so every start has its own from the beginning.
         let starts = |_| (0..=self.plan.restarts.len()).map(|_| Quotas::default());
         let nodes: Vec<Vec<Quotas>> = (0..self.restarts.len())
@@ -132,11 +135,14 @@ impl<'p> Cluster<'p> {
             if let Some(node) = self.dispatch(&nodes, &mut queue, at_us, event) {
                 let (start, now_us) = (self.restarts[node], self.clocks[node].mono_us(at_us));
                 if let Some(request) = nodes[node][start].next_request(start as u64 + 1, now_us) {
+                    if let Err(why) = self.audits[node].on_request(self.plan, &request, at_us) {
+                        return (Err(why), self.history);
+                    }
                     self.send(&mut queue, at_us, || Event::Request(node, request.clone()));
                 }
             }
         }
-        self.history
+        (Ok(()), self.history)
     }
 
     fn send<'q>(&mut self, queue: &mut Queue<'q>, at_us: u64, message: impl Fn() -> Event<'q>) {
@@ -189,6 +195,7 @@ impl<'p> Cluster<'p> {
             }
             Event::Request(node, request) => {
                 let response = self.grant(at_us, node, &request)?;
+                self.audits[node].on_response(&response);
                 self.send(queue, at_us, || Event::Response(node, response.clone()));
                 None
             }

@@ -136,8 +136,8 @@ impl Plan {
 pub fn run(options: Options) -> Outcome {
     let mut random = Random::new(options.seed);
     let plan = Plan::new(options.seed, &mut random);
-    let history = Cluster::new(&plan, random).run();
-    let failure = checks::check(&plan, &history).err();
+    let (result, history) = Cluster::new(&plan, random).run();
+    let failure = result.and_then(|()| checks::check(&plan, &history)).err();
     let text = options.with_text.then(|| {
         let requests = history.iter().map(|request| format!("{request:?}\n"));
         format!("{plan:?}\n") + &requests.collect::<String>()

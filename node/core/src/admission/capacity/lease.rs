@@ -11,8 +11,10 @@ use crate::wire::capacity::{BucketId, Grant, LeaseReport, amount};
 
 /// The seconds of demand that a node asks for. They last until its next periodic request.
 const HELD_SECONDS: f64 = 1.5;
-/// A node asks early if it holds fewer seconds of demand than this.
-const LOW_SECONDS: f64 = 0.25;
+/// The largest part of a bucket that a node holds. The rest serves clients that change nodes.
+const HELD_PART_MAX: f64 = 0.5;
+/// A node asks early if it holds less than this part of its target.
+const LOW_PART: f64 = 0.2;
 /// A node uses its share of the rate if no leader has responded for this long, in µs. It is less
 /// than the time for which a request waits for tokens.
 const FALLBACK_AFTER_US: u64 = 40_000;
@@ -83,6 +85,11 @@ impl Lease {
         self.demand.max(self.offered)
     }
 
+    /// The balance that the node tries to hold.
+    fn target(&self) -> f64 {
+        (self.rate() * HELD_SECONDS).min(self.limit.capacity() * HELD_PART_MAX)
+    }
+
     /// Adds the tokens that have become available since the last call.
     fn refill(&mut self, now_us: u64) {
         let from_us = self.refilled_at_us;
@@ -101,7 +108,7 @@ impl Lease {
             };
             tokens += share * self.limit.rate * seconds(silent_us);
         }
-        let room = self.rate() * HELD_SECONDS - self.balance;
+        let room = self.target() - self.balance;
         self.receive(tokens.min(room.max(0.0)));
     }
 
@@ -135,7 +142,7 @@ impl Lease {
 
     /// Asks for a grant if the tokens are running out. Returns whether that is a new request.
     pub fn ask_if_low(&mut self, now_us: u64) -> bool {
-        let is_low = self.balance < self.rate() * LOW_SECONDS - EPSILON;
+        let is_low = self.balance < self.target() * LOW_PART - EPSILON;
         let asks = is_low && now_us >= self.pause_until_us && self.asked_at_us.is_none();
         if asks {
             self.asked_at_us = Some(now_us);
@@ -162,7 +169,7 @@ impl Lease {
         if active(Mutant::ForgivesDebt) {
             self.balance = self.balance.max(0.0);
         }
-        let target = self.rate() * HELD_SECONDS;
+        let target = self.target();
         self.receive((target - self.balance).min(0.0));
         // Debt counts as demand, so that a node that has become idle still gets a share.
         let debt = (-self.balance).clamp(0.0, self.limit.rate);
