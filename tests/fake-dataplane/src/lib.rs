@@ -42,8 +42,10 @@ pub struct Model {
     pub epoch: u64,
     pub revision: u64,
     pub replication_factor: u32,
-    /// All settings except the replication factor, as they were last configured.
+    /// All settings except the replication factor and the capacity, as they were last configured.
     pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
+    /// The enforcement, and the table limits for reads and writes.
+    pub capacity: (i32, u64, u64),
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Partition>,
     /// The restart lock: the node's ID, its incarnation, and the expiry in Unix milliseconds.
@@ -171,6 +173,9 @@ impl Model {
                 rebalance_paused,
                 split_paused,
                 background_share_percent,
+                enforcement: self.capacity.0,
+                table_read_units_max: self.capacity.1,
+                table_write_units_max: self.capacity.2,
             }),
             restart_lock: self
                 .restart_lock
@@ -288,6 +293,11 @@ impl Model {
                     settings.rebalance_paused,
                     settings.split_paused,
                     settings.background_share_percent,
+                );
+                self.capacity = (
+                    settings.enforcement,
+                    settings.table_read_units_max,
+                    settings.table_write_units_max,
                 );
             }
             Call::ReleaseRestartLock(request) => {

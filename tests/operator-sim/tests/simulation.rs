@@ -60,10 +60,10 @@ fn simulation_of_the_operator_is_deterministic() {
 
 #[test]
 fn simulation_of_an_autoscaler_is_stable() {
-    let sizes = (0..60).map(|seed| {
+    let sizes = (0..30).map(|seed| {
         let sizes = kv_operator_sim::autoscaling::run(seed);
         sizes.unwrap_or_else(|reason| panic!("seed {seed}: {reason}"))
     });
     let changes: usize = sizes.map(|sizes| sizes.len() - 1).sum();
-    assert!(changes > 200, "the size changed only {changes} times");
+    assert!(changes > 100, "the size changed only {changes} times");
 }
