@@ -46,21 +46,19 @@ def until_throttled(request, attempts=200):
     raise AssertionError(f"{attempts} requests were not throttled")
 
 
-def overdraw(node, attributes=None, **options):
+def overdraw(client, attributes=None):
     """Uses up a burst of 300 write units, and returns the response to the next write.
 
-    The third write overdraws the bucket, and is still admitted. These writes are retried, because
-    on a busy machine a grant can take longer than a request waits for it.
+    The third write overdraws the bucket, and is still admitted.
     """
 
-    def put(client, number):
+    def put(number):
         client.put_item(TableName=TABLE, Item=item(number, 140) | (attributes or {}))
 
-    patient, client = node.client(retries=10, **options), node.client(**options)
     for number in range(3):
-        put(patient, number)
+        put(number)
     with pytest.raises(ClientError) as throttled:
-        put(client, 3)
+        put(3)
     return throttled.value.response
 
 
@@ -92,7 +90,7 @@ def test_a_table_has_a_burst_and_then_every_operation_is_throttled_without_effec
     node = dev("--enforce-capacity")
     client = node.client(region="eu-north-1")
     create(client, **units(1, 1))
-    response = overdraw(node, region="eu-north-1")
+    response = overdraw(client)
     assert reason(response) == (PROVISIONED, "TableWriteProvisionedThroughputExceeded", f"table/{TABLE}")
     assert ":eu-north-1:" in response["ThrottlingReasons"][0]["resource"]
 
@@ -111,8 +109,11 @@ def test_a_table_has_a_burst_and_then_every_operation_is_throttled_without_effec
 
     create_table(client, "other")
     puts = [{"Put": {"TableName": name, "Item": key}} for name in ("other", TABLE)]
-    with pytest.raises(ClientError, match=r"\[None, ProvisionedThroughputExceeded\]"):
+    # boto3 sends a client token.
+    with pytest.raises(ClientError, match=PROVISIONED):
         client.transact_write_items(TransactItems=puts)
+    with pytest.raises(ApiError, match=r"\[None, ProvisionedThroughputExceeded\]"):
+        RawClient(client.meta.endpoint_url).call("TransactWriteItems", TransactItems=puts)
     assert client.scan(TableName="other", ConsistentRead=True)["Count"] == 0
     batch = {name: [{"PutRequest": {"Item": key}}] for name in ("other", TABLE)}
     assert client.batch_write_item(RequestItems=batch)["UnprocessedItems"] == {TABLE: batch[TABLE]}
@@ -133,16 +134,41 @@ def test_a_table_has_a_burst_and_then_every_operation_is_throttled_without_effec
     eventually("the new units to repay the debt", is_served, 30)
 
 
+def test_the_retry_of_a_committed_transaction_is_never_cancelled(dev):
+    client = dev("--enforce-capacity").client()
+    create(client, **units(1, 1))
+    request = {"TransactItems": [{"Put": {"TableName": TABLE, "Item": item(0, 300)}}], "ClientRequestToken": "once"}
+    client.transact_write_items(**request)
+    with pytest.raises(ClientError) as throttled:
+        client.transact_write_items(**request)
+    assert throttled.value.response["Error"]["Code"] == PROVISIONED
+
+
+def test_a_failed_condition_costs_the_size_of_the_stored_item(dev):
+    client = dev("--enforce-capacity").client()
+    create(client, **units(1, 1))
+    for key, kibibytes in [("large", 100)] + [(number, 1) for number in range(20)]:
+        client.put_item(TableName=TABLE, Item=item(key, kibibytes))
+
+    def delete(_):
+        try:
+            client.delete_item(TableName=TABLE, Key={"id": {"S": "large"}}, ConditionExpression="attribute_not_exists(id)")
+        except client.exceptions.ConditionalCheckFailedException as failed:
+            assert "Item" not in failed.response
+
+    assert until_throttled(delete, attempts=5)["Error"]["Code"] == PROVISIONED
+
+
 def test_an_index_throttles_its_table_and_on_demand_maxima_have_their_own_exception(dev):
     node = dev("--enforce-capacity")
-    client, patient = node.client(), node.client(retries=10)
+    client = node.client()
     index = {"IndexName": "by-city", "KeySchema": [{"AttributeName": "city", "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"}}
     attributes = [{"AttributeName": name, "AttributeType": "S"} for name in ("id", "city")]
     create(client, AttributeDefinitions=attributes, GlobalSecondaryIndexes=[index | units(1000, 1)], **units(1000, 1000))
     # Items without a city cost nothing in the index.
     for number in range(10):
-        patient.put_item(TableName=TABLE, Item=item(f"plain-{number}", 100))
-    response = overdraw(node, {"city": {"S": "Oslo"}})
+        client.put_item(TableName=TABLE, Item=item(f"plain-{number}", 100))
+    response = overdraw(client, {"city": {"S": "Oslo"}})
     assert reason(response) == (PROVISIONED, "IndexWriteProvisionedThroughputExceeded", f"table/{TABLE}/index/by-city")
 
     create(client, "capped", BillingMode="PAY_PER_REQUEST", OnDemandThroughput={"MaxWriteRequestUnits": 1})
@@ -194,7 +220,8 @@ class Writers:
     """Threads that put distinct items, and record the outcome of each."""
 
     def __init__(self, table):
-        self.table, self.admitted, self.throttled, self.numbers = table, [], [], itertools.count()
+        self.table, self.numbers = table, itertools.count()
+        self.admitted, self.throttled, self.failed = [], [], []
 
     def write(self, url, stopped, pause, batch):
         client = RawClient(url)
@@ -206,9 +233,11 @@ class Writers:
                 left = {put["PutRequest"]["Item"]["id"]["S"] for put in left}
             except ApiError as error:
                 if error.status != 400:
+                    self.failed += keys
                     continue
                 left = set(keys)
             except OSError:
+                self.failed += keys
                 continue
             self.throttled += left
             self.admitted += [key for key in keys if key not in left]
@@ -233,7 +262,7 @@ class Writers:
 
 
 @pytest.mark.part("capacity")
-def test_the_limit_holds_and_traffic_continues_when_the_metadata_leader_is_lost(cluster, log_result):
+def test_the_limit_holds_and_the_burst_is_not_refilled_when_the_metadata_leader_is_lost(cluster, log_result):
     rides = start(cluster, "{enforce: All}")
     create(rides.client(), **units(1000, 20))
     for number in range(61):
@@ -268,7 +297,7 @@ def test_under_overload_the_noisy_table_is_limited_and_its_neighbour_is_not(clus
             assert total(rides, "ringkv_throttled_requests_total", reason="table_share") > 0
             assert total(rides, "ringkv_capacity_table_concurrency_limit") > 0
             light.rate(50)
-        assert not light.throttled
+        assert not light.throttled and not light.failed
         eventually("the limit to be removed", lambda: total(rides, "ringkv_capacity_table_concurrency_limit") == 0, every=0.5)
 
 

@@ -25,7 +25,7 @@ TEST_SEEDS = {
     "BACKFILL_SEEDS": "24",
     "CONTENTION_SEEDS": "6",
     "SCALE_OUT_SEEDS": "8",
-    "CAPACITY_SEEDS": "120",
+    "CAPACITY_SEEDS": "180",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }

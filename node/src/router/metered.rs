@@ -21,11 +21,18 @@ use kv_api::{
     RequestClass, Rows, RowsResponse, TransactError, TransactResult, Write, WriteResponse,
 };
 use kv_core::admission::Throttle;
-use kv_core::admission::capacity::{Admission, Demand, Rejected, Reservation};
+use kv_core::admission::capacity::{
+    Admission, Demand, Failure, Rejected, Reservation, Shape, limits_writes,
+};
 use kv_model::encoding::item;
 
 use super::Client;
 use crate::runtime::mailbox::{Event, TransactResponse};
+
+/// The longest time that a transaction waits for all its tables together.
+const TRANSACTION_WAIT: Duration = Duration::from_millis(1100);
+/// The bytes of a row key that hold its table and the token of its partition key.
+const TOKEN_END: usize = 24;
 
 /// A [`Client`] whose item operations are charged and throttled.
 #[derive(Debug)]
@@ -56,14 +63,25 @@ fn write_units_min(write: &Write) -> f64 {
     }
 }
 
-/// Returns what a failed request costs, given the least that it costs if it has run.
-fn failure_units(error: &Error, units_min: f64) -> f64 {
+/// The least that a write costs if it has failed with `error`.
+fn failed_write_units(error: Option<&Error>, units_min: f64) -> f64 {
     match error {
-        Error::ConditionFailed { item: Some(item) } => {
+        Some(Error::ConditionFailed { item: Some(item) }) => {
             units_min.max(write_units(billed_size(item, WRITE_UNIT_BYTES), 0))
         }
-        Error::ConditionFailed { item: None } | Error::OutcomeUnknown(_) => units_min,
-        _ => 0.0,
+        _ => units_min,
+    }
+}
+
+/// Returns what an error says about the work of its request.
+fn failure_of(error: &Error) -> Failure {
+    match error {
+        Error::Throttled(_)
+        | Error::ThrottledBy(_)
+        | Error::Unavailable(_)
+        | Error::TableNotFound(_) => Failure::NotRun,
+        Error::OutcomeUnknown(_) => Failure::Unknown,
+        _ => Failure::AtLeast(0.0),
     }
 }
 
@@ -89,7 +107,7 @@ fn single(keyspace: u64, direction: Direction, units_min: f64) -> Demand {
     Demand {
         keyspace,
         direction,
-        is_page: false,
+        shape: Shape::Items,
         items: 1,
         units_min,
     }
@@ -108,7 +126,12 @@ impl Metered {
         }
     }
 
-    async fn admit(&self, caller: &Caller, demand: Demand) -> Result<Admitted<'_>, Error> {
+    async fn admit(
+        &self,
+        caller: &Caller,
+        demand: Demand,
+        deadline: Instant,
+    ) -> Result<Admitted<'_>, Error> {
         if caller.class() != RequestClass::Foreground {
             return Ok(None);
         }
@@ -122,7 +145,7 @@ impl Metered {
         self.wake_reactor(&mut reservation);
         if matches!(admission, Admission::Wait { .. }) {
             // Boxed, because the future of every request would otherwise be larger.
-            admission = Box::pin(self.wait(&mut reservation)).await;
+            admission = Box::pin(self.wait(&mut reservation, deadline)).await;
         }
         match admission {
             Admission::Rejected(Rejected::Limit(limit)) => {
@@ -137,8 +160,8 @@ impl Metered {
         Ok(Some(reservation))
     }
 
-    /// Polls a reservation until it is admitted or rejected.
-    async fn wait(&self, reservation: &mut Reservation<'_>) -> Admission {
+    /// Polls a reservation until it is admitted or rejected, or until the deadline.
+    async fn wait(&self, reservation: &mut Reservation<'_>, deadline: Instant) -> Admission {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         poll_fn(|context| {
             loop {
@@ -149,7 +172,11 @@ impl Metered {
                     return Poll::Ready(admission);
                 };
                 let left = Duration::from_micros(until_us.saturating_sub(now_us));
-                timer.as_mut().reset(tokio::time::Instant::now() + left);
+                let now = Instant::now();
+                if now >= deadline {
+                    return Poll::Ready(Admission::Rejected(Rejected::Overload));
+                }
+                timer.as_mut().reset(deadline.min(now + left).into());
                 if timer.as_mut().poll(context).is_pending() {
                     return Poll::Pending;
                 }
@@ -158,14 +185,17 @@ impl Metered {
         .await
     }
 
-    /// Admits a transaction with one reservation per table. `items` has the table of each item, and the
-    /// least that the item would cost outside a transaction.
+    /// Admits a transaction with one reservation per table. `items` has the table of each item, and
+    /// the least that the item would cost outside a transaction.
     async fn admit_transaction(
         &self,
         caller: &Caller,
         direction: Direction,
         items: &[(u64, f64)],
+        has_token: bool,
+        deadline: Instant,
     ) -> Result<Vec<(Demand, Reservation<'_>)>, TransactError> {
+        let deadline = deadline.min(Instant::now() + TRANSACTION_WAIT);
         let mut demands: BTreeMap<u64, Demand> = BTreeMap::new();
         for &(table, units) in items {
             let units = units * TRANSACTION_FACTOR;
@@ -179,7 +209,7 @@ impl Metered {
         // Tables are admitted in the order of their ids, so transactions never wait in a circle.
         let mut reservations: Vec<(Demand, Reservation<'_>)> = Vec::new();
         for demand in demands.into_values() {
-            let error = match self.admit(caller, demand).await {
+            let error = match self.admit(caller, demand, deadline).await {
                 Ok(reservation) => {
                     reservations.extend(reservation.map(|reservation| (demand, reservation)));
                     continue;
@@ -187,14 +217,19 @@ impl Metered {
                 Err(error) => error,
             };
             for (_, reservation) in reservations {
-                reservation.fail(0.0, self.now_us());
+                reservation.fail(Failure::NotRun, self.now_us());
             }
-            if !matches!(error, Error::CapacityExceeded(_)) {
+            // A cancellation says that nothing was applied, but an earlier attempt with the same
+            // token may have committed. Clients repeat a failed attempt with that token.
+            if has_token || !matches!(error, Error::CapacityExceeded(_)) {
                 return Err(TransactError::Failed(error));
             }
             let reason =
                 |(table, _): &(u64, f64)| (*table == demand.keyspace).then(|| error.clone());
             return Err(TransactError::Cancelled(items.iter().map(reason).collect()));
+        }
+        for (_, reservation) in &mut reservations {
+            reservation.restart_clock(self.now_us());
         }
         Ok(reservations)
     }
@@ -219,16 +254,52 @@ impl Metered {
                     let units: f64 = found.map(|got| get_units(got, true)).sum();
                     reservation.finish(units * TRANSACTION_FACTOR, |_| 0.0, now_us);
                 }
-                Err(TransactError::Cancelled(_)) => reservation.fail(demand.units_min, now_us),
-                Err(TransactError::Failed(error)) => {
-                    reservation.fail(failure_units(error, demand.units_min), now_us);
+                Err(TransactError::Cancelled(reasons)) => {
+                    let reason = |at: usize| reasons.get(at).and_then(Option::as_ref);
+                    let units = positions.map(|at| failed_write_units(reason(at), items[at].1));
+                    let units = units.sum::<f64>() * TRANSACTION_FACTOR;
+                    reservation.fail(Failure::AtLeast(units), now_us);
                 }
+                Err(TransactError::Failed(error)) => reservation.fail(failure_of(error), now_us),
                 Ok(TransactResult::AlreadyCommitted(_))
                 | Err(TransactError::Mismatch | TransactError::InProgress) => {
-                    reservation.fail(0.0, now_us)
+                    reservation.fail(Failure::NotRun, now_us)
                 }
             }
         }
+    }
+
+    /// Admits, runs and charges a write. With `measures_failure`, a failed condition is charged by
+    /// the size of the stored item, which the partition must then send.
+    async fn charged_write(
+        &self,
+        caller: &Caller,
+        mut write: Write,
+        measures_failure: bool,
+        deadline: Instant,
+    ) -> Result<WriteResponse, Error> {
+        let units_min = write_units_min(&write);
+        let demand = single(write.table, Direction::Write, units_min);
+        let Some(reservation) = self.admit(caller, demand, deadline).await? else {
+            return self.0.write(caller, write, deadline).await;
+        };
+        let wants_item = write.return_on_failure;
+        write.return_on_failure |= measures_failure;
+        write.return_index_capacity = true;
+        let mut result = self.0.write(caller, write, deadline).await;
+        let now_us = self.now_us();
+        match &result {
+            Ok(written) => finish_writes(reservation, std::iter::once(written), 1.0, now_us),
+            Err(error @ Error::ConditionFailed { .. }) if wants_item || measures_failure => {
+                let units = failed_write_units(Some(error), units_min);
+                reservation.fail(Failure::Measured(units), now_us);
+            }
+            Err(error) => reservation.fail(failure_of(error), now_us),
+        }
+        if let Err(Error::ConditionFailed { item }) = &mut result {
+            item.take_if(|_| !wants_item);
+        }
+        result
     }
 }
 
@@ -239,24 +310,17 @@ impl Database for Metered {
     async fn write(
         &self,
         caller: &Caller,
-        mut write: Write,
+        write: Write,
         deadline: Instant,
     ) -> Result<WriteResponse, Error> {
-        let units_min = write_units_min(&write);
-        let demand = single(write.table, Direction::Write, units_min);
-        let reservation = self.admit(caller, demand).await?;
-        write.return_index_capacity |= reservation.is_some();
-        let result = self.0.write(caller, write, deadline).await;
-        match (reservation, &result) {
-            (None, _) => {}
-            (Some(reservation), Ok(written)) => {
-                finish_writes(reservation, std::iter::once(written), 1.0, self.now_us());
-            }
-            (Some(reservation), Err(error)) => {
-                reservation.fail(failure_units(error, units_min), self.now_us())
-            }
+        if !limits_writes(&self.0.mailboxes.view.load().state, write.table) {
+            return self.charged_write(caller, write, false, deadline).await;
         }
-        result
+        // In its own task, the write is charged in full even if its client disconnects.
+        let (metered, caller) = (Metered(self.0.clone()), caller.clone());
+        let task = async move { metered.charged_write(&caller, write, true, deadline).await };
+        let stopped = |_| Err(Error::OutcomeUnknown("the node is stopping".into()));
+        tokio::spawn(task).await.unwrap_or_else(stopped)
     }
 
     async fn get(
@@ -267,14 +331,14 @@ impl Database for Metered {
     ) -> Result<GetResponse, Error> {
         let is_strong = get.consistency() == Consistency::Strong;
         let demand = single(get.table, Direction::Read, read_units(0, is_strong));
-        let reservation = self.admit(caller, demand).await?;
+        let reservation = self.admit(caller, demand, deadline).await?;
         let result = self.0.get(caller, get, deadline).await;
         match (reservation, &result) {
             (None, _) => {}
             (Some(reservation), Ok(got)) => {
                 reservation.finish(get_units(got, is_strong), |_| 0.0, self.now_us())
             }
-            (Some(reservation), Err(_)) => reservation.fail(0.0, self.now_us()),
+            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
         }
         result
     }
@@ -287,11 +351,13 @@ impl Database for Metered {
     ) -> Result<PageResponse, Error> {
         let is_strong = page.consistency() == Consistency::Strong;
         let unit = read_units(0, is_strong);
+        let token = page.start.get(..TOKEN_END);
+        let is_query = token.is_some_and(|token| page.end.starts_with(token));
         let demand = Demand {
-            is_page: true,
+            shape: if is_query { Shape::Query } else { Shape::Scan },
             ..single(page.table, Direction::Read, unit)
         };
-        let reservation = self.admit(caller, demand).await?;
+        let reservation = self.admit(caller, demand, deadline).await?;
         let result = self.0.page(caller, page, deadline).await;
         match (reservation, &result) {
             (None, _) => {}
@@ -299,7 +365,7 @@ impl Database for Metered {
                 let units = read_units(paged.bytes, is_strong) + paged.fetched as f64 * unit;
                 reservation.finish(units, |_| 0.0, self.now_us());
             }
-            (Some(reservation), Err(_)) => reservation.fail(0.0, self.now_us()),
+            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
         }
         result
     }
@@ -316,7 +382,13 @@ impl Database for Metered {
             .map(|w| (w.table, write_units_min(w)))
             .collect();
         let reservations = self
-            .admit_transaction(caller, Direction::Write, &items)
+            .admit_transaction(
+                caller,
+                Direction::Write,
+                &items,
+                client_token.is_some(),
+                deadline,
+            )
             .await?;
         for write in &mut writes {
             write.return_index_capacity |= !reservations.is_empty();
@@ -337,7 +409,7 @@ impl Database for Metered {
     ) -> TransactResponse {
         let items: Vec<_> = gets.iter().map(|get| (get.table, 1.0)).collect();
         let reservations = self
-            .admit_transaction(caller, Direction::Read, &items)
+            .admit_transaction(caller, Direction::Read, &items, false, deadline)
             .await?;
         let result = self.0.transact_read(caller, gets, deadline).await;
         self.finish_transaction(reservations, &items, &result);

@@ -118,7 +118,7 @@ fn simulation_gives_background_work_its_guaranteed_share() {
 
 #[test]
 fn simulation_holds_throughput_to_its_limit() {
-    let seeds = setting("CAPACITY_SEEDS", 6);
+    let seeds = setting("CAPACITY_SEEDS", 9);
     run_seeds(run_with_capacity, Some("capacity"), 0, seeds);
 }
 

@@ -144,7 +144,7 @@ impl NodeControl {
     }
 }
 
-/// Summarizes the history of a table and its global indexes, from its first recorded minute on.
+/// Summarizes the history of a table and its global indexes. A minute without a record was idle.
 async fn table_usage(
     client: &Arc<Client>,
     table: &Table,
@@ -163,8 +163,7 @@ async fn table_usage(
         let records = client.read_usage(*keyspace, earliest, deadline).await;
         histories.push(records.map_err(unavailable)?);
     }
-    let recorded = histories.iter().flatten().map(|(minute, _)| *minute);
-    let first = recorded.min().unwrap_or(end).min(end);
+    let first = earliest.max(table.created_ms / 60_000).min(end);
     let mut usage = TableUsage {
         table: table.name.clone(),
         provisioned: table.is_provisioned(),

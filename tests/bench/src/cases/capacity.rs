@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use kv_core::admission::capacity::{Broker, Demand, Quotas};
+use kv_core::admission::capacity::{Broker, Demand, Quotas, Shape};
 use kv_core::api::capacity::Direction;
 use kv_core::ids::NodeId;
 use kv_core::meta::MetaState;
@@ -140,8 +140,9 @@ async fn cpu(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the time, in µs, to admit and charge one request to a table with a limit. It includes
-/// the clock readings and the allocation that the wrapper of the router adds.
+/// Returns the time, in µs, to admit and charge one request to a table with a limit, while all
+/// cores do nothing else on the same table. It includes the clock readings and the allocation that
+/// the wrapper of the router adds.
 fn admission_us(time: Duration) -> anyhow::Result<f64> {
     let mut state = MetaState::bootstrap("bench".to_owned(), Vec::new(), 1, 1);
     let table = Table {
@@ -153,28 +154,40 @@ fn admission_us(time: Duration) -> anyhow::Result<f64> {
     let demand = Demand {
         keyspace: 1,
         direction: Direction::Read,
-        is_page: false,
+        shape: Shape::Items,
         items: 1,
         units_min: 1.0,
     };
-    let (quotas, mut broker, began) = (Quotas::default(), Broker::default(), Instant::now());
+    let (quotas, began) = (Quotas::default(), Instant::now());
     let now_us = || began.elapsed().as_micros() as u64;
-    let mut requests = 0;
-    while began.elapsed() < time {
-        for _ in 0..10_000 {
-            let future = black_box(Box::new([0_u8; 512]));
-            let (reservation, _) = quotas
-                .reserve(&state, demand, now_us())
-                .context("no table")?;
-            reservation.finish(1.0, |_| 0.0, now_us());
-            drop(future);
+    let admit = || {
+        let mut requests = 0_u32;
+        while began.elapsed() < time {
+            for _ in 0..10_000 {
+                let future = black_box(Box::new([0_u8; 512]));
+                let (reservation, _) = quotas.reserve(&state, demand, now_us())?;
+                reservation.finish(1.0, |_| 0.0, now_us());
+                drop(future);
+            }
+            requests += 10_000;
         }
-        requests += 10_000;
-        quotas.tick(&state, 0, 1, now_us());
-        if let Some(request) = quotas.next_request(1, now_us()) {
-            let response = broker.on_request(&state, 1, NodeId(1), &request, now_us());
-            quotas.on_response(&state, 1, &response.context("no grant")?, now_us());
+        Some(requests)
+    };
+    let cores = std::thread::available_parallelism()?.get() as u32;
+    let requests = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..cores).map(|_| scope.spawn(admit)).collect();
+        let mut broker = Broker::default();
+        while began.elapsed() < time {
+            quotas.tick(&state, 0, cores, now_us());
+            if let Some(request) = quotas.next_request(1, now_us()) {
+                let response = broker.on_request(&state, 1, NodeId(1), &request, now_us())?;
+                quotas.on_response(&state, 1, &response, now_us());
+            }
+            std::thread::sleep(Duration::from_millis(100));
         }
-    }
-    Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(requests))
+        let counts = threads.into_iter().map(|thread| thread.join().ok()?);
+        counts.sum::<Option<u32>>()
+    });
+    let per_core = requests.context("a request was not admitted")? / cores;
+    Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(per_core))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::task::Waker;
 
-use kv_core::admission::capacity::{Admission, Broker, Demand, Quotas, Reservation};
+use kv_core::admission::capacity::{Admission, Broker, Demand, Quotas, Reservation, Shape};
 use kv_core::api::capacity::{Direction, LimitKind};
 use kv_core::ids::NodeId;
 use kv_core::meta::MetaState;
@@ -12,7 +12,7 @@ use kv_core::time::TICK_US;
 use kv_core::wire::capacity::{CapacityRequest, CapacityResponse};
 
 use super::checks::GrantAudit;
-use super::{Case, Plan, RUN_US, SECOND};
+use super::{CALM_US, Case, Plan, RUN_US, SECOND};
 use crate::clock::Clock;
 use crate::network::Network;
 use crate::random::Random;
@@ -115,7 +115,7 @@ impl<'p> Cluster<'p> {
 
     /// Runs to the end or to the first failure. Also returns the decisions, ordered by time.
     pub fn run(mut self) -> (Result<(), String>, Vec<Decision>) {
-        // Reservations borrow the state of their node, so every start has its own from the beginning.
+        // Reservations borrow the state of their node, so every start has its own from the outset.
         let starts = |_| (0..=self.plan.restarts.len()).map(|_| Quotas::default());
         let nodes: Vec<Vec<Quotas>> = (0..self.restarts.len())
             .map(starts)
@@ -167,10 +167,13 @@ impl<'p> Cluster<'p> {
                 let pause_us = self.random.between(interval_us / 2, interval_us * 3 / 2);
                 push(queue, at_us + pause_us, Event::Arrival);
                 let node = self.pick_node(at_us);
+                if self.plan.case == Case::Calming && node == 0 && at_us >= CALM_US {
+                    return None;
+                }
                 let demand = Demand {
                     keyspace: TABLE,
                     direction: Direction::Read,
-                    is_page: self.plan.cost_max > 1,
+                    shape: Shape::Items,
                     items: 1,
                     units_min: 1.0,
                 };
@@ -219,7 +222,7 @@ impl<'p> Cluster<'p> {
 
     fn pick_node(&mut self, at_us: u64) -> usize {
         let weights = &self.plan.weights;
-        if self.plan.case == Case::Skew {
+        if matches!(self.plan.case, Case::Skew | Case::LateGrants) {
             return (at_us / SKEW_US) as usize % weights.len();
         }
         let mut left = self.random.below(1_000_000) as f64 / 1e6;
@@ -270,7 +273,8 @@ impl<'p> Cluster<'p> {
         request: &CapacityRequest,
     ) -> Option<CapacityResponse> {
         let gaps = &self.plan.gaps;
-        if gaps.iter().any(|(from, to)| (*from..*to).contains(&at_us)) {
+        let mut silences = gaps.iter().chain(&self.plan.cut_off);
+        if silences.any(|(from, to)| (*from..*to).contains(&at_us)) {
             return None;
         }
         let term = 1 + gaps.iter().filter(|(_, to)| *to <= at_us).count() as u64;

@@ -19,6 +19,8 @@ use super::{Counts, Options, Outcome};
 
 const SECOND: u64 = 1_000_000;
 const RUN_US: u64 = 120 * SECOND;
+/// When the overload of [`Case::Calming`] ends, in µs.
+const CALM_US: u64 = 10 * SECOND;
 
 /// What a run tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,15 +37,24 @@ enum Case {
     Scarcity,
     /// Threefold overload, and no leader for half of the run.
     NoLeader,
+    /// Like [`Case::Skew`] with a full burst, but with lost messages, elections and restarts.
+    LateGrants,
+    /// The only user of a table has used up its burst, and is cut off from a leader that stays.
+    CutOff,
+    /// One node is overloaded and then idle. Another has demand at half of the rate.
+    Calming,
 }
 
-const CASES: [Case; 6] = [
+const CASES: [Case; 9] = [
     Case::Overload,
     Case::Burst,
     Case::Skew,
     Case::Scans,
     Case::Scarcity,
     Case::NoLeader,
+    Case::LateGrants,
+    Case::CutOff,
+    Case::Calming,
 ];
 
 /// The parameters of a run.
@@ -62,6 +73,8 @@ struct Plan {
     conditions: NetworkConditions,
     /// The periods without a leader, in simulated µs. Each ends with a new one.
     gaps: Vec<(u64, u64)>,
+    /// A period in which the leader continues, but no node reaches it.
+    cut_off: Option<(u64, u64)>,
     /// When a random node restarts, in simulated µs.
     restarts: Vec<u64>,
 }
@@ -85,6 +98,7 @@ impl Plan {
             cost_max: 1,
             conditions: NetworkConditions::NORMAL,
             gaps: Vec::new(),
+            cut_off: None,
             restarts: Vec::new(),
         };
         let gap = |at_s: u64| {
@@ -128,11 +142,30 @@ impl Plan {
                 gaps: vec![(30 * SECOND, 90 * SECOND)],
                 ..calm
             },
+            Case::LateGrants => Plan {
+                kind: LimitKind::Provisioned,
+                requests: rate * 4 / 5,
+                ..faulty
+            },
+            Case::CutOff => Plan {
+                kind: LimitKind::Provisioned,
+                rate: 10,
+                weights: vec![1.0],
+                requests: 400,
+                cut_off: Some((30 * SECOND, 90 * SECOND)),
+                ..calm
+            },
+            Case::Calming => Plan {
+                rate: 100,
+                weights: vec![0.975, 0.025],
+                requests: 2000,
+                ..calm
+            },
         }
     }
 }
 
-/// Runs one seed. Six consecutive seeds cover every case.
+/// Runs one seed. Nine consecutive seeds cover every case.
 pub fn run(options: Options) -> Outcome {
     let mut random = Random::new(options.seed);
     let plan = Plan::new(options.seed, &mut random);

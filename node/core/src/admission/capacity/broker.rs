@@ -15,7 +15,7 @@ use crate::wire::capacity::{
     BucketId, CapacityRequest, CapacityResponse, Grant, LeaseReport, amount,
 };
 
-/// A lease is forgotten if it was not reported for this long, in µs.
+/// A lease loses its share if it was not reported for this long, in µs.
 const LEASE_US: u64 = 4 * SECOND_US;
 /// For this long after its first request, a leader accepts the levels that its predecessors have
 /// announced, in µs. Later reports come from nodes that were cut off, and are out of date.
@@ -36,6 +36,8 @@ struct Holder {
     charged: f64,
     demand: f64,
     seen_at_us: u64,
+    /// The lease holds nothing, and was told that it may close.
+    is_closing: bool,
 }
 
 #[derive(Debug)]
@@ -116,11 +118,13 @@ impl Bucket {
             (tokens, trickle) = (tokens.floor(), trickle.floor());
         }
         self.add(-tokens - trickle);
+        let may_close = has_other_users || self.is_full();
         let holder = Holder {
             lease,
             charged: claimed + tokens + trickle,
             demand,
             seen_at_us: self.refilled_at_us,
+            is_closing: may_close && demand + wanted < EPSILON,
         };
         self.holders.insert(node, holder);
         Grant {
@@ -130,7 +134,7 @@ impl Bucket {
             share,
             level: self.level,
             is_scarce,
-            may_close: has_other_users || self.is_full(),
+            may_close,
         }
     }
 }
@@ -198,7 +202,7 @@ impl Broker {
         })
     }
 
-    /// Forgets silent leases, and the buckets that are the same as new ones. Call it at each tick.
+    /// Forgets closed leases, and the buckets that are the same as new ones. Call it at each tick.
     pub fn expire(&mut self, state: &MetaState, now_us: u64) {
         if now_us < self.expired_at_us + SECOND_US {
             return;
@@ -211,7 +215,14 @@ impl Broker {
             };
             bucket.refill(limit, now_us);
             let holders = &mut bucket.holders;
-            holders.retain(|_, holder| now_us < holder.seen_at_us + LEASE_US);
+            holders.retain(|node, holder| {
+                if now_us < holder.seen_at_us + LEASE_US {
+                    return true;
+                }
+                // A node that is cut off continues to use tokens, and pays for them on its return.
+                holder.demand = 0.0;
+                !holder.is_closing && state.nodes.contains_key(&node.0)
+            });
             bucket.demand = holders.values().map(|holder| holder.demand).sum();
             !(bucket.holders.is_empty() && bucket.is_full())
         });

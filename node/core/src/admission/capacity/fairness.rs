@@ -10,8 +10,10 @@
 //! congestion window. There is no limit while only one table in the cluster has requests.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Waker;
 
+use super::reservation::Demand;
 use crate::api::capacity::Direction;
 
 /// The length of a measurement window, in µs.
@@ -20,9 +22,13 @@ pub(super) const WINDOW_US: u64 = 200_000;
 pub(super) const UNLIMITED: u32 = u32::MAX;
 /// How long a request may wait in its table's queue, in µs.
 pub(super) const QUEUE_WAIT_US: u64 = 1_000_000;
-/// The most requests that may wait per table. It is a quarter of what a front end serves at once.
-const QUEUE_MAX: usize = 1024;
-/// A request that takes longer than this, in µs, has spent most of its time in queues.
+/// The most requests that may wait on a node. It is a quarter of what a front end serves at once.
+const BACKLOG_MAX: u32 = 1024;
+/// A waiting write counts once more for each time that it sends this many KiB. The waiting writes
+/// of a node therefore hold at most 32 MiB, which is a quarter of the smallest budget for requests.
+const KIB_PER_BACKLOG: f64 = 32.0;
+/// A request has spent most of its time in queues if it takes longer than this, in µs, and more
+/// than twice as long as the fastest one of its kind.
 const SLOW_US: u64 = 15_000;
 /// A tick that is later than this, in µs, shows that the node lacks CPU time.
 const LATE_US: u64 = 10_000;
@@ -40,7 +46,7 @@ const END_WINDOWS: u32 = 10;
 pub(super) struct Window {
     /// The most slots that were in use at once.
     peak: u32,
-    /// By direction: the successful requests, and the slow ones among them.
+    /// By direction: the requests that have ended, and the slow ones among them.
     done: [u32; 2],
     slow: [u32; 2],
 }
@@ -54,8 +60,36 @@ pub(super) struct TableQueue {
     waiting: BTreeMap<u64, (u32, Waker)>,
     next_number: u64,
     window: Window,
+    /// The lowest latency of a successful request in µs, by direction and size.
+    fastest_us: [[Option<u64>; 4]; 2],
     /// Whether the table has finished many requests in the last window.
     pub is_busy: bool,
+}
+
+/// The waiting requests of all tables on a node, as counted by [`backlog_of`].
+#[derive(Debug, Default)]
+pub(super) struct Backlog(AtomicU32);
+
+impl Backlog {
+    /// Whether a table that already has `own` may add `more`. A table gets no more than remains
+    /// free, so the longest queues are rejected first (Choudhury and Hahne, "Dynamic Queue Length
+    /// Thresholds for Shared-Memory Packet Switches", 1998).
+    pub fn admits(&self, more: u32, own: u32) -> bool {
+        self.0.load(Ordering::Relaxed) + own + more <= BACKLOG_MAX
+    }
+
+    pub fn add(&self, backlog: u32) {
+        self.0.fetch_add(backlog, Ordering::Relaxed);
+    }
+
+    pub fn remove(&self, backlog: u32) {
+        self.0.fetch_sub(backlog, Ordering::Relaxed);
+    }
+}
+
+/// What a waiting request counts as. The least cost of a put is its size in KiB.
+pub(super) fn backlog_of(demand: &Demand) -> u32 {
+    1 + (demand.units_min / KIB_PER_BACKLOG).min(512.0) as u32
 }
 
 /// The result of [`TableQueue::enter`].
@@ -71,12 +105,18 @@ pub(super) fn slots_of(units: f64) -> u32 {
 }
 
 impl TableQueue {
-    pub fn enter(&mut self, slots: u32, limit: u32, waker: &Waker) -> Entry {
+    pub fn enter(
+        &mut self,
+        slots: u32,
+        limit: u32,
+        has_room: impl FnOnce() -> bool,
+        waker: &Waker,
+    ) -> Entry {
         if self.used < limit && self.waiting.is_empty() {
             self.start(slots);
             return Entry::Running;
         }
-        if self.waiting.len() >= QUEUE_MAX {
+        if !has_room() {
             return Entry::Full;
         }
         self.next_number += 1;
@@ -115,10 +155,15 @@ impl TableQueue {
         }
     }
 
-    /// Records the latency of a successful request, without the time in this queue.
-    pub fn record(&mut self, direction: Direction, latency_us: u64) {
+    /// Records the latency of a request that has run, without the time in this queue.
+    pub fn record(&mut self, direction: Direction, slots: u32, succeeded: bool, latency_us: u64) {
+        let fastest = &mut self.fastest_us[direction as usize][slots.ilog2().min(3) as usize];
+        if succeeded {
+            *fastest = Some(latency_us.min(fastest.unwrap_or(u64::MAX)));
+        }
+        let slow_us = SLOW_US.max(2 * fastest.unwrap_or(0));
         self.window.done[direction as usize] += 1;
-        self.window.slow[direction as usize] += u32::from(latency_us > SLOW_US);
+        self.window.slow[direction as usize] += u32::from(latency_us > slow_us);
     }
 }
 
@@ -163,7 +208,8 @@ impl Fairness {
         let Window { peak, done, slow } = std::mem::replace(&mut queue.window, fresh);
         let floor = SLOTS_MIN * reactors;
         // A table with few requests in progress is not the cause if they are slow.
-        let is_queueing = peak >= floor && (0..2).any(|at| 2 * slow[at] > done[at]);
+        let is_slow = done == [0, 0] || (0..2).any(|at| 2 * slow[at] > done[at]);
+        let is_queueing = peak >= floor && is_slow;
         // A local read runs without a pause, so it waits before it gets here and is never slow.
         queue.is_busy = done[0] + done[1] >= 8 * floor;
         self.is_overloaded |= is_queueing || queue.is_busy && self.delay_us > LATE_US;

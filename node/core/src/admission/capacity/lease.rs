@@ -20,6 +20,10 @@ const LOW_PART: f64 = 0.2;
 const FALLBACK_AFTER_US: u64 = 40_000;
 /// After a grant from an empty bucket, a node does not ask again for this long, in µs.
 const SCARCE_PAUSE_US: u64 = 200_000;
+/// If a grant is late, a node may owe this many seconds of the rate, or the units of a full batch
+/// of small writes if they are more.
+const CREDIT_SECONDS: f64 = 3.0;
+const CREDIT_MIN: f64 = 25.0;
 /// A lower demand, in units per second, counts as none.
 const DEMAND_MIN: f64 = 0.01;
 
@@ -41,6 +45,8 @@ pub(super) struct Lease {
     claimed: f64,
     /// The units that clients have asked for since the last periodic request.
     offered: f64,
+    /// The rate of requests in the last period.
+    last_rate: f64,
     /// The recent rate of requests. It rises at once and falls slowly.
     demand: f64,
     /// The rate and the end of the last grant's trickle, and the time up to which it was added.
@@ -68,6 +74,7 @@ impl Lease {
             balance: 0.0,
             claimed: 0.0,
             offered: 0.0,
+            last_rate: 0.0,
             demand: 0.0,
             trickle: 0.0,
             trickle_until_us: now_us,
@@ -125,11 +132,15 @@ impl Lease {
 
     /// Whether a request with an estimated cost of `units` may run. A request that is expected to
     /// cost nothing, such as a write that leaves an index unchanged, is held up only by debt.
-    pub fn supply(&mut self, units: f64, now_us: u64) -> Supply {
+    /// With `on_credit`, a small debt is accepted unless the bucket is known to be empty.
+    pub fn supply(&mut self, units: f64, on_credit: bool, now_us: u64) -> Supply {
         self.refill(now_us);
+        let credit = (self.limit.rate * CREDIT_SECONDS).max(CREDIT_MIN);
+        let credit = credit.min(self.limit.capacity() * HELD_PART_MAX);
         let needed = if units > EPSILON { EPSILON } else { -EPSILON };
         match (self.balance >= needed, self.is_scarce) {
             (true, _) => Supply::Available,
+            (false, false) if on_credit && self.balance > -credit => Supply::Available,
             (false, false) => Supply::Unknown,
             (false, true) => Supply::Exhausted,
         }
@@ -153,8 +164,8 @@ impl Lease {
     /// Updates the demand after a period of `elapsed_us`, and asks for the periodic grant.
     pub fn roll(&mut self, elapsed_us: u64, now_us: u64) {
         self.refill(now_us);
-        let rate = std::mem::take(&mut self.offered) / seconds(elapsed_us.max(SECOND_US));
-        self.demand = rate.max(self.demand / 2.0);
+        self.last_rate = std::mem::take(&mut self.offered) / seconds(elapsed_us.max(SECOND_US));
+        self.demand = self.last_rate.max(self.demand / 2.0);
         if self.demand < DEMAND_MIN {
             self.demand = 0.0;
         }
@@ -178,7 +189,8 @@ impl Lease {
             lease: self.id,
             claimed: self.claimed,
             wanted: target - self.balance,
-            demand: self.rate() + debt,
+            // Demand that has ended must not take a share from the other nodes.
+            demand: self.last_rate.max(self.offered) + debt,
             heard_term: self.heard.0,
             heard_level: self.heard.1,
         })

@@ -78,6 +78,19 @@ pub fn limits_of(state: &MetaState, keyspace: u64, direction: Direction) -> [Opt
     [own, limit(LimitKind::TableLimit, table_limit)]
 }
 
+/// Whether writes to a table are subject to an enforced limit, its own or that of an index.
+pub fn limits_writes(state: &MetaState, table: u64) -> bool {
+    let indexes = state
+        .tables
+        .get(&table)
+        .into_iter()
+        .flat_map(|t| &t.indexes);
+    let global = indexes.filter(|index| !index.local).map(|index| index.id);
+    let keyspaces = std::iter::once(table).chain(global);
+    let limits = keyspaces.flat_map(|keyspace| limits_of(state, keyspace, Direction::Write));
+    limits.flatten().any(|limit| limit.is_enforced)
+}
+
 /// The fraction of a rate that each node gets if all nodes that serve clients get the same.
 pub(super) fn equal_share(state: &MetaState) -> f64 {
     let nodes = state.nodes.values();

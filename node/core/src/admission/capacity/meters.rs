@@ -39,8 +39,8 @@ struct Meter {
     limits: [Option<Limit>; 2],
     /// The lease for each limit. It exists only while the limit is in use.
     leases: [Option<Box<Lease>>; 2],
-    /// The average cost of an item and of a page.
-    average: [f64; 2],
+    /// The average cost of an item, of a page of a query, and of a page of a scan.
+    average: [f64; 3],
     total: UnitUsage,
     unreported: UnitUsage,
     unenforced_requests: u64,
@@ -106,7 +106,7 @@ impl Meters {
                     direction,
                     limits: [None, None],
                     leases: [None, None],
-                    average: [0.0; 2],
+                    average: [0.0; 3],
                     total: UnitUsage::default(),
                     unreported: UnitUsage::default(),
                     unenforced_requests: 0,
@@ -146,7 +146,7 @@ impl Meters {
             if meter.direction != demand.direction || !is_charged {
                 continue;
             }
-            let average = meter.average[usize::from(demand.is_page)] * f64::from(demand.items);
+            let average = meter.average[demand.shape as usize] * f64::from(demand.items);
             let units = average.max(if is_addressed { demand.units_min } else { 0.0 });
             let leases = meter.leases(self.equal_share, now_us);
             leases.for_each(|lease| lease.offer(units));
@@ -161,6 +161,7 @@ impl Meters {
         &mut self,
         direction: Direction,
         charges: &Charges,
+        on_credit: bool,
         now_us: u64,
     ) -> [Option<Shortage>; 2] {
         let (mut shortages, share): ([Option<Shortage>; 2], _) = ([None; 2], self.equal_share);
@@ -168,7 +169,7 @@ impl Meters {
         for &(keyspace, units) in charges {
             let meter = self.find(keyspace, direction).into_iter();
             for lease in meter.flat_map(|meter| meter.leases(share, now_us)) {
-                let supply = lease.supply(units, now_us);
+                let supply = lease.supply(units, on_credit, now_us);
                 if supply == Supply::Available {
                     continue;
                 }
@@ -257,7 +258,7 @@ impl Meters {
             ..UnitUsage::default()
         });
         if succeeded {
-            let average = &mut meter.average[usize::from(demand.is_page)];
+            let average = &mut meter.average[demand.shape as usize];
             *average += (consumed / f64::from(demand.items.max(1)) - *average) * COST_WEIGHT;
         }
         consumed
@@ -274,6 +275,13 @@ impl Meters {
             }
         }
         has_news
+    }
+
+    /// Drops the usage that has not been reported.
+    pub fn drop_usage(&mut self) {
+        for meter in &mut self.meters {
+            meter.unreported = UnitUsage::default();
+        }
     }
 
     /// Adds the leases that wait for a grant to `request`, and the usage if `with_usage` is set.

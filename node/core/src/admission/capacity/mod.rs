@@ -43,10 +43,10 @@ mod tests;
 
 pub use broker::Broker;
 pub use ledger::{ClosedMinute, MeterId, UsageLedger, UsageRates};
-pub use limits::{BURST_SECONDS, Limit, limits_of};
+pub use limits::{BURST_SECONDS, Limit, limits_of, limits_writes};
 pub use meters::MeterReading;
 pub use quotas::Quotas;
-pub use reservation::{Admission, Demand, Rejected, Reservation};
+pub use reservation::{Admission, Demand, Failure, Rejected, Reservation, Shape};
 
 const SECOND_US: u64 = 1_000_000;
 /// Amounts below this are rounding errors.

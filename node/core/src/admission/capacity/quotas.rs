@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::SECOND_US;
-use super::fairness::{Fairness, TableQueue, UNLIMITED, WINDOW_US};
+use super::fairness::{Backlog, Fairness, TableQueue, UNLIMITED, WINDOW_US};
 use super::meters::{MeterReading, Meters};
 use super::reservation::{Admission, Demand, Progress, Reservation};
 use crate::meta::MetaState;
@@ -26,6 +26,9 @@ const RESPONSE_TIMEOUT_US: u64 = 500_000;
 const REPORTS_MAX: usize = 4096;
 /// A table counts as active for this long after its last request, in µs.
 pub(super) const ACTIVE_US: u64 = 5 * SECOND_US;
+/// Without a leader, usage is kept for this long, in µs. More would appear as a peak in the minute
+/// in which it is reported.
+const UNREPORTED_US: u64 = 5 * SECOND_US;
 /// The counters of a table are dropped after this long without requests, in µs.
 const IDLE_US: u64 = 3600 * SECOND_US;
 
@@ -33,7 +36,9 @@ const IDLE_US: u64 = 3600 * SECOND_US;
 pub(super) struct TableState {
     pub meters: Meters,
     pub queue: TableQueue,
-    used_at_us: u64,
+    /// The part of the node's [`Backlog`] that belongs to this table.
+    pub backlog: u32,
+    pub used_at_us: u64,
 }
 
 pub(super) type SharedTable = Arc<Mutex<TableState>>;
@@ -44,8 +49,8 @@ struct Exchange {
     sequence: u64,
     /// When the latest request was sent, and its tables, until it has a response.
     outstanding: Option<(u64, Vec<u64>)>,
-    /// The previous request was lost. Usage is then kept until a leader responds again.
-    is_cut_off: bool,
+    /// Since when requests have been lost. Usage is not sent until a leader responds again.
+    cut_off_at_us: Option<u64>,
     rolled_at_us: u64,
     /// The number of active tables on this node, and in the cluster as of the last response.
     active_tables: [u32; 2],
@@ -64,6 +69,7 @@ pub struct Quotas {
     has_work: AtomicBool,
     /// The slots that each table may use.
     slots: AtomicU32,
+    pub(super) backlog: Backlog,
     exchange: Mutex<Exchange>,
 }
 
@@ -74,6 +80,7 @@ impl Default for Quotas {
             due: Mutex::default(),
             has_work: AtomicBool::new(false),
             slots: AtomicU32::new(UNLIMITED),
+            backlog: Backlog::default(),
             exchange: Mutex::default(),
         }
     }
@@ -130,12 +137,15 @@ impl Quotas {
         let exchange = &mut *self.exchange.lock();
         let is_lost = |(sent_us, _): &mut (u64, _)| now_us >= *sent_us + RESPONSE_TIMEOUT_US;
         if let Some((_, tables)) = exchange.outstanding.take_if(is_lost) {
-            exchange.is_cut_off = true;
+            exchange.cut_off_at_us.get_or_insert(now_us);
             self.mark_due(tables);
         }
         if now_us >= exchange.rolled_at_us + SECOND_US {
             let elapsed_us = now_us - std::mem::replace(&mut exchange.rolled_at_us, now_us);
-            exchange.active_tables[0] = self.roll(state, elapsed_us, now_us);
+            let drops_usage = exchange
+                .cut_off_at_us
+                .is_some_and(|at| now_us > at + UNREPORTED_US);
+            exchange.active_tables[0] = self.roll(state, elapsed_us, drops_usage, now_us);
         }
         exchange.fairness.on_tick(delay_us);
         if now_us >= exchange.window_began_us + WINDOW_US {
@@ -156,7 +166,7 @@ impl Quotas {
 
     /// Begins the periodic request, and drops the tables that are gone or idle. Returns the number
     /// of active tables.
-    fn roll(&self, state: &MetaState, elapsed_us: u64, now_us: u64) -> u32 {
+    fn roll(&self, state: &MetaState, elapsed_us: u64, drops_usage: bool, now_us: u64) -> u32 {
         let (mut active_tables, mut unused) = (0, Vec::new());
         for (id, table) in self.tables.read().iter() {
             let mut locked = table.lock();
@@ -164,6 +174,9 @@ impl Quotas {
             active_tables += u32::from(idle_us < ACTIVE_US);
             let record = state.tables.get(id);
             record.inspect(|record| locked.meters.refresh(state, record));
+            if drops_usage {
+                locked.meters.drop_usage();
+            }
             // A request may have seen a newer view than the reactor has.
             let is_gone = record.is_none() && *id < state.cluster.next_table;
             if !is_gone && locked.meters.roll(elapsed_us, now_us) {
@@ -201,7 +214,7 @@ impl Quotas {
             };
             if let Some(table) = self.tables.read().get(&id) {
                 let meters = &mut table.lock().meters;
-                meters.report(&mut request, !exchange.is_cut_off, now_us);
+                meters.report(&mut request, exchange.cut_off_at_us.is_none(), now_us);
                 included.push(id);
             }
         }
@@ -229,7 +242,7 @@ impl Quotas {
         if exchange.outstanding.take().is_none() && !active(Mutant::RepeatedGrantCountsTwice) {
             return;
         }
-        exchange.is_cut_off = false;
+        exchange.cut_off_at_us = None;
         exchange.active_tables[1] = response.active_tables;
         let tables = self.tables.read();
         for grant in &response.grants {

@@ -8,7 +8,7 @@
 
 use std::task::Waker;
 
-use super::fairness::{Entry, QUEUE_WAIT_US, UNLIMITED, slots_of};
+use super::fairness::{Entry, QUEUE_WAIT_US, UNLIMITED, backlog_of, slots_of};
 use super::lease::Supply;
 use super::meters::Charges;
 use super::quotas::{Quotas, SharedTable, TableState};
@@ -19,18 +19,38 @@ const TOKEN_WAIT_US: u64 = 50_000;
 /// The shortest time after which a request checks for tokens again, in µs.
 const TOKEN_POLL_US: u64 = 1_000;
 
+/// The kinds of requests whose costs are estimated separately.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    Items,
+    Query,
+    Scan,
+}
+
 /// What is known about a request before it runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Demand {
     /// The table or the global index that the request addresses.
     pub keyspace: u64,
     pub direction: Direction,
-    /// Whether the request reads a range.
-    pub is_page: bool,
+    pub shape: Shape,
     /// The number of items, which is above 1 only for a transaction.
     pub items: u32,
     /// The least that the request can cost, in capacity units.
     pub units_min: f64,
+}
+
+/// What is known about the work of a request that has failed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Failure {
+    /// It has not run, and costs nothing.
+    NotRun,
+    /// It has changed nothing, and costs these units.
+    Measured(f64),
+    /// It has changed nothing. It costs its estimate, or these units if they are more.
+    AtLeast(f64),
+    /// It may have been applied, so it also costs its estimates in the global indexes.
+    Unknown,
 }
 
 /// Why a request was not admitted. It has had no effect.
@@ -90,8 +110,8 @@ pub(super) struct Progress<'q> {
 }
 
 impl Reservation<'_> {
-    /// Tries again to admit a request that had to wait. After [`Quotas::reserve`], call this at once
-    /// to register the waker.
+    /// Tries again to admit a request that had to wait. After [`Quotas::reserve`], call this at
+    /// once to register the waker.
     pub fn poll(&mut self, now_us: u64, waker: &Waker) -> Admission {
         self.progress.advance(&mut self.table.lock(), now_us, waker)
     }
@@ -112,13 +132,21 @@ impl Reservation<'_> {
         });
     }
 
-    /// Replaces the estimate with the cost of a request that has failed and changed no index.
-    pub fn fail(mut self, units: f64, now_us: u64) {
+    /// Replaces the estimate with the cost of a request that has failed.
+    pub fn fail(mut self, failure: Failure, now_us: u64) {
         let is_write = self.progress.demand.direction == Direction::Write;
-        self.settle(false, now_us, |index, _| match index {
-            Some(_) if is_write => 0.0,
-            _ => units,
+        self.settle(false, now_us, |index, estimate| match failure {
+            Failure::NotRun => 0.0,
+            Failure::Unknown => estimate,
+            _ if is_write && index.is_some() => 0.0,
+            Failure::Measured(units) => units,
+            Failure::AtLeast(units) => units.max(estimate),
         });
+    }
+
+    /// Records that an admitted request starts only now, because it has waited for other tables.
+    pub fn restart_clock(&mut self, now_us: u64) {
+        self.progress.since_us = now_us;
     }
 
     /// Debt that arises here is reported at the next tick, or when it holds up another request.
@@ -169,7 +197,11 @@ impl<'q> Progress<'q> {
                     false => self.reject_overload(state, now_us),
                 }
             }
-            Stage::Queued(_) | Stage::Running => self.start(state, now_us),
+            Stage::Queued(_) => {
+                self.leave_backlog(state);
+                self.start(state, now_us)
+            }
+            Stage::Running => self.start(state, now_us),
             Stage::Ended => Admission::Rejected(Rejected::Overload),
         };
         self.needs_reactor |= self.quotas.note_asks(self.table, state);
@@ -178,10 +210,12 @@ impl<'q> Progress<'q> {
 
     fn take_tokens(&mut self, state: &mut TableState, now_us: u64) -> Result<(), Admission> {
         let (meters, direction) = (&mut state.meters, self.demand.direction);
-        let [enforced, unenforced] = meters.shortages(direction, &self.charges, now_us);
+        let waited_us = now_us.saturating_sub(self.since_us);
+        // A late grant does not show that a limit is exceeded.
+        let on_credit = waited_us >= TOKEN_WAIT_US;
+        let [enforced, unenforced] = meters.shortages(direction, &self.charges, on_credit, now_us);
         if let Some(shortage) = enforced {
-            let waited_us = now_us.saturating_sub(self.since_us);
-            if shortage.supply == Supply::Unknown && waited_us < TOKEN_WAIT_US {
+            if shortage.supply == Supply::Unknown && !on_credit {
                 let next_us = (2 * waited_us).clamp(TOKEN_POLL_US, TOKEN_WAIT_US);
                 let until_us = self.since_us + next_us;
                 return Err(Admission::Wait { until_us });
@@ -201,15 +235,28 @@ impl<'q> Progress<'q> {
     }
 
     fn take_slots(&mut self, state: &mut TableState, now_us: u64, waker: &Waker) -> Admission {
-        match state.queue.enter(self.slots, self.quotas.slots(), waker) {
+        let backlog = backlog_of(&self.demand);
+        let has_room = || self.quotas.backlog.admits(backlog, state.backlog);
+        match state
+            .queue
+            .enter(self.slots, self.quotas.slots(), has_room, waker)
+        {
             Entry::Running => self.start(state, now_us),
             Entry::Waiting(number) => {
+                state.backlog += backlog;
+                self.quotas.backlog.add(backlog);
                 (self.stage, self.since_us) = (Stage::Queued(number), now_us);
                 let until_us = now_us + QUEUE_WAIT_US;
                 Admission::Wait { until_us }
             }
             Entry::Full => self.reject_overload(state, now_us),
         }
+    }
+
+    fn leave_backlog(&self, state: &mut TableState) {
+        let backlog = backlog_of(&self.demand);
+        state.backlog -= backlog;
+        self.quotas.backlog.remove(backlog);
     }
 
     fn start(&mut self, state: &TableState, now_us: u64) -> Admission {
@@ -233,13 +280,17 @@ impl<'q> Progress<'q> {
     ) {
         let (direction, limit) = (self.demand.direction, self.quotas.slots());
         match std::mem::replace(&mut self.stage, Stage::Ended) {
-            Stage::Queued(number) => state.queue.leave(Some(number), self.slots, limit),
-            Stage::Running => state.queue.leave(None, self.slots, limit),
+            Stage::Queued(number) => {
+                self.leave_backlog(state);
+                state.queue.leave(Some(number), self.slots, limit);
+            }
+            Stage::Running => {
+                let latency_us = now_us.saturating_sub(self.since_us);
+                let queue = &mut state.queue;
+                queue.record(direction, self.slots, succeeded, latency_us);
+                queue.leave(None, self.slots, limit);
+            }
             Stage::NeedsTokens | Stage::Ended => {}
-        }
-        if succeeded {
-            let latency_us = now_us.saturating_sub(self.since_us);
-            state.queue.record(direction, latency_us);
         }
         for &(keyspace, estimate) in &self.charges {
             let meters = &mut state.meters;
@@ -259,11 +310,13 @@ impl<'q> Progress<'q> {
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        let now_us = self.progress.since_us;
-        match self.progress.stage {
-            Stage::Queued(_) => self.settle(false, now_us, |_, _| 0.0),
-            Stage::Running => self.settle(false, now_us, |_, estimate| estimate),
-            Stage::NeedsTokens | Stage::Ended => {}
-        }
+        let part = match self.progress.stage {
+            Stage::Queued(_) => 0.0,
+            Stage::Running => 1.0,
+            Stage::NeedsTokens | Stage::Ended => return,
+        };
+        // There is no clock here, but a table that is busy enough to matter has a recent time.
+        let now_us = self.table.lock().used_at_us;
+        self.settle(false, now_us, |_, estimate| estimate * part);
     }
 }

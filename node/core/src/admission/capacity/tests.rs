@@ -96,7 +96,7 @@ impl Node {
         let demand = Demand {
             keyspace,
             direction,
-            is_page: false,
+            shape: Shape::Items,
             items: 1,
             units_min: 1.0,
         };
@@ -185,16 +185,53 @@ fn an_idle_node_stops_sending_once_the_bucket_is_full_again() {
     assert!((100..=102).contains(&last_request_s), "{last_request_s}");
 }
 
-/// Runs 100 requests of 50 ms at a time for three seconds. Returns the time at the end.
-fn overload(node: &Node, with_neighbour: bool) -> u64 {
+#[test]
+fn a_batch_is_admitted_on_credit_if_the_grant_is_late() {
+    let node = node(Enforcement::All, 0);
+    let demand = Demand {
+        keyspace: INDEX,
+        direction: Direction::Read,
+        shape: Shape::Items,
+        items: 1,
+        units_min: 1.0,
+    };
+    let reserve = |_| node.quotas.reserve(&node.state, demand, 0).unwrap().0;
+    let mut batch: Vec<_> = (0..40).map(reserve).collect();
+    let polled = batch.iter_mut().map(|r| r.poll(50_000, Waker::noop()));
+    let admitted = polled.filter(|admission| matches!(admission, Admission::Admitted { .. }));
+    assert!((25..=26).contains(&admitted.count()));
+}
+
+#[test]
+fn a_failed_write_pays_for_the_work_that_it_may_have_done() {
+    let consumed = |failure| {
+        let node = node(Enforcement::Off, 0);
+        node.open(TABLE, Direction::Write, 0)
+            .0
+            .finish(50.0, |_| 50.0, 0);
+        node.open(TABLE, Direction::Write, 0).0.fail(failure, 0);
+        let readings = node.quotas.readings(10);
+        [0, 1].map(|at| readings[at].total.consumed.round() - 50.0)
+    };
+    assert_eq!(consumed(Failure::NotRun), [0.0, 0.0]);
+    assert_eq!(consumed(Failure::Measured(3.0)), [3.0, 0.0]);
+    assert_eq!(consumed(Failure::AtLeast(3.0)), [10.0, 0.0]);
+    assert_eq!(consumed(Failure::Unknown), [10.0, 10.0]);
+}
+
+/// Runs 100 requests of 50 ms at a time for three seconds, after one that took `alone_us`. They
+/// all fail. Returns the time at the end.
+fn overload(node: &Node, with_neighbour: bool, alone_us: u64) -> u64 {
     let mut now_us = 0;
+    let (alone, _) = node.open(NEIGHBOUR, Direction::Write, now_us);
+    alone.finish(1.0, |_| 0.0, alone_us);
     for _ in 0..30 {
         let reservations: Vec<_> = (0..100)
             .map(|_| node.open(NEIGHBOUR, Direction::Write, now_us))
             .collect();
         for (reservation, admission) in reservations {
             if matches!(admission, Admission::Admitted { .. }) {
-                reservation.finish(1.0, |_| 0.0, now_us + 50_000);
+                reservation.fail(Failure::AtLeast(1.0), now_us + 50_000);
             }
         }
         if with_neighbour {
@@ -210,14 +247,31 @@ fn overload(node: &Node, with_neighbour: bool) -> u64 {
 #[test]
 fn a_table_without_neighbours_may_use_the_whole_node() {
     let node = node(Enforcement::Off, 0);
-    overload(&node, false);
+    overload(&node, false, 1_000);
     assert_eq!(node.quotas.concurrency_limit(), None);
+}
+
+#[test]
+fn requests_that_are_always_slow_are_no_overload() {
+    let node = node(Enforcement::Off, 0);
+    overload(&node, true, 40_000);
+    assert_eq!(node.quotas.concurrency_limit(), None);
+}
+
+#[test]
+fn requests_that_never_end_are_an_overload() {
+    let node = node(Enforcement::Off, 0);
+    node.open(TABLE, Direction::Read, 0);
+    let open = |_| node.open(NEIGHBOUR, Direction::Write, 0);
+    let _stuck: Vec<_> = (0..100).map(open).collect();
+    (1..30).for_each(|tick| node.tick(tick * TICK_US));
+    assert_eq!(node.quotas.concurrency_limit(), Some(16));
 }
 
 #[test]
 fn under_overload_the_busy_table_queues_and_is_throttled_first() {
     let node = node(Enforcement::Off, 0);
-    let mut now_us = overload(&node, true);
+    let mut now_us = overload(&node, true, 1_000);
     assert_eq!(node.quotas.concurrency_limit(), Some(16));
 
     let open = || node.open(NEIGHBOUR, Direction::Write, now_us);
@@ -231,10 +285,15 @@ fn under_overload_the_busy_table_queues_and_is_throttled_first() {
     assert!(matches!(admitted, Admission::Admitted { .. }));
     let overload = Admission::Rejected(Rejected::Overload);
     assert_eq!(second.poll(until_us, Waker::noop()), overload);
-    let queued: Vec<_> = (0..1024).map(|_| open().0).collect();
-    assert_eq!(open().1, overload);
+    let queued: Vec<_> = (0..511).map(|_| open().0).collect();
+    let last = open();
+    assert_eq!((&last.1, open().1), (&waits, overload));
+    // The longest queue is full, but another table can still wait.
+    let other = |_| node.open(TABLE, Direction::Read, now_us);
+    let others: Vec<_> = (0..17).map(other).collect();
+    assert_eq!(others[16].1, waits);
 
-    drop((running, first, second, queued));
+    drop((running, first, second, queued, last, others));
     for _ in 0..30 {
         now_us += TICK_US;
         node.open(TABLE, Direction::Read, now_us);
