@@ -142,6 +142,24 @@ ABSENT_AT_START = (
         "gauge",
         "account index table",
     ),
+    (
+        "ringkv_capacity_consumed_units",
+        "capacity_consumed_units",
+        "counter",
+        "account direction index table",
+    ),
+    (
+        "ringkv_capacity_limit_units",
+        "capacity_limit_units",
+        "gauge",
+        "account direction enforced index limit table",
+    ),
+    (
+        "ringkv_capacity_throttled",
+        "capacity_throttled",
+        "counter",
+        "account direction enforced index table",
+    ),
     ("ringkv_peer_dropped_messages", "dropped_messages", "counter", "lane reason"),
     ("ringkv_peer_rejected_by_peers", "rejected_by_peers", "counter", "reason"),
     ("ringkv_peer_rejections", "rejections", "counter", "reason"),
@@ -162,6 +180,7 @@ ABSENT_AT_START = (
     ),
     ("ringkv_operator_cluster_condition", "cluster_condition", "gauge", "name namespace type"),
     ("ringkv_operator_cluster_volumes_grow", "cluster_volumes_grow", "gauge", "name namespace"),
+    ("ringkv_operator_recommended_nodes", "recommended_nodes", "gauge", "name namespace"),
     ("ringkv_operator_reconciles", "reconciles", "counter", "outcome"),
     ("ringkv_operator_table_reconciles", "table_reconciles", "counter", "outcome"),
 )

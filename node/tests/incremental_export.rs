@@ -93,6 +93,7 @@ async fn export_has_each_item_that_changed_in_the_period() {
         cors_origins: Vec::new(),
         deadline: TIMEOUT,
         ttl_interval: Duration::ZERO,
+        enforce_capacity: false,
         shared: true,
     };
     let node = Node::dev(config).await.unwrap();

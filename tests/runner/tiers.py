@@ -27,6 +27,7 @@ TEST_SEEDS = {
     "CONTENTION_SEEDS": "6",
     "SCALE_OUT_SEEDS": "8",
     "REGIONS_SEEDS": "6",
+    "CAPACITY_SEEDS": "180",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }
@@ -148,6 +149,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],

@@ -10,6 +10,7 @@
 //! - [`regions`]: the replicas and conflicts of global tables.
 //! - [`global_tables`]: the part of the database that involves other regions.
 //! - [`counts`]: the item counts of a partition.
+//! - [`capacity`]: capacity units, and the limits on them.
 //! - [`ids`], [`time`]: identifiers and timestamps.
 //!
 //! The prost messages of this crate are sent between nodes and stored on disk, so fields may only
@@ -19,6 +20,7 @@
 
 mod archive;
 pub mod backups;
+pub mod capacity;
 pub mod change_log;
 pub mod counts;
 mod database;

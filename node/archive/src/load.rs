@@ -65,6 +65,7 @@ impl<'a> Loader<'a> {
             intent: false,
             siblings: false,
             expiry_s: None,
+            vector: &[],
             payload: item,
         };
         header.encode_into(&mut record);

@@ -5,11 +5,15 @@
 //! - `background`: the requests of the node's own background work.
 //! - `tables`: converts between the API's table types and metadata records.
 //! - `transactions`: submits transactions to a coordinator.
+//! - `metered`: the wrapper that charges and throttles the requests of clients.
+//! - `usage`: writes and reads the usage history.
 
 mod background;
 mod global_tables;
+mod metered;
 mod tables;
 mod transactions;
+mod usage;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
@@ -32,6 +36,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
+pub use self::metered::Metered;
 pub(crate) use self::tables::{create as create_table_of, table_of};
 use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
@@ -68,6 +73,7 @@ pub struct Client {
     render_queue: RenderQueue,
     /// Set before the node serves clients. It is weak, because the backup workers use this client.
     pub(crate) backups: OnceLock<Weak<dyn Backups>>,
+    pending_usage: usage::PendingUsage,
 }
 
 /// Caches the API form of tables for one metadata revision. Every request looks up its table, and
@@ -126,6 +132,7 @@ impl Client {
             table_cache: RwLock::default(),
             render_queue: RenderQueue::default(),
             backups: OnceLock::new(),
+            pending_usage: Default::default(),
         }
     }
 

@@ -21,12 +21,12 @@ use crate::backup;
 use crate::config::AccessKey;
 use crate::exit::ExitStatus;
 use crate::regions::{self, Regions};
-use crate::router::Client;
+use crate::router::{Client, Metered};
 use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
-use crate::telemetry::admission;
 use crate::telemetry::{Metrics, NodeMetrics};
+use crate::telemetry::{admission, capacity};
 use crate::transport::{self, Hint, Transport};
 use kv_frontend::Limits;
 
@@ -101,6 +101,7 @@ impl Parts {
         node_metrics.set_starts(control.incarnation);
         metrics.register(|registry| node_metrics.register(registry));
         metrics.register(|registry| admission::register(&runtime.mailboxes.admission, registry));
+        metrics.register(|registry| capacity::register(&runtime.mailboxes.admission, registry));
         metrics.register(|registry| runtime.mailboxes.events.register(registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
@@ -187,7 +188,7 @@ impl Parts {
         };
         let serving = kv_dynamo::serve(
             listeners.dynamo,
-            client.clone(),
+            Arc::new(Metered(client.clone())),
             config,
             dynamo_metrics,
             frontend_shutdown.clone(),
@@ -201,7 +202,7 @@ impl Parts {
             let kv_metrics = Arc::new(metrics.register(kv_dynamo::Metrics::grpc));
             let serving = kv_grpc::serve(
                 listener,
-                client.clone(),
+                Arc::new(Metered(client.clone())),
                 kv_config,
                 kv_metrics,
                 frontend_shutdown.clone(),
@@ -213,6 +214,16 @@ impl Parts {
                         format!("the gRPC server failed: {}", error_chain(&error)),
                     ));
                 }
+            }));
+        }
+        // A dev node has no admin service through which the history could be read.
+        if transport.is_some() {
+            let recording = client.clone().record_usage();
+            let recording = frontend_shutdown
+                .clone()
+                .run_until_cancelled_owned(recording);
+            frontend_tasks.push(tokio::spawn(async move {
+                recording.await;
             }));
         }
         let probes = match listeners.metrics {

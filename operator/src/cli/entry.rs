@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use super::args::{AdminCommand, AdminRequest, Conflicts, Dir, Output, RegionsCommand, Top};
+use super::args::{AdminCommand, AdminRequest, Conflicts, Cost, Dir, Output, RegionsCommand, Top};
 use super::commands::backup;
 use super::local::{self, run};
 use super::{crds, kubectl};
@@ -134,7 +134,7 @@ enum LocalCommand {
         #[command(flatten)]
         format: Output,
     },
-    /// Show the busiest partitions, keys or nodes. Refreshes every second in a terminal.
+    /// Show the busiest partitions, keys, nodes or tables. Refreshes every second in a terminal.
     Top {
         #[command(flatten)]
         cluster: Dir,
@@ -158,6 +158,13 @@ enum LocalCommand {
         cluster: Dir,
         #[command(flatten)]
         conflicts: Conflicts,
+    },
+    /// Compare the cost of billing modes and table classes for the recorded usage.
+    Cost {
+        #[command(flatten)]
+        cluster: Dir,
+        #[command(flatten)]
+        cost: Cost,
     },
     #[command(flatten)]
     Admin(AdminCommand<Dir>),
@@ -365,6 +372,10 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
             let (request, format) = conflicts.into_request();
             local::admin::conflicts(&cluster.dir, request, format).await?
         }
+        LocalCommand::Cost {
+            cluster: Dir { dir },
+            cost,
+        } => local::admin::cost(&dir, cost.into()).await?,
         LocalCommand::Admin(admin) => {
             let (request, Dir { dir }) = admin.into_request();
             line(match request {

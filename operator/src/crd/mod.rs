@@ -2,6 +2,7 @@
 //!
 //! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
+//! - `capacity`: the capacity settings of both.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
@@ -9,6 +10,7 @@
 //! - [`manifest`]: reads a YAML manifest, and reports the line and path of each error.
 
 pub mod backup;
+mod capacity;
 pub mod condition;
 mod definitions;
 pub mod manifest;
@@ -19,6 +21,7 @@ mod status;
 pub mod table;
 pub mod table_rules;
 
+pub use capacity::{AutoScaling, Capacity, Enforce, ScalingPolicy, TableLimit};
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
 pub use regions::{ClusterRef, Peer, PeerStatus, Regions};
 pub use spec::{

@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backup::BackupSettings;
+use super::capacity::Capacity;
 use super::regions::Regions;
 use super::status::KvClusterStatus;
 
@@ -92,6 +93,10 @@ pub struct KvClusterSpec {
     /// How background work shares the nodes with client requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub background: Option<Background>,
+
+    /// Throughput limits of the tables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
 
     /// Partition size limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]

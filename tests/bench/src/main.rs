@@ -94,6 +94,8 @@ enum Part {
     Lag,
     /// The lag, the write latency and the catch-up of a global table in two regions.
     Regions,
+    /// Throughput limits, fairness between tables, and the CPU time of admission.
+    Capacity,
     /// Parsing and validating an UpdateItem request.
     Parse,
 }
@@ -272,6 +274,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         cases::regions::run(setup, &mut report)
             .await
             .context("regions")?;
+    }
+    if setup.wants(Part::Capacity) {
+        cases::capacity::run(setup, &mut report)
+            .await
+            .context("capacity")?;
     }
     if setup.wants(Part::Parse) {
         cases::parse::run(setup, &mut report).context("parse")?;

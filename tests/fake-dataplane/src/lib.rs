@@ -48,8 +48,10 @@ pub struct Model {
     pub epoch: u64,
     pub revision: u64,
     pub replication_factor: u32,
-    /// All settings except the replication factor, as they were last configured.
+    /// All settings except the replication factor and the capacity, as they were last configured.
     pub settings: (u64, u64, u32, u64, Vec<String>, bool, bool, u32),
+    /// The enforcement, and the table limits for reads and writes.
+    pub capacity: (i32, u64, u64),
     pub nodes: BTreeMap<u64, Peer>,
     pub parts: Vec<Partition>,
     #[serde(skip)]
@@ -180,6 +182,9 @@ impl Model {
                 rebalance_paused,
                 split_paused,
                 background_share_percent,
+                enforcement: self.capacity.0,
+                table_read_units_max: self.capacity.1,
+                table_write_units_max: self.capacity.2,
             }),
             restart_lock: self
                 .restart_lock
@@ -297,6 +302,11 @@ impl Model {
                     settings.rebalance_paused,
                     settings.split_paused,
                     settings.background_share_percent,
+                );
+                self.capacity = (
+                    settings.enforcement,
+                    settings.table_read_units_max,
+                    settings.table_write_units_max,
                 );
             }
             Call::ConfigureRegions(request) => {

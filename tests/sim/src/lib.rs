@@ -17,12 +17,14 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, [`backup`], `contention`, `growth`, `regions` and `scale_out`.
+//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`, `regions` and
+//!   `scale_out`.
 
 mod backfill;
 pub mod backup;
 mod barriers;
 mod bootstrap;
+mod capacity;
 pub mod clock;
 mod contention;
 pub mod counts;
@@ -126,6 +128,11 @@ pub fn run_with_contention(options: Options) -> Outcome {
 /// Runs one seed in which three clusters with their own faults share a global table.
 pub fn run_with_regions(options: Options) -> Outcome {
     run_world(options, || regions::run(options))
+}
+
+/// Runs one seed in which many nodes share a throughput limit.
+pub fn run_with_capacity(options: Options) -> Outcome {
+    run_world(options, || capacity::run(options))
 }
 
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {

@@ -6,8 +6,8 @@
 
 use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
-    Options, Outcome, run, run_with_backfill, run_with_backups, run_with_contention,
-    run_with_growth, run_with_regions,
+    Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
+    run_with_contention, run_with_growth, run_with_regions,
 };
 use rayon::prelude::*;
 
@@ -85,6 +85,12 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::ArchivesNoOldImages
         | Mutant::AcceptsLateLoads
         | Mutant::ExpiresAnchorScan => run_with_backups,
+        Mutant::ElectionRefillsBurst
+        | Mutant::RepeatedGrantCountsTwice
+        | Mutant::ForgivesDebt
+        | Mutant::GrantsWholeUnits
+        | Mutant::StopsWithoutLeader
+        | Mutant::FullRateWithoutLeader => run_with_capacity,
         _ => run,
     }
 }

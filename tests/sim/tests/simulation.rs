@@ -2,14 +2,15 @@
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
-//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS` and `REPLAY_SEEDS`.
+//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS` and `REPLAY_SEEDS`.
 //! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
 //! the prefix `simulation_`.
 
 use kv_sim::backup::Tally;
 use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_contention,
-    run_with_growth, run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
+    run_with_contention, run_with_growth, run_with_lying_gossip, run_with_regions,
+    run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -153,6 +154,12 @@ fn simulation_gives_background_work_its_guaranteed_share() {
 fn simulation_keeps_three_regions_identical() {
     let seeds = setting("REGIONS_SEEDS", 1);
     run_seeds(run_with_regions, Some("regions"), 1, seeds);
+}
+
+#[test]
+fn simulation_holds_throughput_to_its_limit() {
+    let seeds = setting("CAPACITY_SEEDS", 9);
+    run_seeds(run_with_capacity, Some("capacity"), 0, seeds);
 }
 
 #[test]

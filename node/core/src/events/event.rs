@@ -4,7 +4,6 @@ use super::{Kind, Reason};
 use crate::ids::GroupId;
 use crate::meta::MetaState;
 use crate::meta::records::{Index, TRANSACTIONS_ACCOUNT, Table};
-use crate::meta::regions::CONFLICTS_TABLE;
 
 /// Something that the cluster did. The fields that do not apply to its kind are `None`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,10 +45,7 @@ pub struct NodeName {
 impl TableName {
     pub(super) fn of(table: &Table, index: Option<&Index>) -> TableName {
         if table.account == TRANSACTIONS_ACCOUNT {
-            return TableName::internal(match table.name == CONFLICTS_TABLE {
-                true => "(conflicts)",
-                false => "(transactions)",
-            });
+            return TableName::internal(&format!("({})", table.name.trim_start_matches('\u{1}')));
         }
         TableName {
             account: Some(table.account.clone()),
@@ -104,6 +100,12 @@ impl Event {
             true => Some(TableName::internal("(metadata)")),
             false => TableName::of_keyspace(state, keyspace),
         };
+        self
+    }
+
+    /// Sets the table or the global index.
+    pub fn with_keyspace(mut self, state: &MetaState, keyspace: u64) -> Event {
+        self.table = TableName::of_keyspace(state, keyspace);
         self
     }
 

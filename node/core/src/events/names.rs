@@ -33,6 +33,8 @@ pub enum Kind {
     RecoveryInterrupted,
     ThrottlingStarted,
     ThrottlingEnded,
+    CapacityExceeded,
+    CapacityScaled,
     RaftWarning,
 }
 
@@ -74,7 +76,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 29] = [
+    pub const ALL: [Kind; 31] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -103,6 +105,8 @@ impl Kind {
         Kind::RecoveryInterrupted,
         Kind::ThrottlingStarted,
         Kind::ThrottlingEnded,
+        Kind::CapacityExceeded,
+        Kind::CapacityScaled,
         Kind::RaftWarning,
     ];
 
@@ -137,6 +141,8 @@ impl Kind {
             Kind::RecoveryInterrupted => "recovery_interrupted",
             Kind::ThrottlingStarted => "throttling_started",
             Kind::ThrottlingEnded => "throttling_ended",
+            Kind::CapacityExceeded => "capacity_exceeded",
+            Kind::CapacityScaled => "capacity_scaled",
             Kind::RaftWarning => "raft_warning",
         }
     }
@@ -172,6 +178,8 @@ impl Kind {
             Kind::RecoveryInterrupted => "a table's point-in-time recovery was interrupted",
             Kind::ThrottlingStarted => "the node started to throttle requests",
             Kind::ThrottlingEnded => "the node stopped throttling requests",
+            Kind::CapacityExceeded => "a table or index started to exceed its capacity",
+            Kind::CapacityScaled => "auto scaling changed the provisioned units",
             Kind::RaftWarning => "Raft reported a problem",
         }
     }
@@ -188,6 +196,7 @@ impl Kind {
                 | Kind::JobFailed
                 | Kind::RecoveryInterrupted
                 | Kind::ThrottlingStarted
+                | Kind::CapacityExceeded
                 | Kind::RaftWarning
         )
     }
@@ -257,6 +266,7 @@ impl Kind {
             Kind::JobStarted => vec![Reason::Requested],
             Kind::JobFinished => vec![Reason::Completed, Reason::Cancelled],
             Kind::JobFailed | Kind::RecoveryInterrupted => vec![Reason::Error],
+            Kind::CapacityExceeded | Kind::CapacityScaled => vec![Reason::Load],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
         }
     }

@@ -4,7 +4,7 @@
 //! - [`records`] defines the stored rows.
 //! - [`wire`] defines the commands, and the messages to and from the leader.
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
-//!   [`deletion`], [`indexes`], [`splits`], `keyspaces` and `topology`.
+//!   [`deletion`], [`indexes`], [`splits`], `auto_scaling`, `keyspaces` and `topology`.
 //! - [`regions`] holds the records and commands of global tables.
 //! - [`backup`] has the records and commands of backups and restores.
 //! - [`capacity`] limits the number of replicas per node.
@@ -13,11 +13,12 @@
 //! - [`view`] is the immutable snapshot that routing uses.
 //! - [`shared`] is the map that lets revisions share their records.
 
+mod auto_scaling;
 pub mod backup;
 pub mod capacity;
 pub mod deletion;
 #[cfg(test)]
-mod fixtures;
+pub(crate) mod fixtures;
 pub mod indexes;
 mod keyspaces;
 pub mod records;

@@ -386,6 +386,8 @@ impl MetaState {
             Some(Change::BeginSplit(c)) => edit.begin_split(c),
             Some(Change::Regions(c)) => edit.atomically(|edit| edit.change_regions(c)),
             Some(Change::Backup(c)) => edit.atomically(|edit| edit.change_backup(c)),
+            Some(Change::SetAutoScaling(c)) => edit.set_auto_scaling(c),
+            Some(Change::ScaleUnits(c)) => edit.scale_units(c),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the metadata command: upgrade all nodes first",
@@ -619,6 +621,7 @@ impl Edit<'_> {
             settings,
             global: None,
             backup: None,
+            auto_scaling: None,
         }));
         Ok(id)
     }

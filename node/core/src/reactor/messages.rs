@@ -101,6 +101,8 @@ impl Reactor {
             }
             PeerMessage::NodeReport(report) => on_node_report(&mut self.cx, report),
             PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
+            PeerMessage::CapacityRequest(request) => self.on_capacity_request(from, &request),
+            PeerMessage::CapacityResponse(response) => self.on_capacity_response(&response),
         }
     }
 

@@ -33,6 +33,14 @@ pub enum Error {
         /// The underlying error.
         source: std::io::Error,
     },
+    /// The file with the prices is invalid.
+    #[error("{} does not have the format of examples/prices.yaml", file.display())]
+    InvalidPrices {
+        /// The path as given on the command line.
+        file: PathBuf,
+        /// The parser's error.
+        source: serde_yaml::Error,
+    },
     /// The spec is invalid, which admission should have prevented.
     #[error(transparent)]
     Invalid(#[from] validate::Error),
@@ -137,9 +145,10 @@ impl Error {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            Self::InvalidManifest { .. } | Self::Invalid(_) | Self::WorkFailed { .. } => {
-                Exit::DataError
-            }
+            Self::InvalidManifest { .. }
+            | Self::InvalidPrices { .. }
+            | Self::Invalid(_)
+            | Self::WorkFailed { .. } => Exit::DataError,
             Self::NoFile { .. } | Self::Secret(_) => Exit::NoInput,
             Self::Read { source, .. } => Exit::from_io(source),
             Self::Request {

@@ -3,12 +3,13 @@
 //! - [`show`]: the `status` command.
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`backup`]: `backup` and `restore`.
-//! - [`plan`], [`split`], [`top`]: the commands of the same names.
+//! - [`cost`], [`plan`], [`split`], [`top`]: the commands of the same names.
 //! - [`regions`], [`conflicts`]: the commands for global tables.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
 pub mod backup;
 pub mod conflicts;
+pub mod cost;
 mod error;
 pub mod manifest_file;
 mod observed;

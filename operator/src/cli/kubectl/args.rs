@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::{Error, Options, handlers};
 use crate::cli::args::{
-    AdminCommand, AdminRequest, Conflicts, NoArgs, Output, RegionsCommand, Top,
+    AdminCommand, AdminRequest, Conflicts, Cost, NoArgs, Output, RegionsCommand, Top,
 };
 use crate::cli::commands::backup;
 use crate::error_chain::chain;
@@ -66,7 +66,7 @@ enum KubectlCommand {
         #[command(flatten)]
         format: Output,
     },
-    /// Show the busiest partitions, keys or nodes. Refreshes every second in a terminal.
+    /// Show the busiest partitions, keys, nodes or tables. Refreshes every second in a terminal.
     Top {
         #[command(flatten)]
         top: Top,
@@ -82,6 +82,11 @@ enum KubectlCommand {
     },
     /// List the versions of items that lost to a concurrent write in another region.
     Conflicts(Conflicts),
+    /// Compare the cost of billing modes and table classes for the recorded usage.
+    Cost {
+        #[command(flatten)]
+        cost: Cost,
+    },
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
     #[command(flatten)]
@@ -145,6 +150,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
         KubectlCommand::Backup(command) => {
             handlers::backup(&options, command.into_request().0).await?
         }
+        KubectlCommand::Cost { cost } => handlers::cost(&options, cost.into()).await?,
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,
             AdminRequest::Split(target) => handlers::split(&options, target).await?,

@@ -4,6 +4,7 @@
 //! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
 //! - Global tables: [`regions`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
+//! - Limits and fairness: [`capacity`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Backups, restores and imports: [`backup`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
@@ -11,6 +12,7 @@
 pub mod backfill;
 pub mod backup;
 pub mod balance;
+pub mod capacity;
 pub mod cluster;
 pub mod foreground;
 pub mod get;

@@ -6,8 +6,9 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use kv_sim::{
-    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_contention,
-    run_with_growth, run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
+    run_with_contention, run_with_growth, run_with_lying_gossip, run_with_regions,
+    run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -43,6 +44,9 @@ struct Arguments {
     /// Take backups and restore them, with a bucket that fails.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions"])]
     backup: bool,
+    /// Many nodes share a throughput limit.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup"])]
+    capacity: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -66,6 +70,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         scale_out,
         regions,
         backup,
+        capacity,
         soak,
     } = arguments;
     let end = if soak {
@@ -81,6 +86,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if scale_out => (run_with_scale_out, " WORLD=scale-out"),
         _ if regions => (run_with_regions, " WORLD=regions"),
         _ if backup => (run_with_backups, " WORLD=backup"),
+        _ if capacity => (run_with_capacity, " WORLD=capacity"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -205,6 +205,7 @@ pub(crate) fn run(options: Options) -> Outcome {
         seed: options.seed,
         counts: Default::default(),
         entries_built: 0,
+        backups: Default::default(),
         digest: (0, 0),
         text: options.with_text.then(|| format!("{:#?}\n", globe.script)),
         failure,
