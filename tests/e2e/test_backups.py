@@ -40,10 +40,7 @@ def directory(tmp_path):
 
 
 def write_secret(rides, name, entries):
-    secret = rides.dir / "secrets" / name
-    secret.mkdir(parents=True, exist_ok=True)
-    for entry, value in entries.items():
-        (secret / entry).write_text(value + "\n")
+    rides.store_secret(name, json.dumps({"apiVersion": "v1", "kind": "Secret", "stringData": entries}))
 
 
 def configure(rides, location, **settings):

@@ -38,6 +38,13 @@ class Cluster:
         temporary.write_text(head + spec)
         os.replace(temporary, self.file)
 
+    def store_secret(self, name, manifest):
+        """Replaces the manifest of a Secret atomically."""
+        folder = self.dir / "secrets"
+        folder.mkdir(parents=True, exist_ok=True)
+        (folder / "new").write_text(manifest)
+        os.replace(folder / "new", folder / f"{name}.yaml")
+
     # Operator
 
     def start(self, wait=True):

@@ -2,7 +2,6 @@
 
 import http.client
 import json
-import os
 import random
 import re
 import threading
@@ -41,10 +40,7 @@ class Region(Cluster):
 
     def trust(self, name, secret):
         """Stores the exported Secret of the peer `name`."""
-        folder = self.dir / "secrets"
-        folder.mkdir(exist_ok=True)
-        (folder / "new").write_text(secret)
-        os.replace(folder / "new", folder / f"{name}.yaml")
+        self.store_secret(name, secret)
 
     def listeners(self):
         """Returns the addresses on which the nodes accept other regions."""

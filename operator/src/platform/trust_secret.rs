@@ -91,7 +91,7 @@ impl Export {
 }
 
 /// Returns an entry. An API server moves `stringData` to `data`, but a file may have either.
-fn text(secret: &Secret, key: &str) -> Option<String> {
+pub(super) fn text(secret: &Secret, key: &str) -> Option<String> {
     let plain = secret.string_data.as_ref().and_then(|data| data.get(key));
     let decoded = || String::from_utf8(secret.data.as_ref()?.get(key)?.0.clone()).ok();
     plain.cloned().or_else(decoded)

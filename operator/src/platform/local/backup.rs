@@ -1,7 +1,6 @@
-//! The backup configuration of a local cluster. A Secret is a directory with one file per entry, as
-//! it is when Kubernetes mounts it.
+//! The backup configuration of a local cluster. A Secret is a file with its manifest.
 
-use std::collections::BTreeMap;
+use k8s_openapi::api::core::v1::Secret;
 
 use super::Error;
 use super::dir::{Dir, read_file, remove_if_exists, write_file};
@@ -9,6 +8,7 @@ use crate::crd::backup::BackupLocation;
 use crate::error_chain::chain;
 use crate::model::backup::{BackupConfigState, BackupPolicy};
 use crate::platform::backup_config::{self, ConfigFile, ENTRIES, Secrets};
+use crate::platform::trust_secret;
 
 /// Reads the Secrets of a location.
 ///
@@ -17,17 +17,16 @@ use crate::platform::backup_config::{self, ConfigFile, ENTRIES, Secrets};
 pub fn secrets(dir: &Dir, location: &BackupLocation) -> Result<Secrets, Error> {
     let mut secrets = Secrets::default();
     for name in location.secret_names() {
-        let secret = dir.secrets().join(name);
-        if !secret.is_dir() {
+        let Some(manifest) = read_file(&dir.secret(name))? else {
             continue;
-        }
-        let mut entries = BTreeMap::new();
-        for entry in ENTRIES {
-            if let Some(text) = read_file(&secret.join(entry))? {
-                entries.insert(entry.to_owned(), text.into_bytes());
-            }
-        }
-        secrets.0.insert(name.clone(), entries);
+        };
+        // The parser's error could quote a key, so an invalid manifest counts as an empty one.
+        let secret: Secret = serde_yaml::from_str(&manifest).unwrap_or_default();
+        let entries = ENTRIES.into_iter().filter_map(|entry| {
+            let text = trust_secret::text(&secret, entry)?;
+            Some((entry.to_owned(), text.into_bytes()))
+        });
+        secrets.0.insert(name.clone(), entries.collect());
     }
     Ok(secrets)
 }
@@ -36,8 +35,8 @@ pub fn secrets(dir: &Dir, location: &BackupLocation) -> Result<Secrets, Error> {
 #[must_use]
 pub fn describe(dir: &Dir, error: &backup_config::Error) -> String {
     format!(
-        "{error} (a local Secret is a directory in {}, with one file per entry)",
-        dir.secrets().display()
+        "{error} (a local Secret is a valid manifest of a Secret in {})",
+        dir.secret("<name>").display()
     )
 }
 
@@ -100,15 +99,22 @@ mod tests {
             (was_outdated, fs::read_to_string(dir.backup_config()).ok())
         };
         assert_eq!(reconcile(Some(&policy)), (false, None));
-        let secret = dir.secrets().join("s3");
-        fs::create_dir_all(&secret).expect("created");
-        fs::write(secret.join("AWS_ACCESS_KEY_ID"), "id").expect("written");
+        let secret = dir.secret("s3");
+        fs::create_dir_all(secret.parent().expect("a parent")).expect("created");
         for key in ["first", "second"] {
-            fs::write(secret.join("AWS_SECRET_ACCESS_KEY"), key).expect("written");
+            let manifest = format!(
+                "apiVersion: v1\nkind: Secret\ndata: {{AWS_ACCESS_KEY_ID: aWQ=}}\n\
+                 stringData: {{AWS_SECRET_ACCESS_KEY: {key}}}\n"
+            );
+            fs::write(&secret, manifest).expect("written");
             let (was_outdated, stored) = reconcile(Some(&policy));
             assert!(was_outdated && stored.expect("a file").contains(key));
         }
-        fs::remove_dir_all(&secret).expect("deleted");
+        fs::write(&secret, "stringData: hidden").expect("written");
+        let problem = observe(&dir, Some(&policy)).revision.expect("observed");
+        let problem = problem.expect_err("invalid");
+        assert!(problem.contains("valid manifest") && !problem.contains("hidden"));
+        fs::remove_file(&secret).expect("deleted");
         assert!(reconcile(Some(&policy)).1.expect("kept").contains("second"));
         let problem = observe(&dir, Some(&policy)).revision.expect("observed");
         assert!(problem.expect_err("missing").contains("does not exist"));

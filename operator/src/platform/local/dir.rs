@@ -8,7 +8,7 @@
 //! DIR/operator.log     the operator's output; its older part is in operator.log.1
 //! DIR/backup.json      the backup configuration, which all nodes read
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
-//! DIR/secrets/         the Secrets that the user provides
+//! DIR/secrets/         the Secrets that the user provides, each as <name>.yaml
 //! DIR/tls/             the CA and the operator's certificate
 //! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
 //! ```
@@ -90,12 +90,6 @@ impl Dir {
     #[must_use]
     pub fn backup_config(&self) -> PathBuf {
         self.root.join(crate::platform::backup_config::FILE_NAME)
-    }
-
-    /// The parent of the directories that stand in for Secrets.
-    #[must_use]
-    pub fn secrets(&self) -> PathBuf {
-        self.root.join("secrets")
     }
 
     /// The lock file that serializes updates of the operation requests.

@@ -123,14 +123,12 @@ impl Local {
         save(&self.file, spec)
     }
 
-    /// Creates the directory that stands for a Secret, with a file for each key.
+    /// Stores a Secret with these keys and values.
     pub fn write_secret(&self, name: &str, values: &[(&str, &str)]) -> anyhow::Result<()> {
-        let dir = self.dir.join("secrets").join(name);
-        std::fs::create_dir_all(&dir)?;
-        for (key, value) in values {
-            std::fs::write(dir.join(key), value)?;
-        }
-        Ok(())
+        let values: BTreeMap<&str, &str> = values.iter().copied().collect();
+        let secret =
+            serde_json::json!({"apiVersion": "v1", "kind": "Secret", "stringData": values});
+        self.store_secret(name, secret.to_string().as_bytes())
     }
 
     /// Returns the value of a counter metric on each node that responds, by node name.
