@@ -97,7 +97,11 @@ async fn write_checkpoint(
     let checkpoint = Checkpoint {
         resolved: survey.resolved(archive.id)?,
         partitions: survey.offsets(archive.id)?,
-        definition: archive.definition.as_ref().unwrap_or(table).clone(),
+        definition: archive
+            .definition
+            .as_ref()
+            .unwrap_or(table)
+            .saved_definition(),
         // The partitions of a deleted table no longer count its items.
         table_bytes: match table.is_deleted() {
             true => archive.table_bytes,

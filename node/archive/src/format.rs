@@ -472,4 +472,34 @@ mod tests {
         assert!(!covers(&[]) && !covers(&[("", "m")]) && !covers(&[("a", "")]));
         assert!(!covers(&[("", "m"), ("n", "")]) && !covers(&[("", ""), ("", "")]));
     }
+
+    #[test]
+    fn a_row_of_a_global_table_keeps_only_its_local_timestamp_and_item() {
+        use kv_model::encoding::key::{Part, partition_key, row_key};
+        use kv_model::encoding::version::{self, VersionVector};
+
+        let row: Bytes = row_key(1, 7, &partition_key(&[Part::S("a")]), ITEM_INDEX, &[]).into();
+        let mut vector = VersionVector::default();
+        vector.raise(version::Version {
+            clock: 1_000,
+            member: 2,
+        });
+        // The tombstone of an expiry has a payload too.
+        for (tombstone, item) in [(false, Some(&b"payload"[..])), (true, None)] {
+            let mut record = Vec::new();
+            Record {
+                clock: 5,
+                origin: 0,
+                tombstone,
+                intent: false,
+                siblings: false,
+                expiry_s: None,
+                vector: &vector.encode(),
+                payload: b"payload",
+            }
+            .encode_into(&mut record);
+            let saved = Version::of_record(&row, &record.into()).unwrap().unwrap();
+            assert_eq!((saved.timestamp, saved.item.as_deref()), (5, item));
+        }
+    }
 }

@@ -301,21 +301,20 @@ impl Declared {
         {
             return Some(Change::Billing(wanted));
         }
-        match (&self.time_to_live, &found.time_to_live) {
+        let expiry = match (&self.time_to_live, &found.time_to_live) {
             // TTL follows the table to all regions, whose specs differ during a rollout.
             _ if self.why_not_manage().is_some() => None,
             (Some(wanted), Some(existing)) if wanted != existing => {
                 Some(Change::StopExpiry(existing.clone()))
             }
             (Some(wanted), None) => Some(Change::StartExpiry(wanted.clone())),
-            // Recovery comes last, because a cluster without a backup location rejects it.
-            _ => {
-                let wanted = self
-                    .recovery_days
-                    .filter(|days| *days != found.recovery_days);
-                wanted.map(Change::Recovery)
-            }
-        }
+            _ => None,
+        };
+        // Recovery comes last, because a cluster without a backup location rejects it.
+        let days = self
+            .recovery_days
+            .filter(|days| *days != found.recovery_days);
+        expiry.or(days.map(Change::Recovery))
     }
 
     /// Returns the next step after the `KvTable` was deleted.
@@ -658,6 +657,16 @@ mod tests {
             ..of("west")
         };
         assert!(matches!(without_region.step(None), Step::AwaitReplica(_)));
+    }
+
+    #[test]
+    fn every_region_of_a_shared_manifest_sets_its_own_recovery() {
+        let west = Declared {
+            recovery_days: Some(7),
+            ..shared("west", &[], &["east", "west"])
+        };
+        let step = west.step(Some(&with_replicas(&["east"])));
+        assert_eq!(step, Step::Change(Change::Recovery(7)));
     }
 
     #[test]

@@ -72,10 +72,8 @@ fn new_job(kind: JobKind, uid: &str, source: Job) -> StartJob {
 pub fn backup(host: &dyn Host, uid: &str, tables: &[Selection]) -> Result<StartJob> {
     let location = host.location().ok_or(Error::NoLocation)?;
     let view = host.view();
-    let is_complete = |table: &&Table| {
-        matches!(table.state(), TableState::Active | TableState::Updating)
-            && table.account != TRANSACTIONS_ACCOUNT
-    };
+    let is_complete =
+        |table: &&Table| table.can_be_backed_up() && table.account != TRANSACTIONS_ACCOUNT;
     let named = |table: &Selection| {
         let found = view.state.table_named(&table.account, &table.name);
         found.ok_or_else(|| Error::TableNotFound(table.name.clone()))
@@ -85,7 +83,7 @@ pub fn backup(host: &dyn Host, uid: &str, tables: &[Selection]) -> Result<StartJ
         tables => tables.iter().map(named).collect::<Result<_>>()?,
     };
     let tables = tables.into_iter().map(|table| JobTable {
-        definition: table.clone(),
+        definition: table.saved_definition(),
         ..Default::default()
     });
     let source = Job {

@@ -136,7 +136,7 @@ fn listed_windows(host: &dyn Host, location: &str, tables: &[Selection]) -> Vec<
         let oldest =
             HlcTimestamp::from_wall(now_ms.saturating_sub(u64::from(archive.days) * day_ms));
         (tables.is_empty() || tables.iter().any(|wanted| wanted.matches(table))).then(|| Window {
-            definition: table.clone(),
+            definition: table.saved_definition(),
             directory: archive.directory.clone(),
             archive: archive.id,
             state: listed_state(&view.state, archive),

@@ -9,6 +9,9 @@
 //!
 //! Invariant: a row's rank only increases until its tombstone is purged. After that, the horizon
 //! keeps lower ranks out.
+//!
+//! Only the vector orders writes between regions. A record's own timestamp is always one of this
+//! region, because backups date the record by it.
 
 use bytes::Bytes;
 use kv_model::encoding::record::Record;
@@ -374,6 +377,7 @@ fn raised(record: Option<Bytes>, version: Version) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::partition::command::ReplicaState;
 
     const EXPIRED: Version = Version {
         clock: 10,
@@ -437,5 +441,47 @@ mod tests {
         let record = raised(Some(expiry(1_000, 3)), version);
         assert_eq!(parse(&record).version(), version);
         assert_eq!(parse(&record).expired_version(), Some(EXPIRED));
+    }
+
+    fn global_partition() -> Partition {
+        Partition::new(ReplicaState {
+            regions: Some(Box::default()),
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn a_replicated_write_is_dated_by_the_local_clock() {
+        let incoming = versioned_record(1_000, &vector(1_000, 2), None);
+        let merged = global_partition().merge(
+            &RegionState::default(),
+            &Bytes::new(),
+            &Replicate::default(),
+            &incoming,
+            None,
+            HlcTimestamp(5),
+        );
+        let record = merged.unwrap().0.unwrap().record.unwrap();
+        assert_eq!(parse(&record).clock, 5);
+        assert_eq!(parse(&record).version(), parse(&incoming).version());
+    }
+
+    #[test]
+    fn a_transaction_keeps_its_commit_timestamp_and_gets_a_later_version() {
+        let (prepared, committed, applied) = (10, 20, 30);
+        let mut before = vector(prepared, 0);
+        before.raise(Version {
+            clock: 7,
+            member: 2,
+        });
+        let mut write = RowWrite {
+            record: Some(versioned_record(committed, &before, Some(&b"item"[..]))),
+            ..Default::default()
+        };
+        assert_eq!(global_partition().apply_version(&mut write, applied), None);
+        let record = write.record.unwrap();
+        let record = parse(&record);
+        assert_eq!((record.clock, record.version().clock), (committed, applied));
+        assert!(record.version_vector().covers(vector(7, 2).version()));
     }
 }

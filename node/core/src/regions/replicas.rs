@@ -180,6 +180,14 @@ fn check_creation(
             "The region {region} is not a peer of this cluster. Add it to spec.regions.peers first."
         ));
     }
+    let has_load = table.backup.as_ref().is_some_and(|it| it.created_by > 0);
+    if has_load && table.state() == TableState::Creating {
+        let message = format!(
+            "The table {name} is being restored or imported. Add the replica when the table is \
+             active."
+        );
+        return Err(Failure::rejected(MetaRejection::InUse, message));
+    }
     if table.state() != TableState::Active || global.own_state() != MemberState::Active {
         return Err(Failure::rejected(MetaRejection::InUse, name));
     }
@@ -265,4 +273,44 @@ fn plan_removal(table: &Table, region: &str, deletes: bool) -> Result<PendingCha
             member,
         },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::backup::TableBackup;
+    use crate::meta::fixtures::{apply, single_node_cluster};
+    use crate::meta::regions::{Peer, Regions};
+
+    fn plan(table: &Table) -> Result<PendingChange, Failure> {
+        let mut state = single_node_cluster();
+        let west = Peer {
+            name: "west".into(),
+            ..Default::default()
+        };
+        let regions = Regions {
+            name: "east".into(),
+            peers: vec![west],
+            remove_after_ms: 0,
+        };
+        apply(&mut state, RegionChange::Configure(regions).into());
+        plan_creation(&state, table, "west", "uuid".into())
+    }
+
+    #[test]
+    fn a_restored_table_gets_a_replica_only_once_it_is_active() {
+        let mut table = Table {
+            state: TableState::Creating as i32,
+            backup: Some(TableBackup {
+                created_by: 7,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let failure = plan(&table).unwrap_err();
+        assert_eq!(failure.rejection(), MetaRejection::InUse);
+        assert!(failure.message.contains("being restored"), "{failure:?}");
+        table.set_state(TableState::Active);
+        plan(&table).unwrap();
+    }
 }

@@ -15,6 +15,7 @@ use super::{
     JobKind, JobState, JobTable, OpenArchive, Phase, RECOVERY_DAYS_MAX, SetRecovery, TableArchive,
     Totals, shortened,
 };
+use crate::api::regions::ReplicaStatus;
 use crate::meta::records::{Key, Record, Table, TableState};
 use crate::meta::state::{Edit, Result, reject};
 use crate::meta::wire::MetaRejection;
@@ -24,6 +25,37 @@ use crate::time::HlcTimestamp;
 const ARCHIVES_MAX: usize = 30_000;
 /// The maximum number of open archives of one table. Each uploads the table's changes.
 const OPEN_MAX: usize = 16;
+
+impl Table {
+    /// Whether an archive may be opened. A replica that is joining lacks items, and one that is
+    /// leaving is deleted without a further check.
+    pub fn can_be_backed_up(&self) -> bool {
+        matches!(self.state(), TableState::Active | TableState::Updating)
+            && self.replica_status() != Some(ReplicaStatus::Creating)
+            && !self.is_leaving_for_deletion()
+    }
+
+    /// Returns the definition that a backup keeps. It has no replicas, because a restored table is
+    /// regional.
+    pub fn saved_definition(&self) -> Table {
+        Table {
+            global: None,
+            ..self.clone()
+        }
+    }
+
+    /// Rejects the deletion of the table while the first scan of an archive needs its items.
+    pub(in crate::meta) fn check_no_backup_runs(&self) -> Result<()> {
+        if self.archives().iter().any(|listed| listed.needs_old_images) {
+            let message = format!(
+                "Attempt to change a resource which is still in use: table {} is being backed up. Retry when the backup has finished, delete the backup, or disable point-in-time recovery.",
+                self.name
+            );
+            return reject(MetaRejection::InUse, message);
+        }
+        Ok(())
+    }
+}
 
 impl Edit<'_> {
     pub(super) fn edit_archive(&mut self, id: u64, edit: impl FnOnce(&mut Archive)) {
@@ -38,7 +70,7 @@ impl Edit<'_> {
         let Some(table) = self.state.tables.get(&archive.table) else {
             return reject(MetaRejection::NotFound, name);
         };
-        if !matches!(table.state(), TableState::Active | TableState::Updating) {
+        if !table.can_be_backed_up() {
             let message =
                 format!("table {name} is being created or deleted: retry when it is active");
             return reject(MetaRejection::InUse, message);
@@ -99,7 +131,7 @@ impl Edit<'_> {
             let message = format!("the recovery period must be from 1 to {RECOVERY_DAYS_MAX} days");
             return reject(MetaRejection::Invalid, message);
         }
-        if !matches!(table.state(), TableState::Active | TableState::Updating) {
+        if !table.can_be_backed_up() {
             let name = &table.name;
             let message =
                 format!("table {name} is being created or deleted: retry when it is active");
@@ -307,20 +339,12 @@ impl Edit<'_> {
 
     /// Prepares the archives of a table for its deletion, which removes the items without logging.
     pub(in crate::meta) fn before_table_deletion(&mut self, table: &Table) -> Result<()> {
-        if table
-            .archives()
-            .iter()
-            .any(|listed| listed.needs_old_images)
-        {
-            let message = format!(
-                "Attempt to change a resource which is still in use: table {} is being backed up. Retry when the backup has finished, delete the backup, or disable point-in-time recovery.",
-                table.name
-            );
-            return reject(MetaRejection::InUse, message);
-        }
+        table.check_no_backup_runs()?;
         for id in self.recovery_archives(table.id) {
             self.cancel_scans(id, 0)?;
-            self.edit_archive(id, |archive| archive.definition = Some(table.clone()));
+            self.edit_archive(id, |archive| {
+                archive.definition = Some(table.saved_definition())
+            });
         }
         // During a gap, there is no archive whose end lists the backup.
         if table.recovery_days() > 0 && table.archives().is_empty() {

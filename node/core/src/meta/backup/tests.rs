@@ -3,6 +3,10 @@
 use super::*;
 use crate::meta::MetaState;
 use crate::meta::fixtures::{apply, attribute, named, single_node_cluster};
+use crate::meta::records::TableState;
+use crate::meta::regions::{
+    CreateReplica, GlobalUpdate, GlobalUpdates, MemberState, MergeMember, RegionChange, TableMember,
+};
 use crate::meta::wire::{Change, CreateTable, Outcome, TableName};
 
 const NOW_MS: u64 = 100 * DAY_MS;
@@ -349,4 +353,79 @@ fn records_survive_a_snapshot() {
         (1, 1, 1)
     );
     assert_eq!(copy, state);
+}
+
+fn other_member() -> TableMember {
+    TableMember {
+        id: 5,
+        region: "west".into(),
+        state: MemberState::Active as i32,
+    }
+}
+
+/// Like [`with_table`], but the table has a replica in another region.
+fn with_global_table() -> (MetaState, u64) {
+    let (mut state, table) = with_table();
+    let member = other_member();
+    let merge = RegionChange::MergeMember(MergeMember { table, member });
+    apply(&mut state, merge.into());
+    assert_eq!(state.tables[&table].replicas().len(), 1);
+    (state, table)
+}
+
+#[test]
+fn backup_and_deletion_of_a_replica_exclude_each_other() {
+    let (mut state, table) = with_global_table();
+    let start = job(&state, JobKind::Backup, "b", 0);
+    let id = accept(&mut state, BackupCommand::Start(start));
+    let outcome = apply(&mut state, Change::DeleteTable(named()));
+    assert_eq!(outcome.rejection(), MetaRejection::InUse);
+    advance(&mut state, id, &SCAN, 5);
+    apply(&mut state, Change::DeleteTable(named()));
+    assert!(state.tables[&table].is_leaving_for_deletion());
+    let start = job(&state, JobKind::Backup, "c", 0);
+    let outcome = run(&mut state, BackupCommand::Start(start));
+    assert_eq!(outcome.rejection(), MetaRejection::InUse);
+}
+
+#[test]
+fn deleted_replica_is_listed_as_a_backup_of_a_regional_table() {
+    let (mut state, table) = with_global_table();
+    let archive = archive_between(&mut state, table, 10, 50);
+    apply(&mut state, Change::DeleteTable(named()));
+    let tables = vec![GlobalUpdate {
+        table,
+        global: state.tables[&table].live_global().unwrap().clone(),
+        deletes: true,
+    }];
+    apply(
+        &mut state,
+        RegionChange::Update(GlobalUpdates { tables }).into(),
+    );
+    assert_eq!(state.tables[&table].state(), TableState::Deleting);
+    close(&mut state, archive, ArchiveState::TableDeleted);
+    let backup = state.jobs.values().next().unwrap();
+    assert_eq!(backup.name, "t$DeletedTableBackup");
+    assert!(backup.tables[0].definition.global.is_none());
+}
+
+#[test]
+fn joining_replica_cannot_be_backed_up() {
+    let mut state = single_node_cluster();
+    let replica = CreateReplica {
+        table: new_table("t"),
+        member: TableMember {
+            id: 9,
+            ..Default::default()
+        },
+        members: vec![other_member()],
+        ..Default::default()
+    };
+    apply(&mut state, RegionChange::CreateReplica(replica).into());
+    let table = state.table_named("a", "t").unwrap().id;
+    apply(&mut state, Change::TableReady(table));
+    assert_eq!(state.tables[&table].state(), TableState::Active);
+    let start = job(&state, JobKind::Backup, "b", 0);
+    let outcome = run(&mut state, BackupCommand::Start(start));
+    assert_eq!(outcome.rejection(), MetaRejection::InUse);
 }

@@ -306,6 +306,9 @@ impl Edit<'_> {
             );
             return reject(MetaRejection::Invalid, message);
         }
+        if leave.deletes {
+            table.check_no_backup_runs()?;
+        }
         match (global.own_state(), leave.deletes) {
             // A joining member has accepted no write, so it has nothing to send.
             (MemberState::Joining, true) => table.set_state(TableState::Deleting),
@@ -328,6 +331,10 @@ impl Edit<'_> {
         if let Some(table) = self.state.tables.get(&update.table).filter(is_current) {
             let mut table = table.clone();
             if update.deletes {
+                // No backup can have started since the replica began to leave.
+                if self.before_table_deletion(&table).is_err() {
+                    return;
+                }
                 table.set_state(TableState::Deleting);
             }
             self.set_global(table, update.global.clone());
