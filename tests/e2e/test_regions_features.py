@@ -3,7 +3,7 @@
 import pytest
 
 from harness import backups
-from harness.backups import in_order, scan
+from harness.backups import ID_KEY, error_of, in_order, scan
 from harness.client import create_table
 from harness.regions import World, add_replica, wait_until_identical
 from harness.wait import eventually
@@ -74,3 +74,27 @@ def test_a_deleted_replica_leaves_a_backup(world):
 
     eventually("the backup of the deleted table", listed, backups.SECONDS, every=0.3)
     assert backups.restore(far, listed()[0]["BackupArn"], "undeleted") == [item("a")]
+
+
+def test_replication_and_restores_ignore_the_limits_that_their_tables_inherit(world):
+    east, west = world
+    near, far = east.client(), west.client()
+    limits = {"MaxReadRequestUnits": 100_000, "MaxWriteRequestUnits": 1}
+    near.create_table(TableName="limited", BillingMode="PAY_PER_REQUEST", OnDemandThroughput=limits, **ID_KEY)
+    backups.wait_for_table(near, "limited")
+    add_replica("limited", east, west)
+    assert west.describe("limited")["OnDemandThroughput"] == limits
+
+    near.update_table(TableName="limited", OnDemandThroughput={"MaxWriteRequestUnits": 100_000})
+    # The other region would need an hour for these items, and its burst is 300 units.
+    items = in_order(item(str(number), "x" * 100_000) for number in range(40))
+    backups.put_all(east.client(retries=10), "limited", items)
+    assert len(wait_until_identical(world, "limited")) == len(items)
+    assert backups.restore(far, backups.back_up(far, "limited"), "limited-copy") == items
+
+    for table in "limited", "limited-copy":
+        assert west.describe(table)["OnDemandThroughput"] == limits
+        # The burst is unused, and only the third write overdraws it.
+        for number in range(3):
+            far.put_item(TableName=table, Item=item(f"own-{number}", "x" * 140_000))
+        assert error_of(far.put_item, TableName=table, Item=item("last"))[0] == "ThrottlingException"

@@ -218,6 +218,26 @@ pub struct ClassChange {
     pub at_ms: u64,
 }
 
+impl TableSettingsChange {
+    /// Returns the change that sets only the on-demand maxima of a table and of `indexes`.
+    pub fn of_maxima<'a>(
+        on_demand: Option<OnDemandThroughput>,
+        indexes: impl Iterator<Item = &'a IndexSettings>,
+    ) -> TableSettingsChange {
+        let limited = indexes.filter(|part| part.on_demand.is_some());
+        let indexes = limited.map(|part| IndexSettings {
+            index: part.index.clone(),
+            on_demand: part.on_demand,
+            ..IndexSettings::default()
+        });
+        TableSettingsChange {
+            on_demand,
+            indexes: indexes.collect(),
+            ..TableSettingsChange::default()
+        }
+    }
+}
+
 impl TableSettings {
     /// Applies a change. A tag replaces the one with the same key. Removing a missing tag is not an
     /// error.

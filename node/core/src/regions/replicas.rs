@@ -22,6 +22,7 @@ use crate::meta::regions::{
 };
 use crate::meta::wire::{CreateTable, MetaRejection, Outcome, TableName};
 use crate::meta_client::MetadataClient;
+use crate::tables::TableSettingsChange;
 
 /// The maximum number of changes in progress.
 const CHANGES_MAX: usize = 64;
@@ -233,6 +234,8 @@ fn plan_creation(
         indexes: indexes.map(Index::portable).collect(),
         stream: table.stream().cloned(),
         ttl: table.ttl.clone(),
+        settings: (table.settings.as_ref())
+            .map(|it| TableSettingsChange::of_maxima(it.on_demand, it.indexes.iter())),
         ..Default::default()
     };
     Ok(PendingChange {
@@ -247,6 +250,7 @@ fn plan_creation(
             member,
             members: global.members,
             registers: global.registers,
+            auto_scaling: table.auto_scaling,
         })),
     })
 }

@@ -10,6 +10,7 @@ use super::conflicts::key_of;
 use crate::meta::records::{Index, KeyAttribute, ProjectionKind, StreamView, Table};
 use crate::meta::regions::{MEMBERS_MAX, MemberState, SchemaRegister, TableMember};
 use crate::meta::wire::CreateTable;
+use crate::tables::TableSettingsChange;
 use crate::time::HlcTimestamp;
 
 /// How far a version may be ahead of the local clock, in ms. The bound moves, so the versions that
@@ -110,6 +111,11 @@ pub(super) fn replica_definition(table: &CreateTable, wall_ms: u64) -> Option<Cr
     if let Some(stream) = &mut stream {
         stream.created_ms = wall_ms;
     }
+    let settings = table.settings.as_ref().map(|settings| {
+        let parts = settings.indexes.iter();
+        let parts = parts.filter(|part| table.indexes.iter().any(|index| index.name == part.index));
+        TableSettingsChange::of_maxima(settings.on_demand, parts)
+    });
     is_valid.then(|| CreateTable {
         table: name.clone(),
         uuid: table.uuid.clone(),
@@ -120,6 +126,7 @@ pub(super) fn replica_definition(table: &CreateTable, wall_ms: u64) -> Option<Cr
         created_ms: wall_ms,
         indexes: table.indexes.clone(),
         stream,
+        settings,
         ttl: table.ttl.clone(),
         ..Default::default()
     })
@@ -129,6 +136,41 @@ pub(super) fn replica_definition(table: &CreateTable, wall_ms: u64) -> Option<Cr
 mod tests {
     use super::*;
     use crate::regions::wire::{Failure, Response, decode_response, encode_response};
+
+    #[test]
+    fn a_peer_chooses_only_the_maxima_among_the_settings_of_a_replica() {
+        use crate::meta::fixtures::{attribute, named};
+        use crate::tables::{IndexSettings, OnDemandThroughput};
+
+        let on_demand = Some(OnDemandThroughput {
+            read_max: 5,
+            write_max: 7,
+        });
+        let maxima = TableSettingsChange {
+            on_demand,
+            ..Default::default()
+        };
+        let unknown = IndexSettings {
+            index: "unknown".into(),
+            on_demand,
+            ..Default::default()
+        };
+        let table = CreateTable {
+            table: named(),
+            uuid: "uuid".into(),
+            hash: attribute("k"),
+            settings: Some(TableSettingsChange {
+                untag: vec!["key".into()],
+                indexes: vec![unknown],
+                ..maxima.clone()
+            }),
+            ..Default::default()
+        };
+        assert_eq!(
+            replica_definition(&table, 1).unwrap().settings,
+            Some(maxima)
+        );
+    }
 
     #[test]
     fn a_member_needs_the_name_of_a_region() {

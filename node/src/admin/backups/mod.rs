@@ -92,6 +92,9 @@ fn apply_settings(wanted: RestoreSettings, table: &mut JobTable, target: &mut Cr
         format!(":table/{}", source.name),
         format!(":table/{}", target.table.name),
     );
+    let parts = old.indexes.iter();
+    let parts = parts.filter(|part| target.indexes.iter().any(|index| index.name == part.index));
+    let maxima = TableSettingsChange::of_maxima(old.on_demand, parts);
     let settings = TableSettingsChange {
         policy: policy.map(|policy| PolicyChange {
             // Statements name the table in their resources, and would otherwise not apply.
@@ -112,9 +115,8 @@ fn apply_settings(wanted: RestoreSettings, table: &mut JobTable, target: &mut Cr
         encryption: old.encryption.map(|kept| EncryptionChange {
             key: Some(kept.key),
         }),
-        on_demand: old.on_demand,
         tag: old.tags,
-        ..TableSettingsChange::default()
+        ..maxima
     };
     target.settings = Some(settings).filter(|new| *new != TableSettingsChange::default());
     target.ttl = source

@@ -438,7 +438,7 @@ async fn converge(
                     Err(error) => return Err(error),
                 }
             }
-            (Step::Done, Some(found)) => {
+            (step @ (Step::Done | Step::ReplicasDiffer(_)), Some(found)) => {
                 // `DescribeTable` does not show auto scaling, so the nodes compare it themselves.
                 let scaling = declared.billing.map(|b| b.auto_scaling.unwrap_or_default());
                 if let Some(scaling) = scaling
@@ -446,7 +446,7 @@ async fn converge(
                 {
                     changes.push(scaling.to_string());
                 }
-                return Ok(Some(settled(Step::Done, found)));
+                return Ok(Some(settled(step, found)));
             }
             (step, Some(found)) => return Ok(Some(settled(step, found))),
             (_, None) => return Ok(Some((Seen::Absent, BUSY))),

@@ -4,9 +4,9 @@ use prost::Message;
 
 use super::{GlobalTable, MemberState, PEERS_MAX, Regions, SchemaRegister, TableMember};
 use crate::meta::indexes::prune_index_settings;
-use crate::meta::records::{Record, Table, TableState};
+use crate::meta::records::{AutoScaling, Record, Table, TableState};
 use crate::meta::state::{Edit, Result, reject};
-use crate::meta::wire::{Change, CreateTable, MetaRejection};
+use crate::meta::wire::{Change, CreateTable, MetaRejection, SetAutoScaling};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionCommand {
@@ -79,6 +79,9 @@ pub struct CreateReplica {
     pub members: Vec<TableMember>,
     #[prost(message, repeated, tag = "5")]
     pub registers: Vec<SchemaRegister>,
+    /// The auto scaling with which the table starts.
+    #[prost(message, optional, tag = "6")]
+    pub auto_scaling: Option<AutoScaling>,
 }
 
 /// Records that another region has created its replica, or has begun to remove it.
@@ -268,6 +271,10 @@ impl Edit<'_> {
             );
         }
         let id = self.create_table(&replica.table)?;
+        self.set_auto_scaling(&SetAutoScaling {
+            table: name.clone(),
+            auto_scaling: replica.auto_scaling,
+        })?;
         let mut global = GlobalTable {
             id: replica.id.clone(),
             member: replica.member.id,

@@ -228,8 +228,18 @@ impl Table {
         let mut indexes = self.indexes.iter();
         let is_possible = indexes.all(|i| i.name != wanted.name && i.state() == TableState::Active);
         is_possible.then(|| IndexChange {
-            create: Some(wanted.clone()),
+            create: Some(self.with_own_billing(wanted)),
             ..Default::default()
         })
+    }
+
+    /// Adapts the units of an index from another region, whose billing mode may differ.
+    fn with_own_billing(&self, index: &Index) -> Index {
+        let mut index = index.clone();
+        let has_units = (index.read_units, index.write_units) != (0, 0);
+        if index.vector.is_none() && has_units != self.is_provisioned() {
+            (index.read_units, index.write_units) = (self.read_units, self.write_units);
+        }
+        index
     }
 }

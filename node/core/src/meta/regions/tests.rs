@@ -3,7 +3,7 @@
 use super::*;
 use crate::meta::MetaState;
 use crate::meta::fixtures::{apply, attribute, named, single_node_cluster};
-use crate::meta::records::{Index, Table, TableState, TtlSettings};
+use crate::meta::records::{AutoScaling, Index, ScalingPolicy, Table, TableState, TtlSettings};
 use crate::meta::wire::{Change, CreateTable, IndexChange, MetaRejection, Outcome, UpdateTable};
 
 fn peer(name: &str) -> Peer {
@@ -154,6 +154,7 @@ fn only_an_earlier_attempt_may_have_created_the_table_of_a_replica() {
             member: member(id, "east", MemberState::Joining),
             members: vec![member(0, "west", MemberState::Active)],
             registers: Vec::new(),
+            auto_scaling: None,
         })
     };
     let mut state = east();
@@ -289,4 +290,52 @@ fn the_first_table_overrides_the_schema_of_an_earlier_attempt() {
     replica.merge_registers(&first.registers);
     assert_eq!(replica.registers, first.registers);
     assert!((replica.registers.iter()).all(|r| r.index.is_none() && r.stream.is_none()));
+}
+
+#[test]
+fn a_replica_starts_with_the_auto_scaling_of_its_source_if_that_is_valid() {
+    let scaling = |min| AutoScaling {
+        read: None,
+        write: Some(ScalingPolicy {
+            min,
+            max: 100,
+            target_percent: 70,
+        }),
+    };
+    let request = |min| {
+        RegionChange::CreateReplica(CreateReplica {
+            table: definition("k"),
+            member: member(3, "east", MemberState::Joining),
+            auto_scaling: Some(scaling(min)),
+            ..Default::default()
+        })
+    };
+    let mut state = east();
+    fail(&mut state, request(101));
+    succeed(&mut state, request(5));
+    assert_eq!(table(&state).auto_scaling, Some(scaling(5)));
+}
+
+#[test]
+fn an_index_from_another_region_gets_the_billing_mode_of_this_one() {
+    let state = with_replicas();
+    for (own, other, expected) in [(0, 5, 0), (9, 0, 9), (9, 5, 5)] {
+        let mut table = table(&state).clone();
+        (table.read_units, table.write_units) = (own, own);
+        let register = SchemaRegister {
+            name: "index/i".into(),
+            clock: 2,
+            index: Some(Index {
+                name: "i".into(),
+                read_units: other,
+                write_units: other,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        table.global.as_mut().unwrap().merge_registers(&[register]);
+        let change = table.next_schema_change(1).unwrap();
+        let index = change.index.unwrap().create.unwrap();
+        assert_eq!((index.read_units, index.write_units), (expected, expected));
+    }
 }
