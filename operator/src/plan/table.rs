@@ -20,6 +20,7 @@
 use crate::crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
 };
+use crate::plural::plural;
 use kube::ResourceExt;
 
 /// The table that a `KvTable` declares.
@@ -356,7 +357,11 @@ impl std::fmt::Display for Change {
                 billing.write_units.unwrap_or_default()
             ),
             Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
-            Self::Recovery(days) => write!(f, "point-in-time recovery to {days} days"),
+            Self::Recovery(days) => write!(
+                f,
+                "point-in-time recovery to {}",
+                plural(days, "day", "days")
+            ),
             Self::Protection(true) => f.write_str("deletion protection to on"),
             Self::Protection(false) => f.write_str("deletion protection to off"),
             Self::StopExpiry(attribute) => {

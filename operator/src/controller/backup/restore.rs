@@ -15,6 +15,7 @@ use crate::model::event::{Event, Kind};
 use crate::platform::kubernetes::api::Reader;
 use crate::platform::kubernetes::error::Class;
 use crate::platform::kubernetes::{self, Error};
+use crate::plural::plural;
 
 /// The reasons of a restore that has ended. Such a restore is never started again, even if its
 /// tables or its cluster are deleted.
@@ -212,7 +213,7 @@ fn record(status: &mut KvRestoreStatus, restore: &Restore) -> Report {
             Health::Reconciling.because(Reason::RestoreRunning, message)
         }
         RestoreState::Completed => {
-            let mut message = format!("restored {} items", restore.items);
+            let mut message = format!("restored {}", plural(restore.items, "item", "items"));
             if !restore.skipped_tables.is_empty() {
                 message += "; these tables had no recovery window and were not restored: ";
                 message += &restore.skipped_tables.join(", ");

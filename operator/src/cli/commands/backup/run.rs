@@ -17,6 +17,7 @@ use crate::cli::commands::{Error, ObservedCluster};
 use crate::cli::entry::print_line;
 use crate::crd::backup::{self, KvRestoreSpec};
 use crate::crd::rules::broken;
+use crate::plural::plural;
 
 /// How often the state of running work is requested.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -172,10 +173,10 @@ impl Work for Restore {
     fn outcome(&self) -> Option<Result<String, String>> {
         match self.state() {
             RestoreState::Completed => Some(Ok(format!(
-                "restored {} as of {}: {} items{}",
+                "restored {} as of {}: {}{}",
                 list::names(self.tables.iter().map(|table| &table.target)),
                 time_text(self.time_ms),
-                self.items,
+                plural(self.items, "item", "items"),
                 match &self.skipped_tables[..] {
                     [] => String::new(),
                     skipped => format!("; left out {}", skipped.join(", ")),
