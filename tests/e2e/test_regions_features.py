@@ -13,7 +13,7 @@ pytestmark = pytest.mark.part("regions")
 
 @pytest.fixture(scope="module")
 def world(tmp_path_factory):
-    """Two regions that have backup locations and enforce all limits. Each test has its own table."""
+    """Two regions with backup locations and enforced limits. Each test has its own table."""
     paired = World(tmp_path_factory.mktemp("regions"), nodes=1)
     for region in paired:
         location = {"url": f"file://{tmp_path_factory.mktemp('backups')}"}
