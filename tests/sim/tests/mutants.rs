@@ -45,11 +45,11 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::EchoesReplicated | Mutant::RegionFeedThrottles => 2,
         Mutant::StampsBelowRemote | Mutant::ReplicatesPastIntent => 5,
         Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
-        Mutant::BackfillsBeforeAllFeeds => 18,
+        Mutant::BackfillsBeforeAllFeeds => 67,
         Mutant::NoScanAfterRemoval => 37,
         Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
-        Mutant::HorizonWithoutChild => 98,
+        Mutant::HorizonWithoutChild => 258,
         _ => 1,
     }
 }

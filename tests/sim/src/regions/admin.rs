@@ -129,12 +129,12 @@ impl Globe {
         members.any(|member| member.region == NAMES[other])
     }
 
-    fn invite(&mut self, inviter: usize, guest: usize) {
-        if self.admin.removal.is_some() || self.has_known(inviter, guest) {
+    fn invite(&mut self, inviter: usize, invited: usize) {
+        if self.admin.removal.is_some() || self.has_known(inviter, invited) {
             return;
         }
-        self.change_replicas(inviter, ReplicaChange::Create(NAMES[guest].to_owned()));
-        if guest == 2 && self.at_us < LINKS_HEAL_US {
+        self.change_replicas(inviter, ReplicaChange::Create(NAMES[invited].to_owned()));
+        if invited == 2 && self.at_us < LINKS_HEAL_US {
             let end_us = self.at_us + self.script.unaware_us;
             self.cut(1 - inviter, inviter, Traffic::Heartbeats, end_us);
         }

@@ -10,6 +10,7 @@ use kv_core::regions::wire::{self, Request, Response, RowBatch};
 use kv_model::encoding::record::Record;
 
 use super::script::{Cut, Script, Traffic};
+use super::versions::name_of;
 use super::{Globe, LINKS_HEAL_US, NAMES, Place, SECOND, STEP_US};
 use crate::node::REACTORS;
 
@@ -41,6 +42,8 @@ pub struct Links {
     messages: BTreeMap<(u64, u64), Message>,
     /// The requests without a result: their region, their reactor and their token.
     calls: BTreeMap<u64, (usize, Place, u64)>,
+    /// The batches of the requests without a result.
+    batches: BTreeMap<u64, RowBatch>,
     next: u64,
     last_duplicate_us: u64,
     now_us: u64,
@@ -52,6 +55,7 @@ impl Links {
             cuts: script.cuts.clone(),
             messages: BTreeMap::new(),
             calls: BTreeMap::new(),
+            batches: BTreeMap::new(),
             next: 0,
             last_duplicate_us: 0,
             now_us: 0,
@@ -120,6 +124,9 @@ impl Globe {
         self.links.next += 1;
         let (call, delay_us) = (self.links.next, self.delay_us());
         self.links.calls.insert(call, (from, place, token));
+        self.links
+            .batches
+            .extend(batch.map(|batch| (call, batch.clone())));
         self.links.fail(REQUEST_TIMEOUT_US, call, "timed out");
         let has_faults = self.at_us < LINKS_HEAL_US;
         let message = |call| Message::Request {
@@ -150,7 +157,37 @@ impl Globe {
         Ok(())
     }
 
-    pub(super) fn send_response(&mut self, call: u64, payload: Bytes) {
+    /// Checks that a region acknowledges only versions that it has, or has superseded.
+    fn check_acknowledged(&self, index: usize, batch: &RowBatch) -> Result<(), String> {
+        let region = &self.regions[index];
+        let global = region.global().filter(|g| g.member == batch.address.to);
+        let Some((table, global)) = region.table().zip(global) else {
+            return Ok(());
+        };
+        for (row, record) in batch.rows.iter().zip(records(batch)) {
+            let (version, latest) = (
+                record.version(),
+                self.versions.latest(index, table.id, &row.key),
+            );
+            if latest.map_or(version.clock > global.horizon, |latest| latest < version) {
+                let (name, item) = (NAMES[index], name_of(&row.key));
+                return Err(format!("region {name} has dropped {version:?} of {item}"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn send_response(
+        &mut self,
+        index: usize,
+        call: u64,
+        payload: Bytes,
+    ) -> Result<(), String> {
+        if let Some(batch) = self.links.batches.get(&call)
+            && wire::decode_response(payload.clone()).is_ok()
+        {
+            self.check_acknowledged(index, batch)?;
+        }
         let result = match self.at_us < LINKS_HEAL_US && self.random.chance(10) {
             true => Err("connection reset".to_owned()),
             false => Ok(payload),
@@ -158,6 +195,7 @@ impl Globe {
         let delay_us = self.delay_us();
         self.links
             .push(delay_us, Message::Response { call, result });
+        Ok(())
     }
 
     pub(super) fn deliver_messages(&mut self) {
@@ -173,6 +211,7 @@ impl Globe {
                     payload,
                 } => self.deliver_request(call, from, to, payload),
                 Message::Response { call, result } => {
+                    self.links.batches.remove(&call);
                     if let Some((from, place, token)) = self.links.calls.remove(&call) {
                         self.regions[from].deliver(place, Input::RegionResponse { token, result });
                     }

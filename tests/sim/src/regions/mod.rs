@@ -13,11 +13,13 @@
 //! - `admin`: adds and removes replicas, and changes the table's settings.
 //! - `clients`: puts, deletes and transactions.
 //! - `versions`: checks each version as a replica applies it.
+//! - `intents`: checks that replicated writes wait for transactions.
 //! - `convergence`: the checks at the end of a run.
 
 mod admin;
 mod clients;
 mod convergence;
+mod intents;
 mod links;
 mod script;
 mod versions;
@@ -74,6 +76,10 @@ struct Place {
 impl World {
     /// Keeps an output for the regions scenario, or returns it if the world must execute it.
     pub(crate) fn divert(&mut self, node: u64, reactor: u32, output: Output) -> Option<Output> {
+        if let (Some(_), Output::Write(batch)) = (&self.port, &output) {
+            let result = intents::check(&self.nodes[node as usize - 1].disk.store, batch);
+            self.check(result);
+        }
         let Some(port) = &mut self.port else {
             return Some(output);
         };
@@ -128,7 +134,7 @@ impl Region {
         plan.dedup_entries_max = 0;
         // The horizon waits for the slowest clock, and tombstones wait for the horizon.
         plan.ahead_ms = plan.ahead_ms.min(AHEAD_MAX_MS);
-        if script.is_calm[index] {
+        if script.is_faultless[index] {
             plan.faults.retain(|(_, f)| matches!(f, Fault::Heal));
             (plan.operator_requests, plan.ahead_ms) = (Vec::new(), 0);
         }
@@ -274,7 +280,9 @@ impl Globe {
                     region,
                     payload,
                 } => self.send_request(index, place, token, &region, payload)?,
-                Output::RegionResponse { token, payload } => self.send_response(token, payload),
+                Output::RegionResponse { token, payload } => {
+                    self.send_response(index, token, payload)?
+                }
                 Output::Reply { result: Ok(_), .. } => {
                     self.regions[index].written_at_us = self.at_us;
                 }

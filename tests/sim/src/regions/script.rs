@@ -8,7 +8,7 @@ pub const SMALL_VOLUME_BYTES: u64 = 100_000;
 /// The silence after which a peer is removed in runs with [`Removal::Automatic`], in ms.
 pub const REMOVE_AFTER_MS: u64 = 12_000;
 /// A clock error that keeps the third region below the horizon for longer than its join takes.
-const SLOW_GUEST_MS: i64 = -18_000;
+const SLOW_JOINER_MS: i64 = -18_000;
 
 /// How the region `Script::leaver` leaves the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub struct Script {
     /// By region: the error of all its wall clocks, in ms.
     pub skew_ms: [i64; 3],
     /// By region: whether it has no faults of its own, so that the horizon advances more often.
-    pub is_calm: [bool; 3],
+    pub is_faultless: [bool; 3],
     /// The times from which the second and the third region are added, in µs.
     pub joins_us: [u64; 2],
     /// The region that adds the third.
@@ -83,13 +83,13 @@ impl Script {
         };
         let mut skew_ms = [0, 1, 2].map(skew);
         if seed.is_multiple_of(11) {
-            skew_ms[2] = SLOW_GUEST_MS;
+            skew_ms[2] = SLOW_JOINER_MS;
         }
-        let calm_permille = *random.pick(&[0, 600, 1000]).unwrap_or(&0);
+        let faultless_permille = *random.pick(&[0, 600, 1000]).unwrap_or(&0);
         let first_join_us = random.between(SECOND, 5 * SECOND);
         Script {
             skew_ms,
-            is_calm: [0, 1, 2].map(|_| random.chance(calm_permille)),
+            is_faultless: [0, 1, 2].map(|_| random.chance(faultless_permille)),
             joins_us: [first_join_us, first_join_us + random.below(20 * SECOND)],
             inviter: random.below(2) as usize,
             unaware_us: random.below(2) * random.between(5 * SECOND, 8 * SECOND),

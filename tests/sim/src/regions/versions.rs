@@ -64,6 +64,11 @@ pub fn item_of(row: &Bytes, record: &Bytes) -> Option<(Bytes, u64, Value)> {
 }
 
 impl Versions {
+    /// Returns the latest version of an item that a region's table has ever applied.
+    pub fn latest(&self, index: usize, table: u64, key: &Bytes) -> Option<Version> {
+        Some(self.histories.get(&(index, table))?.get(key)?.latest.0)
+    }
+
     /// Returns a version up to `horizon` that one region's table has applied, and that has not
     /// reached another one. Both are given as the region and its table's id.
     pub fn missing(
