@@ -37,7 +37,7 @@ def call(address, path, message):
 
 
 def fields(message):
-    """Decodes a protobuf message of varints and byte strings. Returns the values by field number."""
+    """Decodes a protobuf message of varints and byte strings into its values by field number."""
     found, at = {}, 0
 
     def varint():
