@@ -165,13 +165,11 @@ impl Globe {
             return Ok(());
         };
         for (row, record) in batch.rows.iter().zip(records(batch)) {
-            let (version, latest) = (
-                record.version(),
-                self.versions.latest(index, table.id, &row.key),
-            );
-            if latest.map_or(version.clock > global.horizon, |latest| latest < version) {
+            let rank = record.rank();
+            let latest = self.versions.latest(index, table.id, &row.key);
+            if latest.map_or(rank.version.clock > global.horizon, |latest| latest < rank) {
                 let (name, item) = (NAMES[index], name_of(&row.key));
-                return Err(format!("region {name} has dropped {version:?} of {item}"));
+                return Err(format!("region {name} has dropped {rank:?} of {item}"));
             }
         }
         Ok(())

@@ -66,8 +66,8 @@ pub fn item_of(row: &Bytes, record: &Bytes) -> Option<(Bytes, u64, Value)> {
 }
 
 impl Versions {
-    /// Returns the latest version of an item that a region's table has ever applied.
-    pub fn latest(&self, index: usize, table: u64, key: &Bytes) -> Option<Version> {
+    /// Returns the greatest rank of an item that a region's table has ever applied.
+    pub fn latest(&self, index: usize, table: u64, key: &Bytes) -> Option<Rank> {
         Some(self.histories.get(&(index, table))?.get(key)?.latest.0)
     }
 
