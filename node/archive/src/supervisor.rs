@@ -17,7 +17,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::meta::backup::{ArchiveState, BackupCommand, CloseArchive, Failure, JobKind, Phase};
-use kv_core::meta::records::{Node, NodeState, TableState};
+use kv_core::meta::records::{Node, NodeState};
 use kv_core::meta::wire::MetaRejection;
 use parking_lot::Mutex;
 
@@ -171,8 +171,7 @@ fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
         .values()
         .filter(|table| table.recovery_days() > 0)
     {
-        let is_active = matches!(table.state(), TableState::Active | TableState::Updating);
-        if is_active && state.open_recovery(table).is_none() {
+        if table.can_be_backed_up() && state.open_recovery(table).is_none() {
             all.insert(Activity::OpenArchive { table: table.id }, 0);
         }
     }
