@@ -112,8 +112,9 @@ def test_a_table_has_a_burst_and_then_every_operation_is_throttled_without_effec
     # boto3 sends a client token.
     with pytest.raises(ClientError, match=PROVISIONED):
         client.transact_write_items(TransactItems=puts)
-    with pytest.raises(ApiError, match=r"\[None, ProvisionedThroughputExceeded\]"):
-        RawClient(client.meta.endpoint_url).call("TransactWriteItems", TransactItems=puts)
+    client.meta.service_model.operation_model("TransactWriteItems").idempotent_members.clear()
+    with pytest.raises(ClientError, match=r"\[None, ProvisionedThroughputExceeded\]"):
+        client.transact_write_items(TransactItems=puts)
     assert client.scan(TableName="other", ConsistentRead=True)["Count"] == 0
     batch = {name: [{"PutRequest": {"Item": key}}] for name in ("other", TABLE)}
     assert client.batch_write_item(RequestItems=batch)["UnprocessedItems"] == {TABLE: batch[TABLE]}
