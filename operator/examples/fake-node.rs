@@ -79,7 +79,7 @@ impl Admin for Fake {
         &self,
         _: Request<GetUsageRequest>,
     ) -> Result<Response<GetUsageResponse>, Status> {
-        Ok(Response::default())
+        Ok(Response::new(GetUsageResponse::default()))
     }
 
     async fn get_identity(
