@@ -21,8 +21,10 @@ pub struct NodeConfig {
     pub tls: Tls,
     /// The nodes of the cluster, including this one.
     pub seeds: Vec<Seed>,
+    /// The file with the access keys and the client certificate ([`kv_access::Config`]). It must
+    /// exist, and may change while the node runs. Without it, any signature is accepted.
     #[serde(default)]
-    pub auth: Auth,
+    pub access_config: Option<PathBuf>,
     /// How long the node keeps serving after a stop signal, so that clients can move to other
     /// nodes.
     #[serde(default)]
@@ -71,60 +73,6 @@ pub struct Seed {
     pub address: String,
 }
 
-/// Client authentication.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Auth {
-    /// If empty, any signature is accepted.
-    #[serde(default, deserialize_with = "without_quoting_secrets")]
-    pub access_keys: Vec<AccessKey>,
-}
-
-/// Parses the access keys. Serde's own errors quote the malformed value, which may be a secret.
-fn without_quoting_secrets<'de, D>(input: D) -> Result<Vec<AccessKey>, D::Error>
-where
-    D: serde::Deserializer<'de>,
-{
-    Vec::deserialize(input).map_err(|_| {
-        serde::de::Error::custom(
-            "auth.accessKeys: must be a list of objects with the strings id, secret and, \
-             optionally, account",
-        )
-    })
-}
-
-/// An access key and the account that it belongs to.
-#[derive(Clone, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AccessKey {
-    pub id: String,
-    pub secret: String,
-    #[serde(default = "default_account")]
-    pub account: String,
-}
-
-impl std::fmt::Debug for AccessKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AccessKey")
-            .field("id", &self.id)
-            .field("account", &self.account)
-            .finish_non_exhaustive()
-    }
-}
-
-impl AccessKey {
-    /// Returns whether the account is 12 digits, as in AWS. It appears in table ARNs, which some
-    /// clients validate.
-    fn has_aws_style_account(&self) -> bool {
-        self.account.len() == 12 && self.account.bytes().all(|byte| byte.is_ascii_digit())
-    }
-}
-
-/// Returns the 12-digit account of keys that specify none.
-pub fn default_account() -> String {
-    kv_dynamo::DEFAULT_ACCOUNT.to_owned()
-}
-
 /// An error from reading or validating the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -168,52 +116,6 @@ impl NodeConfig {
         if !config.seeds.iter().any(|seed| seed.id != config.node_id) && config.seeds.len() > 1 {
             return invalid("seeds: must list each node of the cluster once");
         }
-        // This is only a warning. Tables are looked up by account, so an account with tables must
-        // keep its name.
-        let keys = config.auth.access_keys.iter();
-        for key in keys.filter(|key| !key.has_aws_style_account()) {
-            tracing::warn!(
-                key = key.id,
-                account = key.account,
-                "some clients (the Kinesis adapter) reject ARNs whose account is not 12 digits: change the key's account, unless it already has tables"
-            );
-        }
         Ok(config)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_do_not_quote_secrets() {
-        for keys in [
-            r#"["id:hunter2"]"#,
-            r#""hunter2""#,
-            r#"[{"hunter2": "id"}]"#,
-        ] {
-            let text = format!(r#"{{"accessKeys": {keys}}}"#);
-            let error = serde_json::from_str::<Auth>(&text).unwrap_err().to_string();
-            assert!(error.starts_with("auth.accessKeys: "), "{error}");
-            assert!(!error.contains("hunter2"), "{error}");
-        }
-    }
-
-    #[test]
-    fn recognizes_aws_style_accounts() {
-        for (account, expected) in [
-            (&*default_account(), true),
-            ("123456789012", true),
-            ("12345678901", false),
-            ("team-of-ride", false),
-        ] {
-            let key = AccessKey {
-                id: "id".into(),
-                secret: "secret".into(),
-                account: account.into(),
-            };
-            assert_eq!(key.has_aws_style_account(), expected, "{account}");
-        }
     }
 }

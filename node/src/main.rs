@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 use clap::{Args, Parser, Subcommand, value_parser};
+use kv_access::config::User;
 use kv_node::backup::verify;
-use kv_node::config::{AccessKey, NodeConfig, default_account};
+use kv_node::config::NodeConfig;
 use kv_node::exit::ExitStatus;
 use kv_node::router::DEADLINE_MAX;
 use kv_node::server::{DevConfig, Failure, Node};
@@ -124,6 +125,10 @@ struct Dev {
         value_parser = NonEmptyStringValueParser::new()
     )]
     secret_key: Option<String>,
+    /// JSON file with several access keys, their roles and a TLS certificate. Changes to it take
+    /// effect without a restart [default: none].
+    #[arg(long, value_name = "FILE", conflicts_with = "access_key")]
+    access_config: Option<PathBuf>,
     /// Allow listening on a non-loopback address without an access key.
     #[arg(long)]
     allow_unauthenticated: bool,
@@ -291,8 +296,12 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
 /// Reports the node's addresses. Test suites wait for these lines on the standard output of `dev`.
 /// A cluster node logs them instead, because its standard output is collected with its log.
 fn announce(node: &Node, is_dev: bool) {
+    let scheme = match node.control.access.current().certificate {
+        Some(_) => "https",
+        None => "http",
+    };
     let lines = [
-        Some(format!("listening on http://{}", node.dynamo)),
+        Some(format!("listening on {scheme}://{}", node.dynamo)),
         node.kv.map(|address| format!("gRPC on {address}")),
         node.metrics.map(|address| format!("metrics on {address}")),
     ];
@@ -322,9 +331,10 @@ fn exit_during_startup() -> ! {
 }
 
 /// Without access keys any client can write, so only loopback addresses are accepted unless
-/// `allowed` is set.
-fn check_exposure(address: SocketAddr, keys: &[AccessKey], allowed: bool) -> Result<(), Failure> {
-    if address.ip().is_loopback() || !keys.is_empty() || allowed {
+/// `allowed` is set. An access configuration counts as such a decision, because it must state that
+/// it requires no keys.
+fn check_exposure(address: SocketAddr, has_keys: bool, allowed: bool) -> Result<(), Failure> {
+    if address.ip().is_loopback() || has_keys || allowed {
         return Ok(());
     }
     let message = format!(
@@ -349,15 +359,12 @@ fn init_tracing(otlp: Option<&str>, node: &str) -> Result<(), Failure> {
 async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
     init_tracing(otlp, "dev")?;
     let keys = match (dev.access_key, dev.secret_key) {
-        (Some(id), Some(secret)) => vec![AccessKey {
-            id,
-            secret,
-            account: default_account(),
-        }],
+        (Some(id), Some(secret)) => vec![User::admin(&id, &secret, kv_dynamo::DEFAULT_ACCOUNT)],
         _ => Vec::new(),
     };
+    let has_keys = !keys.is_empty() || dev.access_config.is_some();
     for address in [Some(dev.listen), dev.grpc_listen].into_iter().flatten() {
-        check_exposure(address, &keys, dev.allow_unauthenticated)?;
+        check_exposure(address, has_keys, dev.allow_unauthenticated)?;
     }
     Node::dev(DevConfig {
         listen: dev.listen,
@@ -366,6 +373,7 @@ async fn start_dev(dev: Dev, otlp: Option<&str>) -> Result<Node, Failure> {
         data_dir: (!dev.in_memory).then_some(dev.data_dir),
         buckets_dir: dev.buckets_dir,
         keys,
+        access_config: dev.access_config,
         deadline: Duration::from_secs(dev.request_timeout),
         ttl_interval: Duration::from_secs(dev.ttl_interval.max(1)),
         shared: dev.shared_db,
@@ -381,16 +389,9 @@ async fn start_run(run: Run, otlp: Option<&str>) -> Result<Node, Failure> {
         message: error.to_string(),
     })?;
     init_tracing(otlp, &config.name)?;
-    let is_empty = |key: &AccessKey| key.id.is_empty() || key.secret.is_empty();
-    if config.auth.access_keys.iter().any(is_empty) {
-        let file = run.config.display();
-        return Err(Failure {
-            status: ExitStatus::Config,
-            message: format!("{file}: auth.accessKeys: every key must have an id and a secret"),
-        });
-    }
+    let has_keys = config.access_config.is_some();
     for address in [config.listen.dynamo, config.listen.kv] {
-        check_exposure(address, &config.auth.access_keys, run.allow_unauthenticated)?;
+        check_exposure(address, has_keys, run.allow_unauthenticated)?;
     }
     let threads = run.threads.or_else(|| available_parallelism().ok());
     let threads = threads.map_or(1, NonZero::get);

@@ -90,6 +90,7 @@ async fn export_has_each_item_that_changed_in_the_period() {
         data_dir: Some(dir.path().to_owned()),
         buckets_dir: None,
         keys: Vec::new(),
+        access_config: None,
         cors_origins: Vec::new(),
         deadline: TIMEOUT,
         ttl_interval: Duration::ZERO,

@@ -203,8 +203,14 @@ def test_rejects_empty_or_malformed_access_keys(key, secret):
 
 
 def test_cluster_node_rejects_empty_access_key(tmp_path):
-    status, message = run_node("run", "--config", node_config(tmp_path, auth={"accessKeys": [{"id": "", "secret": ""}]}))
-    assert status == 78 and "auth.accessKeys" in message, (status, message)
+    access = tmp_path / "access.json"
+    config = node_config(tmp_path, accessConfig=str(access))
+    status, message = run_node("run", "--config", config)
+    assert status == 78 and "access.json cannot be read" in message, (status, message)
+    user = {"name": "me", "account": "000000000000", "role": "Admin", "keys": [{"id": "", "secret": ""}]}
+    access.write_text(json.dumps({"users": [user]}))
+    status, message = run_node("run", "--config", config)
+    assert status == 78 and "empty name, account, key id or secret" in message, (status, message)
 
 
 def test_dev_rejects_directory_of_a_cluster(cluster):

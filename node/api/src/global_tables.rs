@@ -28,7 +28,7 @@ pub struct ForwardedCall {
     /// The client, as the forwarding region has authenticated it.
     #[prost(message, required, tag = "2")]
     pub caller: Caller,
-    /// Whether the client is the root user of its account.
+    /// Whether the client is an administrator of the table.
     #[prost(bool, tag = "3")]
     pub is_root: bool,
     /// The request in JSON.

@@ -23,7 +23,7 @@ pub(super) fn allows(config: &Config, request: &HeaderMap) -> bool {
         return true;
     };
     if config.cors_origins.is_empty() {
-        return !config.keys.is_empty();
+        return config.access.current().requires_keys;
     }
     let mut allowed = config.cors_origins.iter();
     allowed.any(|one| one == ANY_ORIGIN || one.as_bytes().eq_ignore_ascii_case(origin.as_bytes()))

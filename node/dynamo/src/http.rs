@@ -15,10 +15,13 @@ use http::uri::Authority;
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::Full;
 use hyper::body::Incoming;
+use kv_access::audit::{self, Reason, Record};
 use kv_api::{Caller, RequestClass};
 
+use super::audit::Entry;
+use super::auth::{self, Principal};
 use super::error::Error;
-use super::operations::{Context, Operation, forwarding};
+use super::operations::{Context, Operation, Permissions, forwarding};
 use super::{Metrics, Server, cors, gzip, input, request_id};
 use kv_frontend::Client;
 use kv_frontend::body::{self, Body};
@@ -216,7 +219,7 @@ async fn serve(
     id: &request_id::RequestId,
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let (sent, upload) = (&*body.bytes, body.charge);
+    let sent = &*body.bytes;
     let is_compressed = gzip::is_compressed(&parts.headers);
     // Invalid JSON takes precedence over the errors below; an operation that runs checks its own
     // body. A compressed body is not inspected before authentication, because a few bytes could
@@ -226,18 +229,81 @@ async fn serve(
         false => Error::Serialization(None),
     };
     let operation = operation.map_err(reject)?;
-    let principal = server
-        .authority
-        .verify(parts, sent, server.config.clock.now())
-        .map_err(reject)?;
-    client.authenticate(parts.version);
+    let request = audit::Request {
+        api: "dynamodb",
+        operation: Some(operation.name()),
+        client: client.address,
+        id: id.as_str(),
+    };
+    let principal = authenticate(server, client, parts, sent, request).map_err(reject)?;
+    let permissions = Permissions::new(principal.grant());
+    let mut entry = Entry::new(&server.config.access.audit, request, &principal, operation);
+    let call = Call {
+        operation,
+        principal: &principal,
+        permissions: &permissions,
+        started,
+        id,
+    };
+    let result = execute(server, parts, body, call, &mut entry, out).await;
+    entry.finish(&result, &permissions);
+    result
+}
+
+/// Identifies the sender of a request. A failure is written to the audit log.
+fn authenticate(
+    server: &Server,
+    client: &Client,
+    parts: &Parts,
+    body: &[u8],
+    request: audit::Request<'_>,
+) -> Result<Principal, Error> {
+    let (access, now) = (&server.config.access, server.config.clock.now());
+    let verified = auth::check_transport(access, client)
+        .and_then(|()| server.authority.verify(parts, body, now));
+    match &verified {
+        Ok(_) => client.authenticate(parts.version),
+        Err(error) => access.audit.write(&Record {
+            claimed_key_id: auth::claimed_key_id(parts).as_deref(),
+            ..request.record(Reason::Unauthenticated, error.name())
+        }),
+    }
+    verified
+}
+
+/// An authenticated request.
+struct Call<'a> {
+    operation: Operation,
+    principal: &'a Principal,
+    permissions: &'a Permissions,
+    started: Instant,
+    id: &'a request_id::RequestId,
+}
+
+/// Runs the operation of an authenticated request, and writes the response to `out`.
+async fn execute(
+    server: &Server,
+    parts: &Parts,
+    body: Body,
+    call: Call<'_>,
+    entry: &mut Entry<'_>,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let Call {
+        operation,
+        principal,
+        permissions,
+        started,
+        id,
+    } = call;
+    let (sent, upload) = (&*body.bytes, body.charge);
     let Ok(_permit) = server.in_flight.try_acquire() else {
         return Err(Error::throttled());
     };
     let _serving = server.metrics.serving();
     let memory = server.config.limits.reserve();
     let decompressed;
-    let plain: &[u8] = match is_compressed {
+    let plain: &[u8] = match gzip::is_compressed(&parts.headers) {
         true => {
             decompressed = gzip::inflate(&parts.headers, sent, &memory, BODY_BYTES_MAX).await?;
             &decompressed
@@ -247,11 +313,10 @@ async fn serve(
     let context = Context {
         database: &server.database,
         operation,
-        // Without access keys, every caller is the account's root user.
-        is_root: server.config.keys.is_empty(),
+        permissions,
         caller: Caller {
-            principal: principal.access_key,
-            account: principal.account,
+            principal: principal.user.clone(),
+            account: principal.account.clone(),
             class: RequestClass::Foreground.into(),
             trace: trace::trace_of(id.as_str(), traceparent(&parts.headers)),
         },
@@ -271,6 +336,7 @@ async fn serve(
     }
     context.admit(body).await?;
     drop(upload);
+    entry.note_resources(body);
     // Boxed, because the future of every request would otherwise be larger.
     if operation.may_be_forwarded() && Box::pin(forwarding::forward(&context, body, out)).await? {
         return Ok(());

@@ -8,6 +8,7 @@
 //!
 //! - `http`, `cors`, `gzip`, `request_id`: HTTP framing, headers and compression.
 //! - `auth`, `clock`, `policy`: SigV4 signatures, their clock, and resource-based policies.
+//! - `audit`: what the audit log records about a request.
 //! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See [`Context::call`].
 //! - `input`, `values`, `keys`: decoding and validation of request bodies.
 //! - `expressions`, `legacy`, `partiql`: expressions, the legacy parameters, and PartiQL.
@@ -23,6 +24,7 @@
 //!
 //! [`kv_frontend`] limits the connections and the memory that clients may use.
 
+mod audit;
 mod auth;
 mod capacity;
 mod clock;
@@ -52,12 +54,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use kv_access::{Access, Grant, Protocol, Role};
 use kv_api::Caller;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub use auth::{AccessKey, Principal, Verifier, account_of};
+pub use auth::{Principal, Verifier, account_of, check_transport};
 pub use capacity::Consumed;
 pub use clock::WallClock;
 pub use error::{Error, Reason, shortened};
@@ -69,7 +72,7 @@ pub use operations::{
     BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
 };
-pub use operations::{ListConflicts, run_forwarded};
+pub use operations::{ListConflicts, Permissions, run_forwarded};
 pub use request_id::{Ids, RequestId};
 
 /// The account ID of requests and access keys that do not specify one.
@@ -80,8 +83,8 @@ pub const DEFAULT_REGION: &str = "us-east-1";
 /// The configuration of the DynamoDB API server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The access keys that may sign requests. If the list is empty, any signature is accepted.
-    pub keys: Vec<AccessKey>,
+    /// The access keys, the certificate and the audit log. By default, any signature is accepted.
+    pub access: Arc<Access>,
     /// Web origins that may send requests, such as `http://localhost:3000`, or `*` for all. If the
     /// list is empty, all origins are allowed with access keys, and none without.
     pub cors_origins: Vec<String>,
@@ -118,7 +121,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Config {
-            keys: Vec::new(),
+            access: Arc::default(),
             cors_origins: Vec::new(),
             default_account: DEFAULT_ACCOUNT.into(),
             region: DEFAULT_REGION.into(),
@@ -152,7 +155,7 @@ pub async fn run_as_root(
         database,
         operation,
         caller,
-        is_root: true,
+        permissions: &Permissions::new(Grant::unlimited(Role::Admin)),
         region: if own.is_empty() { DEFAULT_REGION } else { &own },
         endpoint: None,
         deadline,
@@ -195,6 +198,9 @@ pub async fn serve(
     let listener = Listener {
         socket: listener,
         limits: config.limits.clone(),
+        access: config.access.clone(),
+        // Only HTTP/1 connections have a maximum age, which spreads clients over the nodes.
+        preferred: Protocol::Http1,
         timeouts: Timeouts {
             opening: config.idle_timeout,
             unread: config.unread_timeout,
@@ -205,7 +211,7 @@ pub async fn serve(
     };
     let server = Arc::new(Server {
         authority: Verifier::new(
-            config.keys.clone(),
+            config.access.clone(),
             config.default_account.clone(),
             config.region.clone(),
             config.isolate_by_key,

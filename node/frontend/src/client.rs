@@ -1,6 +1,7 @@
 //! The state that the requests of one connection share.
 
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -23,18 +24,23 @@ const UNAUTHENTICATED_BYTES: usize = 64 << 10;
 const HTTP1_BYTES: usize = 32 << 10;
 /// The buffers of an HTTP/2 connection and its tables for [`STREAMS_MAX`] streams, in bytes.
 const HTTP2_BYTES: usize = 192 << 10;
+/// The session of a TLS connection, and one record in each of its buffers, in bytes.
+const TLS_BYTES: usize = 48 << 10;
 /// So many bytes of unsent responses count as a part of the connection. Most responses therefore
 /// never take the lock of a pool.
 const UNSENT_BYTES_FREE: usize = 16 << 10;
 
 #[derive(Debug)]
 pub struct Client {
+    /// The remote address of the connection.
+    pub address: SocketAddr,
     limits: Arc<Limits>,
     /// Closes the connection.
     pub(super) evicted: CancellationToken,
     opened: Instant,
     /// From 1 to 2. Connections that were opened together should not expire together.
     age_factor: f64,
+    is_encrypted: AtomicBool,
     is_authenticated: AtomicBool,
     /// Whether the connection's memory is [`Memory::Reserved`].
     is_protected: AtomicBool,
@@ -58,7 +64,7 @@ enum Memory {
 
 impl Client {
     /// Admits a new connection, and evicts the oldest unauthenticated ones if necessary.
-    pub(super) fn new(limits: Arc<Limits>) -> Result<Client, Full> {
+    pub(super) fn new(limits: Arc<Limits>, address: SocketAddr) -> Result<Client, Full> {
         let evicted = CancellationToken::new();
         let mut charge = Charge::new(limits.unauthenticated.lease(evicted.clone()));
         // If file descriptors are scarce, a higher charge limits the number of connections.
@@ -66,10 +72,12 @@ impl Client {
         charge.force_grow(UNAUTHENTICATED_BYTES.max(share))?;
         let random = RandomState::new().hash_one(()) as u32;
         Ok(Client {
+            address,
             limits,
             evicted,
             opened: Instant::now(),
             age_factor: 1.0 + f64::from(random) / f64::from(u32::MAX),
+            is_encrypted: AtomicBool::new(false),
             is_authenticated: AtomicBool::new(false),
             is_protected: AtomicBool::new(false),
             unsent_bytes: AtomicUsize::new(0),
@@ -83,6 +91,20 @@ impl Client {
     /// Whether the connection has reached its own random age between `age` and twice that.
     pub fn is_older_than(&self, age: Duration) -> bool {
         self.opened.elapsed() >= age.mul_f64(self.age_factor)
+    }
+
+    /// Whether the connection uses TLS.
+    pub fn is_encrypted(&self) -> bool {
+        self.is_encrypted.load(Ordering::Relaxed)
+    }
+
+    /// Records that the connection begins a TLS handshake, and charges it for the session.
+    pub(super) fn begin_tls(&self) -> Result<(), Full> {
+        self.is_encrypted.store(true, Ordering::Relaxed);
+        match &mut self.state.lock().memory {
+            Memory::Evictable { charge, .. } => charge.force_grow(TLS_BYTES),
+            Memory::Reserved { .. } => Ok(()),
+        }
     }
 
     /// Whether the connection has carried a request with a valid signature.
@@ -102,6 +124,7 @@ impl Client {
             Version::HTTP_2 => HTTP2_BYTES,
             _ => HTTP1_BYTES,
         };
+        let bytes = bytes + if self.is_encrypted() { TLS_BYTES } else { 0 };
         let share = self.limits.sizes.connections_bytes / self.limits.sizes.connections;
         let reservation = Reservation::new(self.limits.connections.clone());
         if reservation.try_grow(bytes.max(share)).is_ok() {

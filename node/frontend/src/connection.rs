@@ -131,6 +131,18 @@ impl ReadProgress {
         Poll::Pending
     }
 
+    /// Times out a flush. A TLS stream accepts a write into its buffer, and waits only afterwards.
+    fn limit_wait(
+        &mut self,
+        flushed: Poll<io::Result<()>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        match flushed {
+            Poll::Pending => self.poll_stalled(1, context).map(|()| Err(timed_out())),
+            ready => ready,
+        }
+    }
+
     fn record_write(
         &mut self,
         written: Poll<io::Result<usize>>,
@@ -204,11 +216,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        self.progress.limit_wait(flushed, context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        let closed = Pin::new(&mut self.stream).poll_shutdown(context);
+        self.progress.limit_wait(closed, context)
     }
 }
 
@@ -228,7 +242,8 @@ mod tests {
     /// Returns the client and server ends of a connection with a buffer of `bytes`.
     fn connected(bytes: usize) -> (DuplexStream, Connection<DuplexStream>) {
         let (client, server) = duplex(bytes);
-        let state = Client::new(Arc::default()).expect("there is memory");
+        let state =
+            Client::new(Arc::default(), ([127, 0, 0, 1], 1).into()).expect("there is memory");
         let connection = Connection::new(server, TIMEOUTS, Arc::new(state));
         (client, connection)
     }
@@ -293,6 +308,18 @@ mod tests {
             .await
             .expect_err("the client is stalled");
         assert_eq!(result.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn times_out_when_buffered_output_is_never_read() {
+        let (_client, server) = duplex(64);
+        let state = Client::new(Arc::default(), ([127, 0, 0, 1], 1).into());
+        let state = Arc::new(state.expect("there is memory"));
+        let mut connection = Connection::new(tokio::io::BufWriter::new(server), TIMEOUTS, state);
+        connection.write_all(&[0; 4096]).await.expect("buffered");
+        let flushed = timeout(LONG, connection.flush()).await;
+        let error = flushed.expect("the flush ends").expect_err("it times out");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test(start_paused = true)]

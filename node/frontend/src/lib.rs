@@ -1,6 +1,7 @@
 //! Connections, memory limits and traces, shared by the DynamoDB API and the gRPC API.
 //!
 //! - `listener`, `connection`, `client`: accept connections, and track their state and memory.
+//! - `tls`: the TLS handshake of a connection.
 //! - [`body`]: reads request bodies.
 //! - `pool`, [`budget`]: the two kinds of memory limits.
 //! - [`trace`]: exports the spans of requests to OpenTelemetry.
@@ -25,6 +26,7 @@ mod client;
 mod connection;
 mod listener;
 mod pool;
+mod tls;
 pub mod trace;
 
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulShutdown;
+use kv_access::{Access, Protocol};
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -18,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::client::STREAMS_MAX;
 use super::connection::Connection;
-use super::{Client, Limits, Timeouts};
+use super::{Client, Limits, Timeouts, tls};
 
 /// The pause after `accept` has failed, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
@@ -34,6 +35,10 @@ const CLOSING_MAX: usize = 16;
 pub struct Listener {
     pub socket: TcpListener,
     pub limits: Arc<Limits>,
+    /// Supplies the certificate for each new connection.
+    pub access: Arc<Access>,
+    /// The protocol to select if a TLS client offers both.
+    pub preferred: Protocol,
     pub timeouts: Timeouts,
     /// The interval of HTTP/2 pings, and how long their acknowledgement may take.
     pub ping_interval: Duration,
@@ -67,8 +72,8 @@ impl Listener {
             let Some((slot, accepted)) = shutdown.run_until_cancelled(accepting).await else {
                 break;
             };
-            let stream = match accepted {
-                Ok((stream, _)) => stream,
+            let (stream, address) = match accepted {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -76,21 +81,34 @@ impl Listener {
                 }
             };
             // Responses are small and written at once.
-            let (Ok(()), Ok(client)) = (stream.set_nodelay(true), Client::new(self.limits.clone()))
-            else {
+            let client = Client::new(self.limits.clone(), address);
+            let (Ok(()), Ok(client)) = (stream.set_nodelay(true), client) else {
                 continue;
             };
             let (client, handle) = (Arc::new(client), handle.clone());
             let evicted = client.evicted.clone();
             let builder = self.builder(Spawner(evicted.clone()));
-            let stream = TokioIo::new(Connection::new(stream, self.timeouts, client.clone()));
-            let service = service_fn(move |request: Request<Incoming>| {
-                if request.version() == Version::HTTP_2 {
-                    client.open_stream();
-                }
-                handle(client.clone(), request)
-            });
-            let connection = graceful.watch(builder.serve_connection(stream, service).into_owned());
+            let (access, preferred, timeouts) =
+                (self.access.clone(), self.preferred, self.timeouts);
+            let (watcher, shutdown) = (graceful.watcher(), shutdown.clone());
+            let connection = async move {
+                let opening = tls::negotiate(stream, &client, &access, preferred);
+                let opening = tokio::time::timeout(timeouts.opening, opening);
+                let stream = match shutdown.run_until_cancelled(opening).await {
+                    Some(Ok(Ok(stream))) => stream,
+                    Some(Ok(Err(error))) => return Err(error.into()),
+                    Some(Err(_)) | None => return Ok(()),
+                };
+                let stream = TokioIo::new(Connection::new(stream, timeouts, client.clone()));
+                let service = service_fn(move |request: Request<Incoming>| {
+                    if request.version() == Version::HTTP_2 {
+                        client.open_stream();
+                    }
+                    handle(client.clone(), request)
+                });
+                let connection = builder.serve_connection(stream, service).into_owned();
+                watcher.watch(connection).await
+            };
             let open = self.open_connections.clone();
             open.inc();
             tokio::spawn(async move {

@@ -14,19 +14,21 @@
 //! is decoded. An eavesdropper can repeat the same call for five minutes, but cannot change it. Use
 //! TLS on networks that you do not trust.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use kv_access::audit::{self, Reason, Record};
+use kv_access::{Access, Key};
+use kv_frontend::Client;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 use tonic::Status;
 
 use super::Config;
 use super::status::CallError;
-use kv_dynamo::{AccessKey, Error, Ids, Metrics, WallClock, account_of};
+use kv_dynamo::{Error, Ids, Metrics, WallClock, account_of, check_transport};
 
 /// The first word of the `authorization` metadata.
 pub const SCHEME: &str = "RINGKV-HMAC-SHA256";
@@ -37,9 +39,12 @@ const SKEW_MAX: u64 = 5 * 60;
 type Digest = [u8; 32];
 
 /// The authenticated caller. The router adds it to the extensions of each request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(super) struct Principal {
-    pub access_key: String,
+    /// The name in resource policies. Without access keys, it is the claimed access key ID.
+    pub user: String,
+    /// The key that signed the call, or `None` if all calls are accepted.
+    pub key: Option<Arc<Key>>,
     /// The account whose tables the caller uses.
     pub account: String,
 }
@@ -47,7 +52,7 @@ pub(super) struct Principal {
 /// Verifies signatures against the configured access keys.
 #[derive(Debug)]
 pub(super) struct Authority {
-    keys: HashMap<String, AccessKey>,
+    access: Arc<Access>,
     default_account: String,
     /// See `Config::isolated_region`.
     isolated_region: Option<String>,
@@ -58,9 +63,8 @@ pub(super) struct Authority {
 
 impl Authority {
     pub(super) fn new(config: &Config, metrics: Arc<Metrics>) -> Self {
-        let keys = config.keys.iter();
         Authority {
-            keys: keys.map(|key| (key.id.clone(), key.clone())).collect(),
+            access: config.access.clone(),
             default_account: config.default_account.clone(),
             isolated_region: config.isolated_region.clone(),
             clock: config.clock.clone(),
@@ -79,7 +83,8 @@ impl Authority {
             _ => self.default_account.clone(),
         };
         Ok(Principal {
-            access_key: access_key.to_owned(),
+            user: access_key.to_owned(),
+            key: None,
             account,
         })
     }
@@ -91,9 +96,11 @@ impl Authority {
     /// DynamoDB's authentication errors.
     pub(super) fn authenticate(
         &self,
+        client: &Client,
         headers: &HeaderMap,
         method: &str,
     ) -> Result<(Principal, Option<Digest>), Error> {
+        check_transport(&self.access, client)?;
         self.verify(
             headers,
             method,
@@ -110,7 +117,8 @@ impl Authority {
     ) -> Result<(Principal, Option<Digest>), Error> {
         let value = headers.get(AUTHORIZATION);
         let claim = value.and_then(|value| Claim::parse(value.to_str().ok()?));
-        if self.keys.is_empty() {
+        let current = self.access.current();
+        if !current.requires_keys {
             return Ok((self.unverified(claim)?, None));
         }
         value.ok_or(Error::MissingAuthenticationToken)?;
@@ -127,9 +135,8 @@ impl Authority {
                 claim.seconds
             )));
         }
-        let key = self
-            .keys
-            .get(claim.credential)
+        let key = current
+            .key(claim.credential)
             .ok_or(Error::UnrecognizedClient)?;
         let expected = signature(&key.secret, method, claim.seconds, &claim.digest);
         if !bool::from(expected.ct_eq(&claim.signature)) {
@@ -139,7 +146,8 @@ impl Authority {
             ));
         }
         let principal = Principal {
-            access_key: key.id.clone(),
+            user: key.user.clone(),
+            key: Some(key.clone()),
             account: key.account.clone(),
         };
         Ok((principal, Some(claim.digest)))
@@ -147,8 +155,31 @@ impl Authority {
 
     /// Counts a rejected call and returns its status.
     pub(super) fn reject(&self, error: Error) -> Status {
+        self.status(error, self.ids.next().as_str())
+    }
+
+    /// Like [`Authority::reject`], for a call that failed to authenticate. It is also written to
+    /// the audit log.
+    pub(super) fn deny(&self, error: Error, client: &Client, headers: &HeaderMap) -> Status {
+        let id = self.ids.next();
+        let request = audit::Request {
+            api: "grpc",
+            operation: None,
+            client: client.address,
+            id: id.as_str(),
+        };
+        let value = headers.get(AUTHORIZATION);
+        let claim = value.and_then(|value| Claim::parse(value.to_str().ok()?));
+        self.access.audit.write(&Record {
+            claimed_key_id: claim.map(|claim| claim.credential),
+            ..request.record(Reason::Unauthenticated, error.name())
+        });
+        self.status(error, id.as_str())
+    }
+
+    fn status(&self, error: Error, request_id: &str) -> Status {
         self.metrics.failed(None, error.name());
-        CallError::Api(error).status(self.ids.next().as_str(), false)
+        CallError::Api(error).status(request_id, false)
     }
 }
 
@@ -216,12 +247,10 @@ mod tests {
     const NOW: u64 = 1_800_000_000;
 
     fn verify(value: Option<&str>) -> Result<(Principal, Option<Digest>), Error> {
+        let user = kv_access::config::User::admin("me", "s3cret", "123456789012");
+        let access = Access::new(&kv_access::Config::with_users(vec![user]));
         let config = Config {
-            keys: vec![AccessKey {
-                id: "me".into(),
-                secret: "s3cret".into(),
-                account: "123456789012".into(),
-            }],
+            access: Arc::new(access.expect("valid")),
             ..Config::default()
         };
         let mut headers = HeaderMap::new();
@@ -257,6 +286,6 @@ mod tests {
         ] {
             assert_eq!(verify(Some(&bad)).expect_err(&bad).name(), name, "{bad}");
         }
-        assert_eq!(verify(None), Err(Error::MissingAuthenticationToken));
+        assert_eq!(verify(None).err(), Some(Error::MissingAuthenticationToken));
     }
 }

@@ -37,8 +37,9 @@ use tonic::service::Routes;
 
 use auth::Authority;
 pub use auth::{SCHEME, authorization};
+use kv_access::{Access, Protocol};
 use kv_api::Database;
-use kv_dynamo::{AccessKey, DEFAULT_ACCOUNT, Metrics, WallClock};
+use kv_dynamo::{DEFAULT_ACCOUNT, Metrics, WallClock};
 use kv_frontend::{Limits, Listener, Timeouts};
 use router::Router;
 pub use values::{parse_item, serialize as serialize_item};
@@ -52,8 +53,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// The configuration of the gRPC API server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The access keys that may sign calls. If the list is empty, all calls are accepted.
-    pub keys: Vec<AccessKey>,
+    /// The access keys, the certificate and the audit log. By default, all calls are accepted.
+    pub access: Arc<Access>,
     /// The 12-digit account ID of calls when no keys are configured.
     pub default_account: String,
     /// If set, each pair of access key and region has its own tables, and all calls use this
@@ -79,7 +80,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Config {
-            keys: Vec::new(),
+            access: Arc::default(),
             default_account: DEFAULT_ACCOUNT.into(),
             isolated_region: None,
             deadline: Duration::from_secs(10),
@@ -116,6 +117,8 @@ pub async fn serve(
     let listener = Listener {
         socket: listener,
         limits: config.limits.clone(),
+        access: config.access.clone(),
+        preferred: Protocol::Http2,
         timeouts: Timeouts {
             opening: config.opening_timeout,
             unread: config.unread_timeout,

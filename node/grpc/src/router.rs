@@ -86,7 +86,16 @@ impl Router {
     ) -> Result<Response<Body>, Error> {
         let (mut parts, body) = request.into_parts();
         let method = &parts.uri.path()[KV_PATH.len()..];
-        let (principal, digest) = self.authority.authenticate(&parts.headers, method)?;
+        let deny = |error| {
+            self.authority
+                .deny(error, client, &parts.headers)
+                .into_http()
+        };
+        let (principal, digest) = match self.authority.authenticate(client, &parts.headers, method)
+        {
+            Ok(verified) => verified,
+            Err(error) => return Ok(deny(error)),
+        };
         if digest.is_some() {
             client.authenticate(parts.version);
         }
@@ -111,9 +120,9 @@ impl Router {
             }
         };
         let message = only_message(&body.bytes)?;
-        digest
-            .iter()
-            .try_for_each(|digest| check_digest(message, digest))?;
+        if let Some(Err(error)) = digest.map(|digest| check_digest(message, &digest)) {
+            return Ok(deny(error));
+        }
         let memory = self.limits.reserve();
         memory.grow(memory::estimate(method, message)?).await?;
         drop(body.charge);

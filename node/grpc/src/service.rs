@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use kv_access::audit::{self, Reason, Record};
+use kv_access::{Access, Key};
 use kv_api::{Caller, RequestClass};
 use kv_proto::kv::ListConflictsRequest;
 use kv_proto::kv::server::ListConflictsResponse;
@@ -25,6 +27,7 @@ use super::status::{CallError, REQUEST_ID};
 use super::{Config, reply, request};
 use kv_api::Database;
 use kv_dynamo::{Context, Error, Execute, Ids, ListConflicts, Metrics, Operation, RequestId};
+use kv_dynamo::{Permissions, check_transport};
 use kv_frontend::trace;
 use kv_frontend::{Charge, Client, Reservation};
 
@@ -37,6 +40,7 @@ pub(super) struct Service {
 }
 
 struct Shared {
+    access: Arc<Access>,
     database: Arc<dyn Database>,
     deadline: Duration,
     metrics: Arc<Metrics>,
@@ -50,6 +54,9 @@ struct Call {
     id: RequestId,
     operation: Operation,
     caller: Caller,
+    /// The key that signed the call, if one is required.
+    key: Option<Arc<Key>>,
+    client: Arc<Client>,
     memory: Arc<Reservation>,
     started: Instant,
     /// The client's `grpc-timeout`.
@@ -62,6 +69,7 @@ impl Service {
     pub(super) fn new(database: Arc<dyn Database>, config: &Config, metrics: Arc<Metrics>) -> Self {
         Service {
             shared: Arc::new(Shared {
+                access: config.access.clone(),
                 database,
                 deadline: config.deadline,
                 metrics,
@@ -76,17 +84,21 @@ impl Service {
         let principal = principal.ok_or_else(|| Status::internal("the call has no principal"))?;
         let memory = request.extensions().get::<Arc<Reservation>>().cloned();
         let memory = memory.ok_or_else(|| Status::internal("the call has no reservation"))?;
+        let client = request.extensions().get::<Arc<Client>>().cloned();
+        let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
         let (id, metadata) = (self.shared.ids.next(), request.metadata());
         Ok(Call {
             shared: self.shared.clone(),
             id,
             operation,
             caller: Caller {
-                principal: principal.access_key,
+                principal: principal.user,
                 account: principal.account,
                 class: RequestClass::Foreground.into(),
                 trace: trace::trace_of(id.as_str(), traceparent(metadata)),
             },
+            key: principal.key,
+            client,
             memory,
             started: Instant::now(),
             timeout: timeout(metadata),
@@ -121,6 +133,10 @@ impl Call {
     ) -> Result<A, CallError> {
         let request = request?;
         let shared = &self.shared;
+        // A scan can outlast its key, so each of its pages is checked against the current keys.
+        check_transport(&shared.access, &self.client)?;
+        let grant = shared.access.grant_of(self.key.as_deref());
+        let permissions = Permissions::new(grant.ok_or(Error::UnrecognizedClient)?);
         let Ok(_permit) = shared.in_flight.try_acquire() else {
             return Err(Error::throttled().into());
         };
@@ -133,7 +149,7 @@ impl Call {
             database: &shared.database,
             operation: self.operation,
             caller: self.caller.clone(),
-            is_root: false,
+            permissions: &permissions,
             // Only table descriptions use the region.
             region: "",
             endpoint: None,
@@ -143,7 +159,29 @@ impl Call {
         Ok(reply(context.call(request).await?, &self.memory)?)
     }
 
+    /// Writes a denial to the audit log.
+    fn audit(&self, call_error: &CallError) {
+        let CallError::Api(error @ (Error::AccessDenied(_) | Error::UnrecognizedClient)) =
+            call_error
+        else {
+            return;
+        };
+        let request = audit::Request {
+            api: "grpc",
+            operation: Some(self.operation.name()),
+            client: self.client.address,
+            id: self.id.as_str(),
+        };
+        self.shared.access.audit.write(&Record {
+            key: self.key.as_deref(),
+            claimed_key_id: Some(&self.caller.principal),
+            detail: Some(&error.to_string()),
+            ..request.record(Reason::Denied, error.name())
+        });
+    }
+
     fn fail(&self, call_error: CallError) -> Status {
+        self.audit(&call_error);
         self.shared
             .metrics
             .failed(Some(self.operation), call_error.name());
@@ -298,9 +336,7 @@ impl Kv for Service {
     ) -> Result<Response<Self::ScanStream>, Status> {
         let call = self.begin(Operation::Scan, &request)?;
         let (metadata, (), extensions) = call.respond(()).into_parts();
-        let client = request.extensions().get::<Arc<Client>>();
-        let client = client.ok_or_else(|| Status::internal("the call has no client"))?;
-        let mut charge = client.response_charge();
+        let mut charge = call.client.response_charge();
         let charged = charge.try_grow(call.memory.bytes());
         charged.map_err(|_| call.fail(Error::throttled().into()))?;
         let request = request.into_inner();

@@ -14,7 +14,7 @@ use super::disk::{Disk, Opened, open_dir};
 use super::failure::{Failure, error_chain, start_failure};
 use super::hooks::{on_fatal, on_full, on_version};
 use super::peers::{PeerInbound, Peers, start_gossip};
-use super::serve::{Listeners, Parts, keys_of, listen};
+use super::serve::{Listeners, Parts, listen, load_access};
 use crate::admin::control::NodeControl;
 use crate::backup;
 use crate::config::NodeConfig;
@@ -33,6 +33,7 @@ impl Node {
         deadline: Duration,
         cors_origins: Vec<String>,
     ) -> Result<Node, Failure> {
+        let access = load_access(config.access_config.as_deref(), &[])?;
         let identity = (config.cluster_id, config.node_id);
         let Opened {
             dir,
@@ -86,6 +87,7 @@ impl Node {
             backups: OnceLock::new(),
             scheduler_status: Default::default(),
             trust_reports: Arc::default(),
+            access,
         });
         let tls = TlsFiles {
             ca: config.tls.ca.clone(),
@@ -166,7 +168,6 @@ impl Node {
                 metrics: Some(metrics_listener),
                 regions: regions_listener,
             },
-            keys: keys_of(&config.auth.access_keys),
             cors_origins,
             separate_accounts: false,
             deadline,

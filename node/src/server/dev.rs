@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_access::config::User;
 use kv_core::ids::NodeId;
 use kv_core::meta::MetaState;
 use kv_core::meta::records::{Enforcement, Node as NodeRecord, Settings};
@@ -17,10 +18,9 @@ use super::Node;
 use super::disk::{Disk, Opened, open_dir};
 use super::failure::{Failure, retire, start_failure};
 use super::hooks::{on_fatal, on_full, on_version};
-use super::serve::{Listeners, Parts, keys_of, listen};
+use super::serve::{Listeners, Parts, listen, load_access};
 use crate::admin::control::NodeControl;
 use crate::backup;
-use crate::config::AccessKey;
 use crate::exit::ExitStatus;
 use crate::runtime::mailbox::Event;
 use crate::runtime::{self, Hooks, NoNetwork, Prepared};
@@ -40,7 +40,10 @@ pub struct DevConfig {
     /// The directory whose subdirectories stand in for S3 buckets. `None` selects `buckets` in the
     /// data directory.
     pub buckets_dir: Option<PathBuf>,
-    pub keys: Vec<AccessKey>,
+    /// The users whose keys may sign requests. If there are none, any signature is accepted.
+    pub keys: Vec<User>,
+    /// A file with a [`kv_access::Config`], which takes the place of `keys`.
+    pub access_config: Option<PathBuf>,
     /// See [`kv_dynamo::Config::cors_origins`].
     pub cors_origins: Vec<String>,
     pub deadline: Duration,
@@ -55,6 +58,7 @@ pub struct DevConfig {
 
 impl Node {
     pub(super) async fn start_dev(config: DevConfig) -> Result<Node, Failure> {
+        let access = load_access(config.access_config.as_deref(), &config.keys)?;
         let memory_dir = match &config.data_dir {
             Some(_) => None,
             None => Some(MemoryDir::new().map_err(|e| {
@@ -164,6 +168,7 @@ impl Node {
             backups: OnceLock::new(),
             scheduler_status: Default::default(),
             trust_reports: Arc::default(),
+            access,
         });
         let backup_source = backup::Source::BuiltIn {
             backups: dir.path().join("backups"),
@@ -183,7 +188,6 @@ impl Node {
                 metrics: metrics_listener,
                 regions: None,
             },
-            keys: keys_of(&config.keys),
             cors_origins: config.cors_origins.clone(),
             separate_accounts: !config.shared,
             deadline: config.deadline,

@@ -98,6 +98,7 @@ impl Node {
     async fn shutdown(self) {
         let Node {
             runtime,
+            control,
             transport,
             probes,
             frontend_shutdown,
@@ -136,6 +137,8 @@ impl Node {
         for task in frontend_tasks {
             let _ = task.await;
         }
+        control.access.audit.flush();
+        drop(control);
         monitor_task.abort();
         backup_workers.stop().await;
         if let Some(transport) = transport {
@@ -166,6 +169,7 @@ mod tests {
             data_dir: Some(dir.to_owned()),
             buckets_dir: None,
             keys: Vec::new(),
+            access_config: None,
             deadline: Duration::from_secs(10),
             ttl_interval: Duration::ZERO,
             shared: true,

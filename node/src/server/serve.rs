@@ -3,10 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use kv_access::Access;
+use kv_access::config::User;
 use kv_core::ids::NodeId;
 use prometheus_client::registry::Unit;
 use tokio::net::TcpListener;
@@ -18,7 +21,6 @@ use super::failure::{Failure, error_chain, terminate};
 use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
 use crate::backup;
-use crate::config::AccessKey;
 use crate::exit::ExitStatus;
 use crate::regions::{self, Regions};
 use crate::router::{Client, Metered};
@@ -41,14 +43,16 @@ pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> 
     })
 }
 
-pub(super) fn keys_of(keys: &[AccessKey]) -> Vec<kv_dynamo::AccessKey> {
-    keys.iter()
-        .map(|k| kv_dynamo::AccessKey {
-            id: k.id.clone(),
-            secret: k.secret.clone(),
-            account: k.account.clone(),
-        })
-        .collect()
+/// Loads the access configuration from its file. Without a file, only `users` are accepted, or any
+/// signature if there are none.
+pub(super) fn load_access(file: Option<&Path>, users: &[User]) -> Result<Arc<Access>, Failure> {
+    let loaded = match file {
+        Some(path) => Access::open(path).map_err(|error| format!("{} {error}", path.display())),
+        None => Access::new(&kv_access::Config::with_users(users.to_vec()))
+            .map_err(|error| format!("the access configuration {error}")),
+    };
+    let access = loaded.map_err(|message| Failure::new(ExitStatus::Config, message))?;
+    Ok(Arc::new(access))
 }
 
 /// The node's listeners. They are bound early, so that a port conflict is reported immediately.
@@ -69,7 +73,6 @@ pub(super) struct Parts {
     pub(super) backup_source: backup::Source,
     pub(super) drain: Duration,
     pub(super) listeners: Listeners,
-    pub(super) keys: Vec<kv_dynamo::AccessKey>,
     pub(super) cors_origins: Vec<String>,
     /// Whether each access key and region has its own tables.
     pub(super) separate_accounts: bool,
@@ -87,7 +90,6 @@ impl Parts {
             backup_source,
             drain,
             listeners,
-            keys,
             cors_origins,
             separate_accounts,
             deadline,
@@ -154,6 +156,15 @@ impl Parts {
         let limits = Arc::new(Limits::new(bounds.clients));
         metrics.register(|registry| limits.register(registry));
         let mut frontend_tasks = Vec::new();
+        let access = control.access.clone();
+        metrics.register(|registry| access.register(registry));
+        let reloading = access.clone().run();
+        let reloading = frontend_shutdown
+            .clone()
+            .run_until_cancelled_owned(reloading);
+        frontend_tasks.push(tokio::spawn(async move {
+            reloading.await;
+        }));
         if let Some(network) = runtime.mailboxes.region_network.get() {
             let regions = Regions {
                 network: network.clone(),
@@ -168,7 +179,7 @@ impl Parts {
             frontend_tasks.push(tokio::spawn(running));
         }
         let kv_config = kv_grpc::Config {
-            keys: keys.clone(),
+            access: access.clone(),
             deadline,
             limits: limits.clone(),
             isolated_region: separate_accounts.then(|| kv_dynamo::DEFAULT_REGION.into()),
@@ -177,7 +188,7 @@ impl Parts {
         };
         let is_stopping: Arc<AtomicBool> = Arc::default();
         let config = kv_dynamo::Config {
-            keys,
+            access,
             cors_origins,
             deadline,
             isolate_by_key: separate_accounts,

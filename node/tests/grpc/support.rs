@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_access::config::User;
 use kv_node::admin::control::NodeControl;
-use kv_node::config::AccessKey;
 use kv_node::server::{DevConfig, Node};
 use kv_proto::kv::kv_client::KvClient;
 use kv_proto::kv::{Consistency, Item, Strong, Value, consistency, value};
@@ -38,11 +38,9 @@ impl Server {
     /// (string key `a`, number key `b`).
     pub async fn start(keys: &[(&str, &str)]) -> Server {
         let any: SocketAddr = ([127, 0, 0, 1], 0).into();
-        let keys = keys.iter().map(|(id, secret)| AccessKey {
-            id: (*id).into(),
-            secret: (*secret).into(),
-            account: "123456789012".into(),
-        });
+        let keys = keys
+            .iter()
+            .map(|(id, secret)| User::admin(id, secret, "123456789012"));
         let config = DevConfig {
             cors_origins: Vec::new(),
             ttl_interval: std::time::Duration::ZERO,
@@ -52,6 +50,7 @@ impl Server {
             data_dir: None,
             buckets_dir: None,
             keys: keys.collect(),
+            access_config: None,
             deadline: Duration::from_secs(10),
             shared: true,
             enforce_capacity: false,

@@ -21,6 +21,7 @@ async fn node() -> Node {
         data_dir: None,
         buckets_dir: None,
         keys: Vec::new(),
+        access_config: None,
         deadline: Duration::from_secs(10),
         shared: true,
         enforce_capacity: false,

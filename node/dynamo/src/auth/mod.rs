@@ -17,9 +17,12 @@ mod parameters;
 mod skew;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::request::Parts;
+use kv_access::{Access, Grant, Key, Role};
+use kv_frontend::Client;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -40,41 +43,35 @@ const SIGNED_HEADERS_MAX: usize = 100;
 /// The maximum number of bytes of the canonical request that an error message includes.
 const CANONICAL_ECHO_BYTES_MAX: usize = 4096;
 
-/// Credentials that may sign requests.
-#[derive(Clone)]
-pub struct AccessKey {
-    pub id: String,
-    pub secret: String,
-    /// The account that the key belongs to.
-    pub account: String,
-}
-
-impl std::fmt::Debug for AccessKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("AccessKey")
-            .field("id", &self.id)
-            .field("account", &self.account)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The authenticated sender of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Principal {
-    pub access_key: String,
+    /// The name in resource policies. Without access keys, it is the claimed access key ID.
+    pub user: String,
     pub account: String,
     /// The region in the signature's credential scope. It appears in ARNs.
     pub region: String,
+    /// The key that signed the request, or `None` if any signature is accepted.
+    pub key: Option<Arc<Key>>,
+}
+
+impl Principal {
+    /// Returns what the sender may do. Without access keys, every sender is an administrator.
+    pub fn grant(&self) -> Grant {
+        let key = self.key.as_ref();
+        key.map_or(Grant::unlimited(Role::Admin), |key| key.grant.clone())
+    }
 }
 
 /// Verifies request signatures.
-#[derive(Debug)]
 pub struct Verifier {
-    keys: HashMap<String, AccessKey>,
+    access: Arc<Access>,
     default_account: String,
     default_region: String,
     isolate_keys: bool,
-    signing_keys: Mutex<HashMap<Scope, [u8; 32]>>,
+    /// Each signing key comes with the key that it was derived from, because the secret of an
+    /// access key ID can change.
+    signing_keys: Mutex<HashMap<Scope, (Arc<Key>, [u8; 32])>>,
 }
 
 /// The inputs from which a signing key is derived.
@@ -86,17 +83,17 @@ struct Scope {
 }
 
 impl Verifier {
-    /// Creates a verifier. If `keys` is empty, every request belongs to `default_account` or, with
-    /// `isolate_keys`, to a separate namespace within it for each access key and region
-    /// ([`account_of`]).
+    /// Creates a verifier. If `access` requires no keys, every request belongs to
+    /// `default_account` or, with `isolate_keys`, to a separate namespace within it for each
+    /// access key and region ([`account_of`]).
     pub fn new(
-        keys: Vec<AccessKey>,
+        access: Arc<Access>,
         default_account: String,
         default_region: String,
         isolate_keys: bool,
     ) -> Self {
         Verifier {
-            keys: keys.into_iter().map(|key| (key.id.clone(), key)).collect(),
+            access,
             default_account,
             default_region,
             isolate_keys,
@@ -120,7 +117,8 @@ impl Verifier {
         now: i64,
     ) -> Result<Principal, Error> {
         let parameters = Parameters::from_request(parts)?;
-        if self.keys.is_empty() {
+        let current = self.access.current();
+        if !current.requires_keys {
             let credential = parameters.credential.split('/').collect::<Vec<_>>();
             let region = credential.get(2).filter(|region| is_region(region));
             let region = region.map_or_else(|| self.default_region.clone(), |r| (*r).to_owned());
@@ -130,9 +128,10 @@ impl Verifier {
                 false => self.default_account.clone(),
             };
             return Ok(Principal {
-                access_key: access_key.to_owned(),
+                user: access_key.to_owned(),
                 account,
                 region,
+                key: None,
             });
         }
         let date = skew::check(&parameters, now)?;
@@ -144,15 +143,15 @@ impl Verifier {
             )));
         }
         let scope = check_scope(&parameters.credential, &date)?;
-        let key = self
-            .keys
-            .get(&scope.access_key)
+        let key = current
+            .key(&scope.access_key)
             .ok_or(Error::UnrecognizedClient)?;
         self.check_signature(parts, digest(), &parameters, &date, &scope, key)?;
         Ok(Principal {
-            access_key: scope.access_key,
+            user: key.user.clone(),
             account: key.account.clone(),
             region: scope.region,
+            key: Some(key.clone()),
         })
     }
 
@@ -163,7 +162,7 @@ impl Verifier {
         parameters: &Parameters<'_>,
         date: &str,
         scope: &Scope,
-        key: &AccessKey,
+        key: &Arc<Key>,
     ) -> Result<(), Error> {
         let canonical = canonical::request(parts, digest, &parameters.signed_headers);
         let to_sign = format!(
@@ -172,7 +171,7 @@ impl Verifier {
             scope.region,
             hex::encode(Sha256::digest(canonical.as_bytes())),
         );
-        let expected = hmac(&self.signing_key(scope, &key.secret), to_sign.as_bytes());
+        let expected = hmac(&self.signing_key(scope, key), to_sign.as_bytes());
         let mut given = [0; 32];
         let is_hex = hex::decode_to_slice(parameters.signature.as_bytes(), &mut given).is_ok();
         if bool::from(expected.ct_eq(&given)) && is_hex {
@@ -187,10 +186,13 @@ impl Verifier {
     }
 
     /// Returns the signing key for a date and region, from the cache if possible.
-    fn signing_key(&self, scope: &Scope, secret: &str) -> [u8; 32] {
-        if let Some(key) = self.signing_keys.lock().get(scope) {
+    fn signing_key(&self, scope: &Scope, access_key: &Arc<Key>) -> [u8; 32] {
+        if let Some((source, key)) = self.signing_keys.lock().get(scope)
+            && Arc::ptr_eq(source, access_key)
+        {
             return *key;
         }
+        let secret = &access_key.secret;
         let mut key = hmac(format!("AWS4{secret}").as_bytes(), scope.date.as_bytes());
         for part in [scope.region.as_str(), SERVICE, TERMINATOR] {
             key = hmac(&key, part.as_bytes());
@@ -199,9 +201,28 @@ impl Verifier {
         if signing_keys.len() >= SIGNING_KEYS_MAX {
             signing_keys.clear();
         }
-        signing_keys.insert(scope.clone(), key);
+        signing_keys.insert(scope.clone(), (access_key.clone(), key));
         key
     }
+}
+
+/// Rejects a request on a plaintext connection if TLS is required.
+///
+/// # Errors
+/// [`Error::AccessDenied`].
+pub fn check_transport(access: &Access, client: &Client) -> Result<(), Error> {
+    match client.is_encrypted() || !access.current().requires_tls {
+        true => Ok(()),
+        false => Err(Error::AccessDenied(
+            "This cluster requires TLS. Use an endpoint that starts with https://.".into(),
+        )),
+    }
+}
+
+/// Returns the access key ID that a request names, whether or not its signature is valid.
+pub fn claimed_key_id(parts: &Parts) -> Option<String> {
+    let parameters = Parameters::from_request(parts).ok()?;
+    parameters.credential.split('/').next().map(str::to_owned)
 }
 
 /// The maximum length in bytes of an access key that gets its own namespace. AWS keys have at most

@@ -185,6 +185,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     };
     reject_unsupported(&request)?;
     context.check_own(&request.table_name)?;
+    context.check_table(&request.table_name, context.operation.name())?;
     let new = NewTable {
         account: context.caller.account.clone(),
         name: table_name_of(&request.table_name).to_owned(),

@@ -7,19 +7,21 @@
 //! - A call is forwarded if it is signed for a peer, and its table is or has been global. Clients
 //!   of other tables may sign for any region, as in a cluster without peers.
 //! - A region runs a forwarded call only on a table that it shares with the forwarding region.
+//! - Only the forwarding region knows the caller's access key, so it checks the key's limits.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use http::StatusCode;
+use kv_access::{Grant, Role};
 use kv_api::global_tables::{ForwardedCall, ForwardedResponse};
 use kv_api::tables::Table;
 use kv_api::{self as api, Database, RequestClass};
 use kv_frontend::Reservation;
 use serde::Deserialize;
 
-use super::{Context, Operation};
+use super::{Context, Operation, Permissions};
 use crate::error::Error;
 use crate::input::{self, Text, table_name_of};
 
@@ -111,10 +113,12 @@ pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
     {
         return Ok(false);
     }
+    context.check_role()?;
     let table = table_of(context, body).await?;
-    if !table.is_some_and(|table| global.has_been_global(&table)) {
+    let Some(table) = table.filter(|table| global.has_been_global(table)) else {
         return Ok(false);
-    }
+    };
+    context.check_table(&table.name, context.operation.name())?;
     if body.len() > BODY_BYTES_MAX {
         return Err(Error::validation(format!(
             "A request for region {} must not exceed {BODY_BYTES_MAX} bytes.",
@@ -124,7 +128,7 @@ pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
     let call = ForwardedCall {
         operation: context.operation.name().to_owned(),
         caller: context.caller.clone(),
-        is_root: context.is_root,
+        is_root: context.permissions.is_admin(),
         body: Bytes::copy_from_slice(body),
     };
     let response = global.forward(context.region, call, context.deadline).await;
@@ -181,11 +185,16 @@ async fn run(
     let operation = operation.ok_or(Error::UnknownOperation)?;
     let region = database.global_tables().regions().own;
     call.caller.class = RequestClass::Foreground.into();
+    // Every operation that may be forwarded needs one of these two roles.
+    let role = match call.is_root {
+        true => Role::Admin,
+        false => Role::ReadOnly,
+    };
     let context = Context {
         database,
         operation,
         caller: call.caller,
-        is_root: call.is_root,
+        permissions: &Permissions::new(Grant::unlimited(role)),
         region: &region,
         endpoint: None,
         deadline,

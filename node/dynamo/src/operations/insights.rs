@@ -176,6 +176,9 @@ async fn collect_named(
     after: Option<(&str, &str)>,
     found: &mut Vec<Found>,
 ) -> Result<(), Error> {
+    if !context.permissions.covers(name) {
+        return Ok(());
+    }
     let account = &context.caller.account;
     match context
         .database

@@ -15,6 +15,7 @@
 //! - DynamoDB Streams: `streams`.
 //! - Account limits and endpoints: `account`.
 //! - Backups, restores, exports and imports: `backups`, with `arns`.
+//! - Roles and table limits of access keys: `permissions`.
 //! - Unsupported features: `unsupported`.
 
 mod account;
@@ -37,6 +38,7 @@ mod indexes;
 mod insights;
 mod list_tables;
 mod pages;
+mod permissions;
 mod policies;
 mod put_item;
 mod query;
@@ -74,6 +76,7 @@ pub use conflicts::ListConflicts;
 pub use forwarding::run_forwarded;
 pub use get_item::GetOutput;
 pub use pages::PageOutput;
+pub use permissions::Permissions;
 pub use transactions::{TransactGetOutput, TransactWriteOutput};
 pub use update_item::check as check_update_item;
 pub use write::WriteOutput;
@@ -278,6 +281,9 @@ impl Operation {
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        if let Err(error) = context.check_role() {
+            return ready(Err(error)).boxed();
+        }
         if !self.describes_tables() {
             return self.dispatch(context, body, out);
         }
@@ -381,8 +387,8 @@ pub struct Context<'c> {
     /// The operation that the client requested, even while other operations execute it.
     pub operation: Operation,
     pub caller: Caller,
-    /// Whether the caller is the root user of its account (see [`policy`]).
-    pub is_root: bool,
+    /// What the caller's access key allows.
+    pub permissions: &'c Permissions,
     pub region: &'c str,
     /// The `Host` of the request.
     pub endpoint: Option<&'c str>,
@@ -408,6 +414,7 @@ impl Context<'_> {
     /// # Errors
     /// The error to return to the client.
     pub async fn call<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
+        self.check_role()?;
         let inspection = input::inspect(R::INPUT, &request);
         // The caller's estimate also covers the unused capacity of the request's buffers.
         let bytes = inspection.bytes.max(self.memory.bytes());
@@ -465,6 +472,7 @@ impl Context<'_> {
         index: Option<&str>,
         action: &'static str,
     ) -> Result<Arc<Table>, Error> {
+        self.check_item_action(name, action)?;
         let action = self.action(action);
         let part = index.map_or(Part::Table, Part::Index);
         let absent = |_: &str| Error::table_not_found();
@@ -520,6 +528,7 @@ impl Context<'_> {
         absent: fn(&str) -> Error,
     ) -> Result<Arc<Table>, Error> {
         let other = self.other_owner(name, action)?;
+        self.check_table(name, action)?;
         let name = table_name_of(name);
         let account = other.unwrap_or(&self.caller.account);
         let found = self.database.table(account, name, self.deadline).await;
@@ -571,8 +580,10 @@ impl Context<'_> {
         }
     }
 
-    /// Evaluates the resource policy, unless the table is the caller's own and has none.
+    /// Checks the key's table limits, and then evaluates the resource policy, unless the table is
+    /// the caller's own and has none.
     fn authorize(&self, table: &Table, part: Part<'_>, action: &'static str) -> Result<(), Error> {
+        self.check_table(&table.name, action)?;
         if table.settings.policies.is_empty() && table.account == self.caller.account {
             return Ok(());
         }
@@ -582,7 +593,7 @@ impl Context<'_> {
     fn policy_request<'a>(&'a self, action: &'a str) -> policy::Request<'a> {
         policy::Request {
             caller: &self.caller,
-            root: self.is_root,
+            root: self.permissions.is_admin(),
             action,
             region: self.region,
         }

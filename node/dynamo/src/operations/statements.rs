@@ -492,7 +492,7 @@ pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
         let (consistent, on_failure) = (one.options().consistent, one.options().on_failure);
         let (on_failure, capacity) = (on_failure.map(str::to_owned), capacity.map(str::to_owned));
         let (database, caller) = (Arc::clone(context.database), context.caller.clone());
-        let (operation, is_root) = (context.operation, context.is_root);
+        let (operation, permissions) = (context.operation, context.permissions.clone());
         let (region, deadline) = (context.region.to_owned(), context.deadline);
         let memory = context.memory.clone();
         tasks.spawn(async move {
@@ -500,7 +500,7 @@ pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
                 database: &database,
                 operation,
                 caller,
-                is_root,
+                permissions: &permissions,
                 region: &region,
                 // Only `DescribeEndpoints` uses it.
                 endpoint: None,
@@ -529,7 +529,10 @@ pub async fn batch(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
     for outcome in outcomes.iter_mut().flatten() {
         let used = match outcome {
             Ok(done) => done.consumed.take(),
-            Err(failure) => failure.consumed.take(),
+            Err(failure) => {
+                context.permissions.note_failure(&failure.error);
+                failure.consumed.take()
+            }
         };
         if let Some(used) = used {
             used.add_to(&mut consumed);

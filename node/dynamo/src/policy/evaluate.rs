@@ -8,7 +8,7 @@ use super::pattern::{has_wildcard, matches, matches_arn};
 pub struct RequestContext<'a> {
     /// The caller's 12-digit account ID.
     pub account: &'a str,
-    /// The caller's access key ID.
+    /// The caller's user name (see [`user_arn`]).
     pub user: &'a str,
     /// The action, without the prefix `dynamodb:`.
     pub action: &'a str,
@@ -27,9 +27,9 @@ pub enum Decision {
     NotApplicable,
 }
 
-/// Returns the user ARN of an access key. Each key counts as a user of its account.
-pub fn user_arn(account: &str, access_key: &str) -> String {
-    format!("arn:aws:iam::{account}:user/{access_key}")
+/// Returns the ARN of a user. A key without a user name is named after its access key ID.
+pub fn user_arn(account: &str, user: &str) -> String {
+    format!("arn:aws:iam::{account}:user/{user}")
 }
 
 impl Document {

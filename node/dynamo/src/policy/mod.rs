@@ -78,7 +78,8 @@ pub enum Part<'p> {
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'r> {
     pub caller: &'r Caller,
-    /// Whether the caller is its account's root user, who can always get, put and delete policies.
+    /// Whether the caller is an administrator, who can always get, put and delete the policies of
+    /// its account, as the root user can in DynamoDB.
     pub root: bool,
     /// The action, without the prefix `dynamodb:`.
     pub action: &'r str,

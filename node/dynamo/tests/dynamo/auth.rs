@@ -7,7 +7,8 @@ use hmac::{Hmac, KeyInit, Mac};
 use http::Method;
 use jiff::Timestamp;
 use jiff::fmt::rfc2822;
-use kv_dynamo::{AccessKey, Config, WallClock};
+use kv_access::config::User;
+use kv_dynamo::{Config, WallClock};
 use kv_grpc as grpc;
 use kv_proto::kv::kv_client::KvClient;
 use prost::Message as _;
@@ -15,7 +16,7 @@ use sha2::{Digest, Sha256};
 use tonic::Code;
 
 use crate::connections::{channel, get, start_grpc};
-use crate::support::{ANY_SIGNATURE, Server, TestResponse, target};
+use crate::support::{ANY_SIGNATURE, Server, TestResponse, access, target};
 
 const BODY: &str = "{}";
 
@@ -131,17 +132,13 @@ impl Signing {
     }
 }
 
-fn keys() -> Vec<AccessKey> {
-    vec![AccessKey {
-        id: "AKID".into(),
-        secret: "secret".into(),
-        account: "123456789012".into(),
-    }]
+fn keys() -> Vec<User> {
+    vec![User::admin("AKID", "secret", "123456789012")]
 }
 
 async fn server_with_keys() -> Server {
     Server::start_with(Config {
-        keys: keys(),
+        access: access(keys()),
         ..Config::default()
     })
     .await
@@ -234,7 +231,7 @@ async fn checks_signature_dates_against_the_cluster_clock() {
     let clock: Arc<WallClock> = Arc::default();
     clock.update_from_peers([AHEAD * 1000; 2]);
     let config = Config {
-        keys: keys(),
+        access: access(keys()),
         clock: clock.clone(),
         ..Config::default()
     };
@@ -253,7 +250,7 @@ async fn checks_signature_dates_against_the_cluster_clock() {
     assert!((AHEAD - 20..=AHEAD + 1).contains(&ahead), "{ahead} s");
 
     let config = grpc::Config {
-        keys: keys(),
+        access: access(keys()),
         clock,
         ..grpc::Config::default()
     };
@@ -367,7 +364,7 @@ async fn a_web_origin_must_be_listed_unless_requests_are_signed() {
         let case = format!("{} keys, {cors_origins:?}", keys.len());
         let has_keys = !keys.is_empty();
         let server = Server::start_with(Config {
-            keys,
+            access: access(keys),
             cors_origins,
             ..Config::default()
         })

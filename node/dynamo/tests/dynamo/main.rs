@@ -1,5 +1,6 @@
 //! Tests the DynamoDB API over real HTTP, against an in-memory database.
 
+mod access;
 mod auth;
 mod backups_and_kinesis;
 mod batches;

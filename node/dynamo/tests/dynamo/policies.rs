@@ -1,10 +1,11 @@
 //! Resource-based policies: their revisions, and their evaluation before each operation.
 
-use kv_dynamo::{AccessKey, Config};
+use kv_access::config::User;
+use kv_dynamo::Config;
 use serde_json::{Value, json};
 
 use crate::auth::{GOOD, Signing};
-use crate::support::{Server, create};
+use crate::support::{Server, access, create};
 
 const ARN: &str = "arn:aws:dynamodb:eu-test-1:000000000000:table/hash";
 const NOT_FOUND: &str = "Resource-based policy not found for the provided ResourceArn:";
@@ -47,18 +48,14 @@ fn put(policy: &str) -> Value {
 
 /// Starts a server with the keys of two accounts. The owner's account has the table `hash`.
 async fn server_with_keys() -> Server {
-    let key = |id: &str, account: &str| AccessKey {
-        id: id.into(),
-        secret: GOOD.secret.into(),
-        account: account.into(),
-    };
+    let key = |id: &str, account: &str| User::admin(id, GOOD.secret, account);
     let keys = vec![
         key("OWNER", "111111111111"),
         key("COLLEAGUE", "111111111111"),
         key("STRANGER", "222222222222"),
     ];
     let server = Server::start_with(Config {
-        keys,
+        access: access(keys),
         ..Config::default()
     })
     .await;
@@ -601,9 +598,8 @@ async fn a_lockout_requires_confirmation() {
     );
     body["ConfirmRemoveSelfResourceAccess"] = json!(true);
     call_ok(&server, &OWNER, "PutResourcePolicy", body.clone()).await;
-    let (name, message) = call_err(&server, &OWNER, "PutResourcePolicy", body).await;
-    assert_eq!(name, "AccessDeniedException");
-    assert!(message.ends_with("with an explicit deny in a resource-based policy"));
+    // No policy keeps an administrator from replacing it.
+    call_ok(&server, &OWNER, "PutResourcePolicy", body).await;
     // Denying another user does not count as a lockout.
     let colleague = json!({"AWS": "arn:aws:iam::111111111111:user/COLLEAGUE"});
     let body = json!({"ResourceArn": OWNED});

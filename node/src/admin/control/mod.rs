@@ -73,6 +73,7 @@ pub struct NodeControl {
     /// The cached status of the scheduler, and when it was computed.
     pub scheduler_status: Mutex<Option<(Instant, Arc<SchedulerStatus>)>>,
     pub trust_reports: Arc<TrustReports>,
+    pub access: Arc<kv_access::Access>,
 }
 
 impl NodeControl {
@@ -357,6 +358,8 @@ impl Control for NodeControl {
             disk_free_bytes: space.map_or(0, |s| s.free),
             disk_total_bytes: space.map_or(0, |s| s.total),
             backup: self.backups.get().and_then(|all| all.locations.status()),
+            access_revision: self.access.current().revision.clone(),
+            access_error: self.access.problem().unwrap_or_default(),
             writes_rejected: self.mailboxes.rejects_writes(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_fingerprint: fingerprint

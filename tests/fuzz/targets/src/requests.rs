@@ -2,9 +2,11 @@
 
 use http::Request;
 
+use kv_access::config::User;
+use kv_access::{Access, Config};
 use kv_dynamo::Error;
+use kv_dynamo::Verifier;
 use kv_dynamo::input::{self, Structure};
-use kv_dynamo::{AccessKey, Verifier};
 
 fn input_of(operation: &str) -> Option<&'static Structure> {
     Some(match operation {
@@ -58,17 +60,22 @@ pub fn signature(bytes: &[u8]) {
         return;
     };
     let (parts, body) = request.into_parts();
-    let key = AccessKey {
-        id: ID.into(),
-        secret: "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY".into(),
-        account: "123456789012".into(),
+    let verifier = |users| {
+        let access = Access::new(&Config::with_users(users)).expect("valid");
+        Verifier::new(
+            access.into(),
+            "000000000000".into(),
+            "us-east-1".into(),
+            true,
+        )
     };
-    let strict = Verifier::new(vec![key], "000000000000".into(), "us-east-1".into(), true);
+    let secret = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
+    let strict = verifier(vec![User::admin(ID, secret, "123456789012")]);
     match strict.verify(&parts, body, NOW) {
-        Ok(principal) => assert_eq!(principal.access_key, ID),
+        Ok(principal) => assert_eq!(principal.user, ID),
         Err(error) => check_error_response(&error),
     }
-    let lax = Verifier::new(Vec::new(), "000000000000".into(), "us-east-1".into(), true);
+    let lax = verifier(Vec::new());
     if let Err(error) = lax.verify(&parts, body, NOW) {
         check_error_response(&error);
     }

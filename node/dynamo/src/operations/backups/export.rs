@@ -254,7 +254,7 @@ struct Describe<'a> {
 /// `DescribeExport`
 pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let arn = parse::<Describe<'_>>(context, body)?.export_arn;
-    let export = transfers::find(context, &arn, "export", all(context).await?);
+    let export = transfers::find(context, &arn, "export", all(context).await?)?;
     let export = export.ok_or_else(|| arns::export_not_found(context, &arn))?;
     write_description(context, &export, out);
     Ok(())

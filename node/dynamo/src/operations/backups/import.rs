@@ -230,7 +230,7 @@ struct Describe<'a> {
 pub async fn describe(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let arn = parse::<Describe<'_>>(context, body)?.import_arn;
     context.refresh().await?;
-    let import = transfers::find(context, &arn, "import", all(context));
+    let import = transfers::find(context, &arn, "import", all(context))?;
     let import = import.ok_or_else(|| arns::import_not_found(context, &arn))?;
     write_description(context, &import, out);
     Ok(())

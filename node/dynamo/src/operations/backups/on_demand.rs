@@ -63,6 +63,7 @@ pub(super) async fn find(
     arn: &str,
 ) -> Result<(Arc<dyn Backups>, Backup, Table), Error> {
     let (name, id) = arns::check_backup(context, arn)?.table_and_id();
+    context.check_table(name, context.operation.name())?;
     context.refresh().await?;
     let account = &context.caller.account;
     let backups = context.database.backups().ok_or_else(|| not_found(arn))?;
@@ -160,6 +161,7 @@ pub async fn list(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resu
     context.refresh().await?;
     let backups = context.database.backups();
     let mut found = backups.map_or_else(Vec::new, |all| all.backups(&context.caller.account));
+    found.retain(|backup| context.permissions.covers(&backup.table_name));
     // Pages follow the ids, so that the backup at which a page ended may have been deleted since.
     // The ids of clients' backups begin with their creation time.
     found.retain(|b| request.matches(b) && (&*b.id, &*b.table_name) > (start_id, start_table));

@@ -67,6 +67,7 @@ impl Target<'_> {
     /// Returns the definition of the new table.
     fn table(&self, context: &Context<'_>, source: &Table) -> Result<NewTable, Error> {
         let name = &*self.target_table_name;
+        context.check_table(name, context.operation.name())?;
         let billing = self.billing(source.billing)?;
         let limits = self.on_demand_throughput_override;
         table_checks::check_on_demand(limits, billing, None, true)?;

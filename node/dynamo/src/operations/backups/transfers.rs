@@ -44,15 +44,21 @@ pub fn table_arn<R>(context: &Context<'_>, transfer: &Transfer<R>) -> String {
 }
 
 /// Returns the transfer that an ARN names. `kind` is `export` or `import`.
+///
+/// # Errors
+/// The caller's key does not cover the table in the ARN.
 pub fn find<R>(
     context: &Context<'_>,
     arn: &str,
     kind: &str,
     all: Vec<Transfer<R>>,
-) -> Option<Transfer<R>> {
-    let (table, id) = arns::own_transfer(context, arn, kind)?;
-    all.into_iter()
-        .find(|one| one.id == id && one.table_name == table)
+) -> Result<Option<Transfer<R>>, Error> {
+    let Some((table, id)) = arns::own_transfer(context, arn, kind) else {
+        return Ok(None);
+    };
+    context.check_table(table, context.operation.name())?;
+    let mut all = all.into_iter();
+    Ok(all.find(|one| one.id == id && one.table_name == table))
 }
 
 /// The request of `ListExports` or `ListImports`.
@@ -96,6 +102,7 @@ impl Listing<'_> {
         let last_id = self.last_id()?;
         let table = self.table_arn.as_deref().map(table_name_of);
         let mut found: Vec<&Transfer<R>> = all.iter().collect();
+        found.retain(|one| context.permissions.covers(&one.table_name));
         found.retain(|one| table.is_none_or(|name| name == one.table_name));
         found.retain(|one| last_id.as_ref().is_none_or(|last| one.id < *last));
         found.sort_by(|a, b| b.id.cmp(&a.id));

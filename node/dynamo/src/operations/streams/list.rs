@@ -37,6 +37,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let limit = limit.unwrap_or(LIMIT).min(LIMIT);
     if let Some(name) = &request.table_name {
         context.check_own(name)?;
+        context.check_table(name, context.operation.name())?;
     }
     let after = request.exclusive_start_stream_arn.as_deref();
     if after.is_some_and(|arn| !arn.starts_with("arn:") || !arn.contains("/stream/")) {
@@ -98,6 +99,7 @@ async fn tables(
     }
     // Read the deleted tables last, so that a concurrent deletion cannot hide a table.
     tables.extend(database.deleted_tables(account, name));
+    tables.retain(|table| context.permissions.covers(&table.name));
     let by_id = tables.into_iter().map(|table| (table.id.0, table));
     Ok(by_id.collect())
 }

@@ -152,6 +152,7 @@ async fn find_known(context: &Context<'_>, stream_arn: &str) -> Result<Found, Er
         return Err(Error::validation("Invalid StreamArn"));
     };
     let action = context.operation.name();
+    context.check_table(name, action)?;
     let absent = || match context.other_account(stream_arn) {
         None => no_stream(stream_arn),
         Some(owner) => context

@@ -8,6 +8,8 @@ use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use kv_access::Access;
+use kv_access::config::User;
 use kv_dynamo::{Config, Metrics, serve};
 use kv_fake::Memory;
 use prometheus_client::registry::Registry;
@@ -174,10 +176,17 @@ impl Server {
     }
 }
 
+/// Returns an access control that accepts these users, or any signature if there are none.
+pub fn access(users: Vec<User>) -> Arc<Access> {
+    Arc::new(Access::new(&kv_access::Config::with_users(users)).expect("valid users"))
+}
+
 /// Returns the `X-Amz-Target` header of an operation.
 pub fn target(operation: &str) -> String {
     let service = match operation {
-        "DescribeStream" | "GetShardIterator" | "GetRecords" => "DynamoDBStreams_20120810",
+        "ListStreams" | "DescribeStream" | "GetShardIterator" | "GetRecords" => {
+            "DynamoDBStreams_20120810"
+        }
         _ => "DynamoDB_20120810",
     };
     format!("{service}.{operation}")

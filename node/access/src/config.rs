@@ -1,0 +1,105 @@
+//! The access configuration, which the operator writes as a JSON file.
+//!
+//! The file holds secrets, so neither an error message nor `Debug` output may quote it. Unknown
+//! fields are rejected, because such a field could be a restriction.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::Role;
+
+/// The contents of the file. The default accepts no request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, default)]
+pub struct Config {
+    /// An opaque value that changes with the other fields. A process reports it once it has loaded
+    /// the file.
+    pub revision: String,
+    /// Whether any signature is accepted. `users` must then be empty.
+    pub allow_unauthenticated: bool,
+    pub users: Vec<User>,
+    /// Without it, the ports serve only plaintext.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls: Option<Tls>,
+}
+
+/// An identity with its permissions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct User {
+    /// The name in resource policies: `arn:aws:iam::ACCOUNT:user/NAME`.
+    pub name: String,
+    /// The account whose tables the user accesses.
+    pub account: String,
+    pub role: Role,
+    /// Table names, or prefixes that end in `*`. `None` means all tables.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tables: Option<Vec<String>>,
+    /// The user's credentials. There are two during a rotation.
+    pub keys: Vec<KeyPair>,
+}
+
+impl User {
+    /// Returns an administrator of all tables, who is named after the access key ID.
+    pub fn admin(id: &str, secret: &str, account: &str) -> User {
+        User {
+            name: id.to_owned(),
+            account: account.to_owned(),
+            role: Role::Admin,
+            tables: None,
+            keys: vec![KeyPair {
+                id: id.to_owned(),
+                secret: secret.to_owned(),
+            }],
+        }
+    }
+}
+
+/// An access key ID and its secret.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyPair {
+    pub id: String,
+    pub secret: String,
+}
+
+impl fmt::Debug for KeyPair {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KeyPair")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+/// TLS on the client ports.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Tls {
+    /// The certificate, followed by any intermediates, in PEM.
+    pub certificate: String,
+    /// The private key, in PEM.
+    pub key: String,
+    /// Whether the same ports also serve requests without TLS.
+    #[serde(default)]
+    pub allow_plaintext: bool,
+}
+
+impl fmt::Debug for Tls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tls")
+            .field("allow_plaintext", &self.allow_plaintext)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Config {
+    /// Returns a configuration without TLS. If `users` is empty, it accepts any signature.
+    pub fn with_users(users: Vec<User>) -> Config {
+        Config {
+            allow_unauthenticated: users.is_empty(),
+            users,
+            ..Config::default()
+        }
+    }
+}

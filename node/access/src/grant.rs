@@ -1,0 +1,78 @@
+//! What an access key may do.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// A set of operations. Each role includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Role {
+    /// Reads items and streams, and lists and describes resources.
+    ReadOnly,
+    /// Also writes items.
+    ReadWrite,
+    /// Also creates, changes and deletes tables, policies and backups.
+    Admin,
+}
+
+/// A role on a set of tables. A resource policy can restrict it further, but cannot extend it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub role: Role,
+    tables: Option<Arc<[String]>>,
+}
+
+impl Grant {
+    /// Returns the grant of a role on all tables.
+    pub const fn unlimited(role: Role) -> Grant {
+        Grant { role, tables: None }
+    }
+
+    /// Creates a grant. `tables` has the form of [`User::tables`](crate::config::User::tables).
+    pub fn new(role: Role, tables: Option<&[String]>) -> Grant {
+        Grant {
+            role,
+            tables: tables.map(Arc::from),
+        }
+    }
+
+    /// Whether the grant applies only to some tables.
+    pub fn is_limited(&self) -> bool {
+        self.tables.is_some()
+    }
+
+    /// Whether the grant applies to the table with this name, and to its indexes, streams and
+    /// backups.
+    pub fn covers(&self, table: &str) -> bool {
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => table.starts_with(prefix),
+            None => table == pattern,
+        };
+        let patterns = self.tables.as_deref();
+        patterns.is_none_or(|patterns| patterns.iter().any(matches))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn covers_exact_names_and_prefixes() {
+        let patterns = ["rides".to_owned(), "team-a.*".to_owned()];
+        let grant = Grant::new(Role::ReadOnly, Some(&patterns));
+        for (table, expected) in [
+            ("rides", true),
+            ("rides2", false),
+            ("Rides", false),
+            ("team-a.", true),
+            ("team-a.orders", true),
+            ("team-ab", false),
+            ("x.team-a.orders", false),
+        ] {
+            assert_eq!(grant.covers(table), expected, "{table}");
+        }
+        assert!(Grant::unlimited(Role::ReadOnly).covers("rides"));
+        assert!(!Grant::new(Role::Admin, Some(&[])).covers("rides"));
+    }
+}

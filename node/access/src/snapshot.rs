@@ -1,0 +1,165 @@
+//! One validated access configuration.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use super::config::Config;
+use super::{Certificate, Grant, InvalidCertificate};
+
+/// The reason why a configuration is unusable. The message follows the name of the file.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot be read: {0}")]
+    Read(#[from] io::Error),
+    /// The parser's own message could quote a secret.
+    #[error("has invalid JSON, or an unknown, missing or malformed field, in line {line}")]
+    Parse { line: usize },
+    #[error("has users although allowUnauthenticated is set; remove one of them")]
+    UsersWithoutAuthentication,
+    #[error("has a user {user:?} with an empty name, account, key id or secret")]
+    Incomplete { user: String },
+    #[error("has the access key {id} twice")]
+    DuplicateKey { id: String },
+    #[error(transparent)]
+    Certificate(#[from] InvalidCertificate),
+}
+
+/// An access key, with the identity and the permissions of its user.
+pub struct Key {
+    pub id: String,
+    pub secret: String,
+    /// See [`User::name`](crate::config::User::name).
+    pub user: String,
+    pub account: String,
+    pub grant: Grant,
+}
+
+impl fmt::Debug for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Key")
+            .field("id", &self.id)
+            .field("user", &self.user)
+            .field("account", &self.account)
+            .field("grant", &self.grant)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The keys and the certificate that are in effect at one time.
+#[derive(Debug)]
+pub struct Snapshot {
+    /// See [`Config::revision`].
+    pub revision: String,
+    /// Whether requests need a valid signature. If so and there are no keys, all are rejected.
+    pub requires_keys: bool,
+    /// Whether requests on plaintext connections are rejected.
+    pub requires_tls: bool,
+    pub certificate: Option<Certificate>,
+    pub(super) keys: HashMap<String, Arc<Key>>,
+}
+
+impl Snapshot {
+    /// Validates a configuration.
+    ///
+    /// # Errors
+    /// The configuration is contradictory or incomplete, or its certificate is unusable.
+    pub fn new(config: &Config) -> Result<Snapshot, Error> {
+        let Config {
+            revision,
+            allow_unauthenticated,
+            users,
+            tls,
+        } = config;
+        if *allow_unauthenticated && !users.is_empty() {
+            return Err(Error::UsersWithoutAuthentication);
+        }
+        let mut keys = HashMap::new();
+        for user in users {
+            let grant = Grant::new(user.role, user.tables.as_deref());
+            for pair in &user.keys {
+                let texts = [&user.name, &user.account, &pair.id, &pair.secret];
+                if texts.iter().any(|text| text.is_empty()) {
+                    let user = user.name.clone();
+                    return Err(Error::Incomplete { user });
+                }
+                let key = Key {
+                    id: pair.id.clone(),
+                    secret: pair.secret.clone(),
+                    user: user.name.clone(),
+                    account: user.account.clone(),
+                    grant: grant.clone(),
+                };
+                if keys.insert(pair.id.clone(), Arc::new(key)).is_some() {
+                    let id = pair.id.clone();
+                    return Err(Error::DuplicateKey { id });
+                }
+            }
+        }
+        let certificate = tls
+            .as_ref()
+            .map(|tls| Certificate::parse(&tls.certificate, &tls.key));
+        Ok(Snapshot {
+            revision: revision.clone(),
+            requires_keys: !allow_unauthenticated,
+            requires_tls: tls.as_ref().is_some_and(|tls| !tls.allow_plaintext),
+            certificate: certificate.transpose()?,
+            keys,
+        })
+    }
+
+    /// Parses and validates the contents of a file.
+    pub(super) fn parse(json: &[u8]) -> Result<Snapshot, Error> {
+        let config = serde_json::from_slice(json);
+        Snapshot::new(&config.map_err(|error| Error::Parse { line: error.line() })?)
+    }
+
+    /// Returns the key with this access key ID.
+    pub fn key(&self, id: &str) -> Option<&Arc<Key>> {
+        self.keys.get(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::User;
+
+    #[test]
+    fn an_empty_configuration_accepts_nobody() {
+        let snapshot = Snapshot::parse(b"{}").expect("valid");
+        assert!(snapshot.requires_keys && snapshot.keys.is_empty());
+    }
+
+    #[test]
+    fn errors_do_not_quote_secrets() {
+        for json in [
+            r#"{"users": "hunter2"}"#,
+            r#"{"users": [{"role": "hunter2"}]}"#,
+            r#"{"users": [{"keys": ["id:hunter2"]}]}"#,
+            r#"{"hunter2": true}"#,
+            r#"{"tls": {"certificate": "hunter2", "key": "hunter2"}}"#,
+        ] {
+            let error = Snapshot::parse(json.as_bytes()).expect_err(json);
+            assert!(!format!("{error} {error:?}").contains("hunter2"), "{json}");
+        }
+        let config = Config::with_users(vec![User::admin("id", "hunter2", "1")]);
+        let snapshot = Snapshot::new(&config).expect("valid");
+        assert!(!format!("{config:?} {snapshot:?}").contains("hunter2"));
+    }
+
+    #[test]
+    fn rejects_ambiguous_and_incomplete_configurations() {
+        let user = |id, secret| User::admin(id, secret, "1");
+        let error = |config: &Config| Snapshot::new(config).expect_err("invalid");
+        let twice = Config::with_users(vec![user("id", "a"), user("id", "b")]);
+        assert!(matches!(error(&twice), Error::DuplicateKey { .. }));
+        let empty = Config::with_users(vec![user("id", "")]);
+        assert!(matches!(error(&empty), Error::Incomplete { .. }));
+        let open = Config {
+            allow_unauthenticated: true,
+            ..Config::with_users(vec![user("id", "a")])
+        };
+        assert!(matches!(error(&open), Error::UsersWithoutAuthentication));
+    }
+}

@@ -1,0 +1,114 @@
+//! Decides what the [audit log](kv_access::audit) records about a request of the DynamoDB API.
+
+use std::collections::BTreeMap;
+
+use kv_access::Role;
+use kv_access::audit::{Log, Reason, Record, Request};
+use serde_json::value::RawValue;
+
+use super::auth::Principal;
+use super::error::Error;
+use super::input;
+use super::operations::{Operation, Permissions};
+
+/// The audit record of an authenticated request. It is written on drop, so that a client cannot
+/// avoid it by disconnecting while its operation runs.
+pub struct Entry<'a> {
+    log: &'a Log,
+    request: Request<'a>,
+    principal: &'a Principal,
+    operation: Operation,
+    resources: [Option<String>; 2],
+    outcome: &'static str,
+    denial: Option<String>,
+}
+
+impl<'a> Entry<'a> {
+    pub fn new(
+        log: &'a Log,
+        request: Request<'a>,
+        principal: &'a Principal,
+        operation: Operation,
+    ) -> Self {
+        Entry {
+            log,
+            request,
+            principal,
+            operation,
+            resources: [None, None],
+            outcome: "Abandoned",
+            denial: None,
+        }
+    }
+
+    /// Notes what a management operation acts on. The memory of `body` must be reserved.
+    pub fn note_resources(&mut self, body: &[u8]) {
+        if self.operation.role() != Role::Admin {
+            return;
+        }
+        // An operation also runs if its body needs this repair.
+        let repaired = input::replace_lone_surrogates(body);
+        let body = repaired.as_deref().unwrap_or(body);
+        let first_of = |paths: &[&str]| paths.iter().find_map(|path| member(body, path));
+        self.resources = resource_members(self.operation).map(first_of);
+    }
+
+    /// Notes how the request ended.
+    pub fn finish(mut self, result: &Result<(), Error>, permissions: &Permissions) {
+        self.outcome = result.as_ref().map_or_else(Error::name, |()| "Success");
+        self.denial = match result {
+            Err(Error::AccessDenied(message)) => Some(message.clone()),
+            _ => permissions.partial_denial().map(str::to_owned),
+        };
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let reason = match self.denial {
+            Some(_) => Reason::Denied,
+            None if self.operation.role() == Role::Admin => Reason::Management,
+            None => return,
+        };
+        self.log.write(&Record {
+            key: self.principal.key.as_deref(),
+            claimed_key_id: Some(&self.principal.user),
+            resource: self.resources[0].as_deref(),
+            other_resource: self.resources[1].as_deref(),
+            detail: self.denial.as_deref(),
+            ..self.request.record(reason, self.outcome)
+        });
+    }
+}
+
+/// Returns the members that name the resource of a management operation, and those that name its
+/// target or source. Only the operation's own members count, so that a decoy cannot be logged.
+fn resource_members(operation: Operation) -> [&'static [&'static str]; 2] {
+    match operation {
+        Operation::TagResource
+        | Operation::UntagResource
+        | Operation::PutResourcePolicy
+        | Operation::DeleteResourcePolicy => [&["ResourceArn"], &[]],
+        Operation::DeleteBackup => [&["BackupArn"], &[]],
+        Operation::RestoreTableFromBackup => [&["BackupArn"], &["TargetTableName"]],
+        Operation::RestoreTableToPointInTime => {
+            [&["SourceTableArn", "SourceTableName"], &["TargetTableName"]]
+        }
+        Operation::ExportTableToPointInTime => [&["TableArn"], &["S3Bucket"]],
+        Operation::ImportTable => [
+            &["TableCreationParameters.TableName"],
+            &["S3BucketSource.S3Bucket"],
+        ],
+        _ => [&["TableName"], &[]],
+    }
+}
+
+/// Returns the string at a path of members that are separated by dots. Of duplicate members, the
+/// last one counts, as it does for the operations.
+fn member(mut json: &[u8], path: &str) -> Option<String> {
+    for name in path.split('.') {
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
+        json = members.remove(name)?.get().as_bytes();
+    }
+    serde_json::from_slice(json).ok()
+}

@@ -1,0 +1,185 @@
+//! Enforces the role and the table limits of the caller's access key.
+//!
+//! | Check | Where |
+//! | --- | --- |
+//! | The role allows the operation. | Before any operation runs or is forwarded. |
+//! | The role allows a PartiQL statement. | Where the statement looks up its table. |
+//! | The key covers the table. | Before every lookup, so that a denial reveals no table. |
+//! | The key covers a new table. | In `CreateTable` and in restores. |
+//! | A listing shows only covered tables. | In each `List` operation. |
+//!
+//! Resource policies are evaluated afterwards, and can only restrict a key further.
+
+use std::sync::OnceLock;
+
+use kv_access::{Grant, Role};
+
+use super::{Context, Operation};
+use crate::auth::digits_of;
+use crate::error::Error;
+use crate::input::table_name_of;
+use crate::policy::user_arn;
+
+/// The permissions of one request.
+#[derive(Clone, Debug)]
+pub struct Permissions {
+    grant: Grant,
+    partial_denial: OnceLock<String>,
+}
+
+impl Permissions {
+    pub fn new(grant: Grant) -> Self {
+        Permissions {
+            grant,
+            partial_denial: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn is_admin(&self) -> bool {
+        self.grant.role == Role::Admin
+    }
+
+    /// Whether the key covers the table with this name.
+    pub(super) fn covers(&self, table: &str) -> bool {
+        self.grant.covers(table)
+    }
+
+    /// Notes the error of one statement of a batch, whose request succeeds nevertheless.
+    pub(super) fn note_failure(&self, error: &Error) {
+        if let Error::AccessDenied(message) = error {
+            self.partial_denial.get_or_init(|| message.clone());
+        }
+    }
+
+    /// Returns the message of the first statement that was denied.
+    pub(crate) fn partial_denial(&self) -> Option<&str> {
+        self.partial_denial.get().map(String::as_str)
+    }
+}
+
+impl Operation {
+    /// Returns the least role that may request the operation. The operations that need
+    /// [`Role::Admin`] are the management operations of the audit log.
+    pub fn role(self) -> Role {
+        use Operation::*;
+        // There is no default, so that a new operation must be classified.
+        match self {
+            // Each statement is checked separately.
+            ExecuteStatement | BatchExecuteStatement | ExecuteTransaction => Role::ReadOnly,
+            GetItem
+            | Query
+            | Scan
+            | SearchVectors
+            | BatchGetItem
+            | TransactGetItems
+            | GetShardIterator
+            | GetRecords
+            | GetResourcePolicy
+            | DescribeBackup
+            | DescribeBulkOperation
+            | DescribeContinuousBackups
+            | DescribeContributorInsights
+            | DescribeEndpoints
+            | DescribeExport
+            | DescribeGlobalTable
+            | DescribeGlobalTableSettings
+            | DescribeImport
+            | DescribeKinesisStreamingDestination
+            | DescribeLimits
+            | DescribeStream
+            | DescribeTable
+            | DescribeTableReplicaAutoScaling
+            | DescribeTimeToLive
+            | ListBackups
+            | ListBulkOperations
+            | ListContributorInsights
+            | ListExports
+            | ListGlobalTables
+            | ListImports
+            | ListStreams
+            | ListTables
+            | ListTagsOfResource => Role::ReadOnly,
+            PutItem | UpdateItem | DeleteItem | BatchWriteItem | TransactWriteItems => {
+                Role::ReadWrite
+            }
+            CancelBulkOperation
+            | CreateBackup
+            | CreateGlobalTable
+            | CreateTable
+            | DeleteBackup
+            | DeleteResourcePolicy
+            | DeleteTable
+            | DisableKinesisStreamingDestination
+            | EnableKinesisStreamingDestination
+            | ExportTableToPointInTime
+            | ImportTable
+            | PutResourcePolicy
+            | RestoreTableFromBackup
+            | RestoreTableToPointInTime
+            | StartBulkPutItems
+            | TagResource
+            | UntagResource
+            | UpdateContinuousBackups
+            | UpdateContributorInsights
+            | UpdateGlobalTable
+            | UpdateGlobalTableSettings
+            | UpdateKinesisStreamingDestination
+            | UpdateTable
+            | UpdateTableReplicaAutoScaling
+            | UpdateTimeToLive => Role::Admin,
+        }
+    }
+}
+
+impl Context<'_> {
+    /// Checks that the key may request the operation at all.
+    pub(super) fn check_role(&self) -> Result<(), Error> {
+        let (grant, action) = (&self.permissions.grant, self.operation.name());
+        if grant.role < self.operation.role() {
+            return Err(self.denied_by_role(action, None));
+        }
+        // An import can read the export of any table.
+        if self.operation == Operation::ImportTable && grant.is_limited() {
+            return Err(self.denied(action, None, "is limited to some tables"));
+        }
+        Ok(())
+    }
+
+    /// Checks the role for a PartiQL statement. `action` is the operation that executes it.
+    pub(super) fn check_item_action(&self, table: &str, action: &'static str) -> Result<(), Error> {
+        let is_allowed = self.permissions.grant.role >= Role::ReadWrite
+            || !self.operation.is_partiql()
+            || matches!(action, "GetItem" | "Query" | "Scan");
+        match is_allowed {
+            true => Ok(()),
+            false => Err(self.denied_by_role(self.action(action), Some(table))),
+        }
+    }
+
+    /// Checks that the key covers a table, which is given by its name or its ARN.
+    pub(super) fn check_table(&self, table: &str, action: &str) -> Result<(), Error> {
+        match self.permissions.covers(table_name_of(table)) {
+            true => Ok(()),
+            false => Err(self.denied(action, Some(table), "is limited to other tables")),
+        }
+    }
+
+    fn denied_by_role(&self, action: &str, table: Option<&str>) -> Error {
+        let role = self.permissions.grant.role;
+        self.denied(action, table, &format!("has the role {role:?}"))
+    }
+
+    /// Returns a denial that begins like those of DynamoDB.
+    fn denied(&self, action: &str, table: Option<&str>, why: &str) -> Error {
+        let account = digits_of(&self.caller.account);
+        let resource = table.map_or_else(String::new, |table| {
+            let owner = self.other_account(table).unwrap_or(account);
+            let (region, name) = (self.region, table_name_of(table));
+            format!(" on resource: arn:aws:dynamodb:{region}:{owner}:table/{name}")
+        });
+        Error::AccessDenied(format!(
+            "User: {} is not authorized to perform: dynamodb:{action}{resource} because its access key {why}",
+            user_arn(account, &self.caller.principal),
+        ))
+    }
+}
