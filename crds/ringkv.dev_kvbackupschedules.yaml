@@ -53,9 +53,7 @@ spec:
                 maxLength: 12
                 type: string
               clusterName:
-                description: |-
-                  Name of the `KvCluster` that holds the tables, in the same namespace. Required and
-                  immutable.
+                description: Name of the `KvCluster` that holds the tables, in the same namespace. Required and immutable.
                 maxLength: 40
                 type: string
               keep:
@@ -63,10 +61,7 @@ spec:
                 format: int32
                 type: integer
               schedule:
-                description: |-
-                  Cron expression in UTC with five fields: minute, hour, day of the month, month and day of
-                  the week. For example, `0 3 * * *` is every day at 03:00. A backup that is due waits for the
-                  previous one, and several missed times result in one backup. Required.
+                description: 'Cron expression in UTC with five fields: minute, hour, day of the month, month and day of the week. For example, `0 3 * * *` is every day at 03:00. A backup that is due waits for the previous one, and several missed times result in one backup. Required.'
                 maxLength: 128
                 type: string
               suspend:

@@ -57,14 +57,10 @@ spec:
                 maxLength: 40
                 type: string
               from:
-                description: |-
-                  Backups of another cluster, which need not exist any longer. Default: the cluster's own
-                  backups.
+                description: 'Backups of another cluster, which need not exist any longer. Default: the cluster''s own backups.'
                 properties:
                   caSecretName:
-                    description: |-
-                      Name of a Secret whose entry `ca.crt` holds the CA of the endpoint. Default: only public CAs
-                      are trusted.
+                    description: 'Name of a Secret whose entry `ca.crt` holds the CA of the endpoint. Default: only public CAs are trusted.'
                     maxLength: 253
                     type: string
                   clusterId:
@@ -80,22 +76,16 @@ spec:
                     maxLength: 63
                     type: string
                   secretName:
-                    description: |-
-                      Name of a Secret with an access key, as in `spec.backup.location` of a `KvCluster`. The key
-                      needs only read access. Default: the nodes' workload identity.
+                    description: 'Name of a Secret with an access key, as in `spec.backup.location` of a `KvCluster`. The key needs only read access. Default: the nodes'' workload identity.'
                     maxLength: 253
                     type: string
                   url:
-                    description: |-
-                      `spec.backup.location.url` of that cluster. Default: the location of the `KvCluster` that
-                      gets the tables, in which case the other fields of a location must be omitted too.
+                    description: '`spec.backup.location.url` of that cluster. Default: the location of the `KvCluster` that gets the tables, in which case the other fields of a location must be omitted too.'
                     maxLength: 512
                     type: string
                 type: object
               keepSettings:
-                description: |-
-                  Settings that the new tables take over from their sources: any of `TimeToLive`, `Stream`,
-                  `Tags`, `ResourcePolicy` and `PointInTimeRecovery`. Default: none, as in DynamoDB.
+                description: 'Settings that the new tables take over from their sources: any of `TimeToLive`, `Stream`, `Tags`, `ResourcePolicy` and `PointInTimeRecovery`. Default: none, as in DynamoDB.'
                 items:
                   description: A setting of a table that a restore leaves disabled by default.
                   enum:
@@ -118,16 +108,12 @@ spec:
                     description: If true, the live tables are copied. Each entry of `tables` then needs `as`.
                     type: boolean
                   time:
-                    description: |-
-                      Time for point-in-time recovery in RFC 3339 format, such as `2027-01-15T09:30:00Z`, or
-                      `Latest` for the latest time to which all the tables can be restored.
+                    description: Time for point-in-time recovery in RFC 3339 format, such as `2027-01-15T09:30:00Z`, or `Latest` for the latest time to which all the tables can be restored.
                     maxLength: 40
                     type: string
                 type: object
               tables:
-                description: |-
-                  Tables to restore, 1 to 100. All of them are restored as of the same time. Default: all
-                  tables of the source, under their own names and accounts.
+                description: 'Tables to restore, 1 to 100. All of them are restored as of the same time. Default: all tables of the source, under their own names and accounts.'
                 items:
                   description: A table to restore.
                   properties:

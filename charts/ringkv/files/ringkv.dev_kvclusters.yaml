@@ -77,32 +77,21 @@ spec:
                     type: integer
                 type: object
               backup:
-                description: |-
-                  Storage for backups and point-in-time recovery. Removing it deletes no backup. Default:
-                  none, so requests for backups are rejected.
+                description: 'Storage for backups and point-in-time recovery. Removing it deletes no backup. Default: none, so requests for backups are rejected.'
                 properties:
                   claimName:
-                    description: |-
-                      Name of a PersistentVolumeClaim that every node mounts at `/backups`, for a location with
-                      the URL `file:///backups`. It must have the access mode ReadWriteMany. A change restarts the
-                      nodes. Kubernetes only. Default: none.
+                    description: 'Name of a PersistentVolumeClaim that every node mounts at `/backups`, for a location with the URL `file:///backups`. It must have the access mode ReadWriteMany. A change restarts the nodes. Kubernetes only. Default: none.'
                     maxLength: 253
                     type: string
                   interval:
-                    description: |-
-                      How often changes are archived for point-in-time recovery, from `1s` to `5m`. A shorter
-                      interval loses fewer writes in a disaster and creates more objects. Default: 30s.
+                    description: 'How often changes are archived for point-in-time recovery, from `1s` to `5m`. A shorter interval loses fewer writes in a disaster and creates more objects. Default: 30s.'
                     maxLength: 16
                     type: string
                   location:
-                    description: |-
-                      Bucket or shared directory that holds the backups. Several clusters can share one, because
-                      each writes under its own ID. A change restarts no nodes and moves no backups. Required.
+                    description: Bucket or shared directory that holds the backups. Several clusters can share one, because each writes under its own ID. A change restarts no nodes and moves no backups. Required.
                     properties:
                       caSecretName:
-                        description: |-
-                          Name of a Secret in the same namespace whose entry `ca.crt` holds the CA of the endpoint.
-                          Default: only public CAs are trusted.
+                        description: 'Name of a Secret in the same namespace whose entry `ca.crt` holds the CA of the endpoint. Default: only public CAs are trusted.'
                         maxLength: 253
                         type: string
                       endpoint:
@@ -114,35 +103,22 @@ spec:
                         maxLength: 63
                         type: string
                       secretName:
-                        description: |-
-                          Name of a Secret in the same namespace with the entries `AWS_ACCESS_KEY_ID`,
-                          `AWS_SECRET_ACCESS_KEY` and, optionally, `AWS_SESSION_TOKEN`. The nodes follow changes to it
-                          without a restart. Default: the nodes' workload identity (see `pod.serviceAccountName`).
+                        description: 'Name of a Secret in the same namespace with the entries `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and, optionally, `AWS_SESSION_TOKEN`. The nodes follow changes to it without a restart. Default: the nodes'' workload identity (see `pod.serviceAccountName`).'
                         maxLength: 253
                         type: string
                       url:
-                        description: |-
-                          `s3://bucket`, `s3://bucket/prefix` or `file:///directory`, at most 512 characters. The
-                          bucket or directory must exist. Required.
+                        description: '`s3://bucket`, `s3://bucket/prefix` or `file:///directory`, at most 512 characters. The bucket or directory must exist. Required.'
                         maxLength: 512
                         type: string
                     required:
                     - url
                     type: object
                   maxBacklog:
-                    description: |-
-                      Share of each node's volume that changes may fill while they cannot be archived, from `1%`
-                      to `50%`. Beyond it, they are dropped, which leaves a gap in the recovery window. Default:
-                      10%.
+                    description: 'Share of each node''s volume that changes may fill while they cannot be archived, from `1%` to `50%`. Beyond it, they are dropped, which leaves a gap in the recovery window. Default: 10%.'
                     maxLength: 16
                     type: string
                   transferUrls:
-                    description: |-
-                      Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and
-                      import tables from. The nodes reach them with the endpoint and the credentials of
-                      `location`. Every client can read all data under them, so they must not contain the backups.
-                      `{account}` in a prefix stands for the client's account ID, which separates accounts. At
-                      most 20 entries. Default: none, which disables export and import.
+                    description: 'Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and import tables from. The nodes reach them with the endpoint and the credentials of `location`. Every client can read all data under them, so they must not contain the backups. `{account}` in a prefix stands for the client''s account ID, which separates accounts. At most 20 entries. Default: none, which disables export and import.'
                     items:
                       maxLength: 512
                       type: string
@@ -150,6 +126,29 @@ spec:
                     type: array
                 required:
                 - location
+                type: object
+              capacity:
+                description: Throughput limits of the tables.
+                properties:
+                  enforce:
+                    description: Limits that throttle requests. There is no `Off`, because kubectl reads YAML 1.1, in which that word means `false`.
+                    enum:
+                    - None
+                    - Limits
+                    - All
+                    type: string
+                  tableLimit:
+                    description: 'Limit for each table and each global index, in any billing mode. It allows no burst. Default: no limit.'
+                    properties:
+                      readUnits:
+                        description: 'Read capacity units per second, from 1 to 1000000000000. Default: no limit.'
+                        format: int64
+                        type: integer
+                      writeUnits:
+                        description: 'Write capacity units per second, from 1 to 1000000000000. Default: no limit.'
+                        format: int64
+                        type: integer
+                    type: object
                 type: object
               disruption:
                 description: Disruption allowed during planned restarts and evictions.
@@ -875,28 +874,19 @@ spec:
                     type: boolean
                 type: object
               regions:
-                description: |-
-                  Region of this cluster, and the regions with which it shares global tables. Adding this
-                  field restarts the nodes, one at a time, and it cannot be removed again. Default: unset, so
-                  all tables are regional.
+                description: 'Region of this cluster, and the regions with which it shares global tables. Adding this field restarts the nodes, one at a time, and it cannot be removed again. Default: unset, so all tables are regional.'
                 properties:
                   name:
-                    description: |-
-                      Name of this cluster's region, such as `us-east-1`: a DNS label of at most 32 characters
-                      that starts with a letter. Required and immutable.
+                    description: 'Name of this cluster''s region, such as `us-east-1`: a DNS label of at most 32 characters that starts with a letter. Required and immutable.'
                     maxLength: 32
                     type: string
                   peers:
-                    description: |-
-                      Other regions, at most 8. Each must also list this region. A change restarts no nodes.
-                      Default: none.
+                    description: 'Other regions, at most 8. Each must also list this region. A change restarts no nodes. Default: none.'
                     items:
                       description: Another region. Set either `clusterRef`, or both `endpoint` and `secretName`.
                       properties:
                         clusterRef:
-                          description: |-
-                            `KvCluster` of the region, if the same operator manages it. The operator finds its address
-                            and its CA, provided that its spec has a `clusterRef` to this cluster. Default: unset.
+                          description: '`KvCluster` of the region, if the same operator manages it. The operator finds its address and its CA, provided that its spec has a `clusterRef` to this cluster. Default: unset.'
                           properties:
                             name:
                               description: Name of the `KvCluster`. Required.
@@ -910,9 +900,7 @@ spec:
                           - name
                           type: object
                         endpoint:
-                          description: |-
-                            Address of the region's Service `<cluster>-regions` as `host:port`, such as
-                            `eu.example.com:7002`. Required with `secretName`.
+                          description: Address of the region's Service `<cluster>-regions` as `host:port`, such as `eu.example.com:7002`. Required with `secretName`.
                           maxLength: 259
                           type: string
                         name:
@@ -920,10 +908,7 @@ spec:
                           maxLength: 32
                           type: string
                         secretName:
-                          description: |-
-                            Name of a Secret in this cluster's namespace that holds the region's cluster ID and CA, as
-                            printed by `kubectl ringkv regions export`. The local platform reads the file
-                            `secrets/<name>.yaml` in the cluster's directory. Required with `endpoint`.
+                          description: Name of a Secret in this cluster's namespace that holds the region's cluster ID and CA, as printed by `kubectl ringkv regions export`. The local platform reads the file `secrets/<name>.yaml` in the cluster's directory. Required with `endpoint`.
                           maxLength: 253
                           type: string
                       required:
@@ -932,16 +917,11 @@ spec:
                     maxItems: 8
                     type: array
                   removePeerAfter:
-                    description: |-
-                      How long a peer may be unreachable before it is removed from all global tables, such as
-                      `72h`. The removal cannot be undone. The peer keeps its data, but the writes that it has not
-                      sent reach no other region. Minimum: 1m. Default: 168h (one week).
+                    description: 'How long a peer may be unreachable before it is removed from all global tables, such as `72h`. The removal cannot be undone. The peer keeps its data, but the writes that it has not sent reach no other region. Minimum: 1m. Default: 168h (one week).'
                     maxLength: 16
                     type: string
                   service:
-                    description: |-
-                      Service `<cluster>-regions`, through which the peers reach this cluster on port 7002.
-                      Kubernetes only.
+                    description: Service `<cluster>-regions`, through which the peers reach this cluster on port 7002. Kubernetes only.
                     properties:
                       annotations:
                         additionalProperties:
@@ -1241,6 +1221,9 @@ spec:
             - fieldPath: .background
               message: guaranteedSharePercent must be between 1 and 100
               rule: '!has(self.background) || !has(self.background.guaranteedSharePercent) || (self.background.guaranteedSharePercent >= 1 && self.background.guaranteedSharePercent <= 100)'
+            - fieldPath: .capacity
+              message: tableLimit.readUnits and tableLimit.writeUnits must be between 1 and 1000000000000
+              rule: '!has(self.capacity) || !has(self.capacity.tableLimit) || ((!has(self.capacity.tableLimit.readUnits) || (self.capacity.tableLimit.readUnits >= 1 && self.capacity.tableLimit.readUnits <= 1000000000000)) && (!has(self.capacity.tableLimit.writeUnits) || (self.capacity.tableLimit.writeUnits >= 1 && self.capacity.tableLimit.writeUnits <= 1000000000000)))'
             - fieldPath: .partitions
               message: maxBytes must be at least 100k, as a number of bytes or a quantity such as 512Mi or 10Gi
               rule: '!has(self.partitions) || !has(self.partitions.maxBytes) || string(self.partitions.maxBytes).matches(''^([1-9][0-9]{5,14}|[1-9][0-9]{2,8}Ki|[1-9][0-9]{2,8}k|[1-9][0-9]{0,6}[MGT]i?)$'')'
@@ -1305,9 +1288,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: |-
-                  Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-                  and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady.
+                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1541,6 +1522,12 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              recommendedNodes:
+                description: Number of nodes that the use of CPUs and disks calls for. The operator does not act on it. It rises after five minutes of high load, and falls after an hour of low load. Kubernetes only.
+                format: uint32
+                minimum: 0.0
+                nullable: true
+                type: integer
               regions:
                 description: Peer regions, ordered by name. Omitted if there are none.
                 items:
@@ -1568,10 +1555,7 @@ spec:
                       type: integer
                     state:
                       default: ''
-                      description: |-
-                        State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable.
-                        `Suspended`: no changes are retained for it, and it catches up by a scan. `Unconfigured`:
-                        its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.
+                      description: 'State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable. `Suspended`: no changes are retained for it, and it catches up by a scan. `Unconfigured`: its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.'
                       type: string
                     tables:
                       default: 0

@@ -57,18 +57,60 @@ spec:
               billing:
                 description: 'Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an adopted table keeps its setting.'
                 properties:
+                  autoScaling:
+                    description: 'Scales the provisioned units of the table and of each global index with their usage. Only with mode `Provisioned`. Default: the units are fixed.'
+                    properties:
+                      read:
+                        description: 'Scaling of the read units. It replaces `readUnits`. Default: the read units are fixed.'
+                        properties:
+                          max:
+                            description: Maximum capacity units per second, at most 1000000000000. Required.
+                            format: int64
+                            type: integer
+                          min:
+                            description: Minimum capacity units per second, from 1 to `max`. A table starts with this value. Required.
+                            format: int64
+                            type: integer
+                          targetPercent:
+                            description: 'Percentage of the provisioned units that requests should use, from 20 to 90. Default: 70.'
+                            format: int32
+                            type: integer
+                        required:
+                        - max
+                        - min
+                        type: object
+                      write:
+                        description: 'Scaling of the write units. It replaces `writeUnits`. Default: the write units are fixed.'
+                        properties:
+                          max:
+                            description: Maximum capacity units per second, at most 1000000000000. Required.
+                            format: int64
+                            type: integer
+                          min:
+                            description: Minimum capacity units per second, from 1 to `max`. A table starts with this value. Required.
+                            format: int64
+                            type: integer
+                          targetPercent:
+                            description: 'Percentage of the provisioned units that requests should use, from 20 to 90. Default: 70.'
+                            format: int32
+                            type: integer
+                        required:
+                        - max
+                        - min
+                        type: object
+                    type: object
                   mode:
-                    description: '`PayPerRequest` for on-demand capacity, or `Provisioned` with `readUnits` and `writeUnits`. Required.'
+                    description: '`PayPerRequest` for on-demand capacity, or `Provisioned` with fixed units or `autoScaling`. Required.'
                     enum:
                     - PayPerRequest
                     - Provisioned
                     type: string
                   readUnits:
-                    description: Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`, and not allowed otherwise.
+                    description: Read capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned` unless `autoScaling.read` is set, and not allowed otherwise.
                     format: int64
                     type: integer
                   writeUnits:
-                    description: Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned`, and not allowed otherwise.
+                    description: Write capacity units per second, from 1 to 1000000000000. Required with mode `Provisioned` unless `autoScaling.write` is set, and not allowed otherwise.
                     format: int64
                     type: integer
                 required:
@@ -129,13 +171,16 @@ spec:
                 required:
                 - partition
                 type: object
+              pointInTimeRecovery:
+                description: 'Point-in-time recovery. It requires `spec.backup` in the `KvCluster`. Default: unset, which leaves the table''s setting unchanged.'
+                properties:
+                  days:
+                    description: 'Length of the recovery window in days, from 1 to 35. The value 0 disables recovery. Lowering it discards the older part of the window. Default: 35.'
+                    format: int32
+                    type: integer
+                type: object
               replicas:
-                description: |-
-                  Regions that hold a replica of the table, at most 9. Each must be the cluster's own region
-                  or a peer in its `spec.regions`. To apply the same `KvTable` in several regions, list all of
-                  them: the first creates the table, and changes its replicas and its TTL. A region that you
-                  remove from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete`
-                  and the operator created the table. Default: unset, which leaves the replicas unchanged.
+                description: 'Regions that hold a replica of the table, at most 9. Each must be the cluster''s own region or a peer in its `spec.regions`. To apply the same `KvTable` in several regions, list all of them: the first creates the table, and changes its replicas and its TTL. A region that you remove from the list keeps its copy as a regional table, unless `deletionPolicy` is `Delete` and the operator created the table. Default: unset, which leaves the replicas unchanged.'
                 items:
                   maxLength: 32
                   type: string
@@ -167,14 +212,20 @@ spec:
               message: the sort key and the partition key must be different attributes
               rule: '!has(self.keys.sort) || self.keys.sort.name != self.keys.partition.name'
             - fieldPath: .billing
-              message: readUnits and writeUnits are required when mode is Provisioned
-              rule: '!has(self.billing) || self.billing.mode != ''Provisioned'' || (has(self.billing.readUnits) && has(self.billing.writeUnits))'
+              message: readUnits and writeUnits are required when mode is Provisioned, except that units with autoScaling must be omitted
+              rule: '!has(self.billing) || self.billing.mode != ''Provisioned'' || (has(self.billing.readUnits) != (has(self.billing.autoScaling) && has(self.billing.autoScaling.read)) && has(self.billing.writeUnits) != (has(self.billing.autoScaling) && has(self.billing.autoScaling.write)))'
             - fieldPath: .billing
               message: readUnits and writeUnits must be omitted when mode is PayPerRequest
               rule: '!has(self.billing) || self.billing.mode != ''PayPerRequest'' || (!has(self.billing.readUnits) && !has(self.billing.writeUnits))'
             - fieldPath: .billing
               message: readUnits and writeUnits must be between 1 and 1000000000000
               rule: '!has(self.billing) || ((!has(self.billing.readUnits) || (self.billing.readUnits >= 1 && self.billing.readUnits <= 1000000000000)) && (!has(self.billing.writeUnits) || (self.billing.writeUnits >= 1 && self.billing.writeUnits <= 1000000000000)))'
+            - fieldPath: .billing
+              message: autoScaling requires mode Provisioned
+              rule: '!has(self.billing) || self.billing.mode == ''Provisioned'' || !has(self.billing.autoScaling)'
+            - fieldPath: .billing
+              message: autoScaling needs 1 <= min <= max <= 1000000000000, and a targetPercent between 20 and 90
+              rule: '!has(self.billing) || !has(self.billing.autoScaling) || ((!has(self.billing.autoScaling.read) || (self.billing.autoScaling.read.min >= 1 && self.billing.autoScaling.read.min <= self.billing.autoScaling.read.max && self.billing.autoScaling.read.max <= 1000000000000 && (!has(self.billing.autoScaling.read.targetPercent) || (self.billing.autoScaling.read.targetPercent >= 20 && self.billing.autoScaling.read.targetPercent <= 90)))) && (!has(self.billing.autoScaling.write) || (self.billing.autoScaling.write.min >= 1 && self.billing.autoScaling.write.min <= self.billing.autoScaling.write.max && self.billing.autoScaling.write.max <= 1000000000000 && (!has(self.billing.autoScaling.write.targetPercent) || (self.billing.autoScaling.write.targetPercent >= 20 && self.billing.autoScaling.write.targetPercent <= 90)))))'
             - fieldPath: .timeToLive
               message: must be an attribute name of 1 to 255 characters
               rule: '!has(self.timeToLive) || (size(self.timeToLive) >= 1 && size(self.timeToLive) <= 255)'
@@ -235,16 +286,12 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               declaredRegions:
-                description: |-
-                  Regions that `spec.replicas` lists, or has listed and that still hold the table. The
-                  operator removes no other replicas. Omitted if there are none.
+                description: Regions that `spec.replicas` lists, or has listed and that still hold the table. The operator removes no other replicas. Omitted if there are none.
                 items:
                   type: string
                 type: array
               global:
-                description: |-
-                  Whether the table had replicas when it last served. If so, the operator does not create it
-                  again after it is deleted. Omitted if it had none.
+                description: Whether the table had replicas when it last served. If so, the operator does not create it again after it is deleted. Omitted if it had none.
                 nullable: true
                 type: boolean
               indexBuilds:
