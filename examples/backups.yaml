@@ -2,6 +2,7 @@
 # Replace the URL and the endpoint, create the Secret, and apply the file:
 #   kubectl create secret generic s3 \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=...
+#   kubectl label secret s3 ringkv.dev/allow-use=true
 #   kubectl apply -f examples/backups.yaml
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster

@@ -31,6 +31,11 @@ crds:
   # cluster.
   enabled: true
 
+userRoles:
+  # Let the built-in ClusterRoles `admin` and `edit` change the ringkv resources, and `view` read
+  # them. This installs two ClusterRoles without bindings, also if watchNamespaces is set.
+  enabled: true
+
 serviceAccount:
   # Defaults to RELEASE-operator.
   name: ""

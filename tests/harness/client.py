@@ -14,9 +14,10 @@ AUTHORIZATION = (
 )
 
 
-def _options(url, access_key="any", secret_key="any", region=REGION, retries=0, seconds=15, **config):
+def _options(url, access_key="any", secret_key="any", region=REGION, retries=0, seconds=15, ca=None, **config):
     config = Config(retries={"total_max_attempts": retries + 1, "mode": "standard"}, connect_timeout=5, read_timeout=seconds, **config)
-    return {"endpoint_url": url, "region_name": region, "aws_access_key_id": access_key, "aws_secret_access_key": secret_key, "config": config}
+    keys = {"aws_access_key_id": access_key, "aws_secret_access_key": secret_key}
+    return {"endpoint_url": url, "region_name": region, "verify": ca and str(ca), "config": config, **keys}
 
 
 def dynamodb(url, **options):

@@ -32,6 +32,8 @@ INVALID_SPECS = [
     ({"nodes": 3, "nodeGroups": [{"name": "x"}, {"name": "x", "count": 1}]}, "spec.nodeGroups", "names must be unique"),
     ({"nodes": 3, "nodeGroups": [{"name": "x", "count": 1}]}, "spec.nodeGroups", "counts must add up to spec.nodes"),
     ({"nodes": 3, "auth": {"mode": "Secret"}}, "spec.auth", "secretName is required"),
+    ({"nodes": 3, "auth": {"mode": "Secret", "secretName": "../keys"}}, "spec.auth", "must be the name of a Secret"),
+    ({"nodes": 3, "clientTls": {"secretName": "tls", "dnsNames": ["a"]}}, "spec.clientTls", "remove them or secretName"),
     ({"nodes": 3, "drainSeconds": -1}, "spec.drainSeconds", "must be between 0 and 3600"),
     ({"nodes": 3, "repair": {"after": "soon"}}, "spec.repair", "after must be a duration such as 30s"),
     ({"nodes": 3, "storage": {"size": "1Ki"}}, "spec.storage", "size must be at least 10M"),
@@ -104,7 +106,7 @@ def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
     assert status != 0
     status, text = dry_run(api_server, namespace, {"nodes": 3}, name="r" * 41)
     assert status != 0 and "at most 40 characters" in text, text
-    for name in ("cluster.yaml", "regions.yaml", "table.yaml", "autoscaler.yaml"):
+    for name in ("cluster.yaml", "regions.yaml", "table.yaml", "access.yaml", "autoscaler.yaml"):
         output = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
         assert "serverside-applied" in output
 

@@ -1,6 +1,5 @@
 """Backups on kind, with a real S3 server that runs beside the Kubernetes nodes."""
 
-import base64
 import json
 import socket
 import time
@@ -10,6 +9,7 @@ import pytest
 from harness.s3 import KEY, SECOND_KEY, S3
 from harness.wait import eventually
 from kube.backup import BackupResource
+from kube.secret import allowed_secret
 from kube.table import KvTable
 from test_plugin import ringkv, ringkv_output  # noqa: F401
 
@@ -34,8 +34,7 @@ def s3(kind, tmp_path):
 
 
 def set_secret(kind, namespace, name, entries):
-    data = {key: base64.b64encode(text.encode()).decode() for key, text in entries.items()}
-    kind.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "data": data}, namespace=namespace)
+    kind.apply(allowed_secret(name, entries), namespace=namespace)
 
 
 def location(s3, prefix):

@@ -10,6 +10,7 @@ import pytest
 from harness.certificates import fingerprints, served_fingerprint
 from harness.wait import eventually
 from kube.kind import run
+from kube.secret import allowed_secret
 from test_scale import finish, loaded
 
 pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-operations")]
@@ -73,8 +74,7 @@ def make_ca(folder, name, is_ca=True):
 
 
 def apply_ca_secret(rides, cert, key):
-    data = {name: base64.b64encode(text.encode()).decode() for name, text in {"ca.crt": cert, "ca.key": key}.items()}
-    rides.kind.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "own-ca"}, "data": data}, namespace=rides.namespace)
+    rides.kind.apply(allowed_secret("own-ca", {"ca.crt": cert, "ca.key": key}), namespace=rides.namespace)
 
 
 def test_rejects_invalid_ca_secret_and_accepts_valid_one(operator, cluster, tmp_path, log_result):

@@ -18,14 +18,14 @@ VALUES = ROOT / "tests/kubernetes/values"
 #: The labels that the PodMonitor and the ServiceMonitor add to every scraped series.
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
-METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer"}
+METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "transport"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/dynamo/src/metrics.rs"],
     "ringkv_kv_": ["node/dynamo/src/metrics.rs"],
-    "ringkv_": ["node/src", "node/frontend/src"],
+    "ringkv_": ["node/src", "node/frontend/src", "node/access/src"],
 }
 
 
@@ -70,7 +70,7 @@ def test_crds_and_versions_match_the_operator():
 def test_defaults_watch_all_namespaces():
     found = objects()
     assert kinds() == [
-        "ClusterRole",
+        *["ClusterRole"] * 3,
         "ClusterRoleBinding",
         "CustomResourceDefinition",
         "CustomResourceDefinition",
@@ -86,14 +86,14 @@ def test_defaults_watch_all_namespaces():
     assert deployment["spec"]["replicas"] == 2 and pod["securityContext"]["runAsNonRoot"] is True
     assert pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"] is True
     definitions = {one["metadata"]["name"]: one for one in found if one["kind"] == "CustomResourceDefinition"}
-    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores")}
+    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores", "kvaccesskeys")}
     for definition in definitions.values():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
 
 def test_watch_namespaces_uses_only_roles():
     value = "watchNamespaces={rides,shops}"
-    assert not [kind for kind in kinds(value) if kind.startswith("ClusterRole")]
+    assert not [kind for kind in kinds(value, "userRoles.enabled=false") if kind.startswith("ClusterRole")]
     roles = [one["metadata"]["namespace"] for one in objects(value) if one["kind"] == "Role"]
     assert sorted(roles) == ["rides", "shops", "there"]
     deployment = next(one for one in objects(value) if one["kind"] == "Deployment")
@@ -160,7 +160,7 @@ def test_releases_in_one_namespace_use_separate_leases():
 
 def test_privileges_are_minimal():
     for values in ((), ("watchNamespaces={rides}",)):
-        for rule in rules_of(objects(*values)):
+        for rule in rules_of(objects("userRoles.enabled=false", *values)):
             assert "*" not in rule["verbs"] + rule["resources"] + rule["apiGroups"]
             if "secrets" in rule["resources"]:
                 assert not {"list", "watch"} & set(rule["verbs"]), "Secrets are read by name"
@@ -171,8 +171,22 @@ def test_privileges_are_minimal():
                 assert set(rule["verbs"]) == {"get", "list", "watch"}, "a spec is never written"
             if "kvtables" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch", "patch"}, "the finalizer is patched"
-            if {"kvbackupschedules", "kvrestores"} & set(rule["resources"]):
+            if {"kvaccesskeys", "kvbackupschedules", "kvrestores"} & set(rule["resources"]):
                 assert not {"create", "update", "delete"} & set(rule["verbs"]), "only users create and delete these"
+
+
+def test_built_in_roles_get_every_kind_but_no_status():
+    def rules(role):
+        label = f"rbac.authorization.k8s.io/aggregate-to-{role}"
+        return rules_of([one for one in objects() if one["metadata"].get("labels", {}).get(label) == "true"])
+
+    def allowed(role, verb):
+        return {resource for rule in rules(role) if verb in rule["verbs"] for resource in rule["resources"]}
+
+    plurals = {one["spec"]["names"]["plural"] for one in objects() if one["kind"] == "CustomResourceDefinition"}
+    assert allowed("view", "get") == allowed("edit", "patch") == plurals | {"kvclusters/scale"}
+    assert {verb for rule in rules("view") for verb in rule["verbs"]} == {"get", "list", "watch"}
+    assert rules("admin") == rules("edit")
 
 
 INVALID_VALUES = [
@@ -423,6 +437,7 @@ def test_condition_alerts_use_existing_conditions():
             queried[rule["alert"]] = type_
             assert groupings(expression) == {"namespace", "name"}, rule["alert"]
             assert rule["annotations"]["condition"].split()[0] == type_
+    assert queried.pop("RingkvAccessChangePending") == "AccessReady" and "AccessReady" in types
     assert queried.pop("RingkvBackupLocationNotReady") == "BackupReady" and "BackupReady" in types
     assert queried == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
     assert set(queried.values()) <= types

@@ -108,32 +108,3 @@ def test_deleting_all_pods_loses_no_data(kind, operator, cluster, log_result):
     load.verify()
     log_result(load.report())
     rides.settle(3)
-
-
-def credentials(name, key):
-    data = {"AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": f"secret-of-{key}"}
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
-
-
-def test_access_key_rotation_keeps_old_keys_valid(kind, operator, cluster, log_result):
-    rides = cluster(auth={"mode": "Secret", "secretName": "keys"})
-    kind.apply(credentials("keys", "FIRST"), namespace=rides.namespace)
-    rides.apply()
-    rides.wait_ready()
-    first, second = ({"access_key": key, "secret_key": f"secret-of-{key}"} for key in ("FIRST", "SECOND"))
-    client, before, begin = rides.client(retries=5, **first), rides.uids(), time.monotonic()
-    create_table(client, TABLE)
-    kind.apply(credentials("keys", "SECOND"), namespace=rides.namespace)
-
-    def rolled():
-        client.list_tables()
-        now = rides.uids()
-        return len(now) == 3 and not set(now.values()) & set(before.values())
-
-    eventually("three new pods", rolled, 300, every=0.2)
-    rides.settle(3)
-    log_result(f"every node knows the new keys after {time.monotonic() - begin:.0f} s")
-    for keys in (first, second):
-        for _ in range(20):
-            # Each new connection may reach a different node.
-            assert TABLE in rides.client(retries=5, **keys).list_tables()["TableNames"]

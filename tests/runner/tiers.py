@@ -149,6 +149,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],

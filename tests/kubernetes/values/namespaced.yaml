@@ -1,5 +1,6 @@
 # Roles alone.
 watchNamespaces: [rides, shops]
+userRoles: {enabled: false}
 serviceMonitor: {enabled: true}
 podMonitor: {enabled: true}
 prometheusRule: {enabled: true}

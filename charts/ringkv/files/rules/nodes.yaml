@@ -306,6 +306,39 @@ groups:
         certificate.
       condition: Progressing RotatingCertificates
       runbook_url: docs/runbooks/alerts.md#ringkvcertificateexpiringsoon
+  - alert: RingkvClientCertificateExpiringSoon
+    # The metric is 0 without client TLS.
+    expr: min by (namespace, ringkv_cluster) (ringkv_client_certificate_expiry_timestamp_seconds > 0) - time() < 3 * 86400
+    for: 10m
+    labels: {severity: critical}
+    annotations:
+      summary: The client certificate of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} expires in {{ $value | humanizeDuration }}
+      description: >-
+        The renewal is overdue. When the certificate expires, clients cannot connect. Check the
+        AccessReady condition, and the Secret in spec.clientTls.secretName.
+      condition: AccessReady AccessMisconfigured
+      runbook_url: docs/runbooks/alerts.md#ringkvclientcertificateexpiringsoon
+  - alert: RingkvAccessConfigRejected
+    expr: ringkv_access_config_rejected == 1
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} cannot load its access keys
+      description: >-
+        The node keeps its previous keys and client certificate, so it may accept revoked keys and
+        reject new ones. Its log has the reason.
+      condition: AccessReady AccessMisconfigured
+      runbook_url: docs/runbooks/alerts.md#ringkvaccessconfigrejected
+  - alert: RingkvRequestsDenied
+    expr: sum by (namespace, ringkv_cluster, reason) (rate(ringkv_audit_records_total{reason=~"denied|unauthenticated"}[5m])) > 1
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Cluster {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} keeps denying requests ({{ $labels.reason }})
+      description: >-
+        A client uses a revoked key, lacks a permission or does not use TLS, or someone is probing
+        the cluster. The audit log names the key and the address.
+      runbook_url: docs/runbooks/alerts.md#ringkvrequestsdenied
   - alert: RingkvCertificateReloadFailed
     expr: increase(ringkv_peer_certificate_reload_failures_total[30m]) > 0
     for: 5m

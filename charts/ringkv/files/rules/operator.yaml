@@ -95,6 +95,17 @@ groups:
         `kubectl get kvbackupschedule,kvbackup -n {{ $labels.namespace }}`.
       condition: Ready BackupFailed
       runbook_url: docs/runbooks/alerts.md#ringkvbackupoverdue
+  - alert: RingkvAccessChangePending
+    expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="AccessReady"}) == 0
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Not all nodes of {{ $labels.namespace }}/{{ $labels.name }} have confirmed the current access keys
+      description: >-
+        A revoked key may still work, or a new key or certificate is not in use. The AccessReady
+        condition names the node or the Secret.
+      condition: AccessReady AccessPending
+      runbook_url: docs/runbooks/alerts.md#ringkvaccesschangepending
   - alert: RingkvHotKey
     expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="HotKey"}) == 1
     for: 10m

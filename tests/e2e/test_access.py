@@ -1,0 +1,194 @@
+"""Access keys, client TLS and the audit log of a local cluster.
+
+node/dynamo/tests/dynamo/access covers every operation with every role.
+"""
+
+import json
+import shlex
+import socket
+import ssl
+
+import pytest
+from botocore.exceptions import ClientError
+
+from harness import backups
+from harness.backups import error_of
+from harness.binaries import REPOSITORY, run
+from harness.client import create_table, dynamodb
+from harness.cluster import Cluster
+from harness.wait import eventually
+
+ITEM = {"id": {"S": "a"}}
+DENIED, UNKNOWN = "AccessDeniedException", "UnrecognizedClientException"
+
+
+def declare(rides, keys, **spec):
+    """Writes a manifest that requires keys. `keys` has the spec of each KvAccessKey by its name."""
+    text = f"spec: {json.dumps({'nodes': len(rides.names), 'auth': {'mode': 'Generated'}} | spec)}\n"
+    for name, fields in keys.items():
+        key = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvAccessKey", "metadata": {"name": name}}
+        text += f"---\n{json.dumps(key | {'spec': {'clusterName': 'rides'} | fields})}\n"
+    rides.write(text)
+
+
+def environment(rides, name):
+    """Waits for the file of a key, and returns its variables."""
+    file = rides.dir / "credentials" / f"{name}.env"
+    eventually(f"the file of {name}", file.exists)
+    return dict(word.split("=", 1) for word in shlex.split(file.read_text()) if word != "export")
+
+
+def connect(variables, url=None):
+    keys = {"access_key": variables["AWS_ACCESS_KEY_ID"], "secret_key": variables["AWS_SECRET_ACCESS_KEY"]}
+    return dynamodb(url or variables["AWS_ENDPOINT_URL_DYNAMODB"], ca=variables.get("AWS_CA_BUNDLE"), retries=5, **keys)
+
+
+def outcome(call, **parameters):
+    try:
+        call(**parameters)
+    except ClientError as error:
+        return error.response["Error"]["Code"]
+    return "Success"
+
+
+def audit_lines(rides):
+    logs = ((rides.node_dir(name) / "log").read_text() for name in rides.names)
+    return [json.loads(line) for log in logs for line in log.splitlines() if '"event":"audit"' in line]
+
+
+def test_keys_are_created_rotated_and_revoked_without_restarts(cluster):
+    rides = cluster()
+    declare(rides, {}, clientTls={})
+    rides.start()
+    pids, own = rides.pids(), environment(rides, "rides-credentials")
+    create_table(connect(own), "bookings")
+    assert outcome(connect(own, rides.urls()[0]).list_tables) == DENIED, "TLS is required"
+
+    def on_each_node(variables):
+        clients = [connect(variables, url.replace("http:", "https:")) for url in rides.urls()]
+        return lambda: {outcome(client.put_item, TableName="bookings", Item=ITEM) for client in clients}
+
+    declare(rides, {"app": {"role": "ReadOnly"}}, clientTls={})
+    first = environment(rides, "app")
+    write_with_first = on_each_node(first)
+    assert write_with_first() == {DENIED}, "every node knows a key before its file exists"
+    declare(rides, {"app": {"role": "ReadWrite", "rotatedAt": "now"}}, clientTls={})
+    eventually("a new key", lambda: environment(rides, "app") != first)
+    write_with_second = on_each_node(environment(rides, "app"))
+    assert write_with_first() == write_with_second() == {"Success"}
+
+    declare(rides, {}, clientTls={})
+    eventually("the revocation", lambda: write_with_first() == write_with_second() == {UNKNOWN}, 20)
+    eventually("the file to be deleted", lambda: not (rides.dir / "credentials/app.env").exists())
+    rides.wait_for_condition("AccessReady", "True")
+    assert rides.pids() == pids
+
+    expected = {("management", "CreateTable", own["AWS_ACCESS_KEY_ID"]), ("denied", "PutItem", "app")}
+    eventually("the audit lines", lambda: expected <= {(line["reason"], line.get("operation"), line.get("user")) for line in audit_lines(rides)})
+    printed = json.dumps([rides.object(), rides.logs(), audit_lines(rides)])
+    assert own["AWS_SECRET_ACCESS_KEY"] not in printed and first["AWS_SECRET_ACCESS_KEY"] not in printed
+
+
+@pytest.mark.part("access")
+def test_the_example_runs_and_keeps_its_keys_over_a_restart(tmp_path):
+    rides = Cluster(tmp_path)
+    rides.file.write_text((REPOSITORY / "examples/access.yaml").read_text().replace("secure", "rides"))
+    rides.start()
+    create_table(connect(environment(rides, "rides-credentials")), "bookings")
+    service, reports = (connect(environment(rides, name)) for name in ("booking-service", "reports"))
+    service.put_item(TableName="bookings", Item=ITEM)
+    rides.stop()
+    rides.start()
+    assert reports.get_item(TableName="bookings", Key=ITEM, ConsistentRead=True)["Item"] == ITEM
+    assert outcome(reports.delete_item, TableName="bookings", Key=ITEM) == DENIED
+
+
+@pytest.mark.part("access")
+def test_table_limits_cover_backups_restores_exports_and_imports(tmp_path):
+    (tmp_path / "backups").mkdir()
+    rides = Cluster(tmp_path, nodes=1)
+    backup = {"location": {"url": f"file://{tmp_path}/backups"}, "interval": "1s"}
+    declare(rides, {"team": {"role": "Admin", "tables": ["team-*"]}}, backup=backup)
+    rides.start()
+    rides.wait_for_condition("BackupReady", "True")
+    admin, team = (connect(environment(rides, name)) for name in ("rides-credentials", "team"))
+    tables, arns, exports = ("team-a", "payroll"), {}, {}
+    for table in tables:
+        create_table(admin, table)
+        admin.put_item(TableName=table, Item=ITEM)
+        backups.protect(admin, table)
+        arns[table] = backups.back_up(admin, table)
+        # The bucket is not allowed, so the export fails, but it is listed nevertheless.
+        exports[table] = backups.export(admin, table, "elsewhere")
+    assert [one["BackupArn"] for one in team.list_backups()["BackupSummaries"]] == [arns["team-a"]]
+    assert [one["ExportArn"] for one in team.list_exports()["ExportSummaries"]] == [exports["team-a"]["ExportArn"]]
+
+    latest = {"UseLatestRestorableTime": True}
+    for call, parameters in [
+        (team.describe_backup, {"BackupArn": arns["payroll"]}),
+        (team.delete_backup, {"BackupArn": arns["payroll"]}),
+        (team.restore_table_from_backup, {"BackupArn": arns["payroll"], "TargetTableName": "team-copy"}),
+        (team.restore_table_from_backup, {"BackupArn": arns["team-a"], "TargetTableName": "copy"}),
+        (team.restore_table_to_point_in_time, {"SourceTableName": "payroll", "TargetTableName": "team-copy", **latest}),
+        (team.restore_table_to_point_in_time, {"SourceTableName": "team-a", "TargetTableName": "copy", **latest}),
+        (team.describe_export, {"ExportArn": exports["payroll"]["ExportArn"]}),
+        (team.export_table_to_point_in_time, {"TableArn": exports["payroll"]["TableArn"], "S3Bucket": "elsewhere"}),
+        (team.import_table, backups.import_request("team-copy", "elsewhere", "prefix")),
+    ]:
+        name, message = error_of(call, **parameters)
+        assert name == DENIED and "because its access key is limited" in message, (parameters, message)
+    assert backups.restore(team, arns["team-a"], "team-copy") == [ITEM]
+    assert admin.list_tables()["TableNames"] == ["payroll", "team-a", "team-copy"]
+
+
+def verifies(rides, ca):
+    """Returns whether a client that trusts only the PEM text `ca` accepts the node."""
+    host, port = rides.config(rides.names[0])["listen"]["dynamo"].split(":")
+    try:
+        with socket.create_connection((host, int(port)), timeout=10) as plain:
+            ssl.create_default_context(cadata=ca).wrap_socket(plain, server_hostname="localhost").close()
+    except ssl.SSLCertVerificationError:
+        return False
+    return True
+
+
+@pytest.mark.part("access")
+def test_clients_have_a_grace_period_after_a_rotation_of_the_ca(tmp_path):
+    rides = Cluster(tmp_path, nodes=1)
+    declare(rides, {}, clientTls={})
+    rides.start()
+    environment(rides, "rides-credentials")
+    bundle, trusted = rides.dir / "credentials/ca.crt", rides.dir / "tls/ca.crt"
+    old = bundle.read_text()
+    declare(rides, {}, clientTls={}, tls={"rotatedAt": "now"})
+    eventually("the nodes to drop the old CA", lambda: old not in trusted.read_text(), 120)
+    new = trusted.read_text()
+    eventually("both CAs for clients", lambda: bundle.read_text() == new + old)
+    assert verifies(rides, old) and not verifies(rides, new)
+    declare(rides, {}, clientTls={"gracePeriod": "0s"}, tls={"rotatedAt": "now"})
+    eventually("a certificate from the new CA", lambda: verifies(rides, new) and bundle.read_text() == new)
+
+
+@pytest.mark.part("access")
+def test_a_supplied_certificate_is_reloaded_unless_it_is_unusable(tmp_path):
+    def generate(name):
+        cert, key = tmp_path / f"{name}.crt", tmp_path / f"{name}.key"
+        subject = ("-subj", f"/CN={name}", "-addext", "subjectAltName=DNS:localhost")
+        status, _, err = run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1", *subject, "-keyout", key, "-out", cert)
+        assert status == 0, err
+        return {"tls.crt": cert.read_text(), "tls.key": key.read_text()}
+
+    def supply(entries):
+        rides.store_secret("tls", json.dumps({"apiVersion": "v1", "kind": "Secret", "stringData": entries}))
+
+    rides, first, second = Cluster(tmp_path, nodes=1), generate("first"), generate("second")
+    supply(first)
+    declare(rides, {}, clientTls={"secretName": "tls"})
+    rides.start()
+    pids = rides.pids()
+    supply(first | {"tls.crt": second["tls.crt"]})
+    assert "does not match" in rides.wait_for_condition("AccessReady", "False", "AccessMisconfigured")
+    assert verifies(rides, first["tls.crt"])
+    supply(second)
+    eventually("the new certificate", lambda: verifies(rides, second["tls.crt"]))
+    assert rides.pids() == pids
