@@ -231,6 +231,7 @@ fn specs() -> impl Strategy<Value = KvClusterSpec> {
                             AuthMode::Secret
                         },
                         secret_name,
+                        grace_period: None,
                     }),
                     ..KvClusterSpec::default()
                 }
@@ -264,6 +265,7 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
         Some(Auth {
             mode,
             secret_name: name.map(String::from),
+            grace_period: None,
         })
     };
     let many: Vec<String> = (0..21).map(|index| format!("z{index}")).collect();

@@ -202,7 +202,7 @@ async fn report_readiness(synced: impl Future, readiness: &Readiness) {
             seconds = SYNC_TIMEOUT.as_secs(),
             "caches have not synced, so nothing is reconciled yet; check that the API server is \
              reachable, that the CRDs are installed, and that the operator may list KvClusters, \
-             KvTables, KvBackups, KvBackupSchedules, KvRestores, StatefulSets, Pods, \
+             KvTables, KvAccessKeys, KvBackups, KvBackupSchedules, KvRestores, StatefulSets, Pods, \
              PersistentVolumeClaims, Services and PodDisruptionBudgets"
         );
     }

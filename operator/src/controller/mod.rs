@@ -3,6 +3,7 @@
 //! ```text
 //! lease ──► scope ─┬─► cluster: watches KvClusters and the objects that carry their label
 //!                  ├─► table:   watches KvTables
+//!                  ├─► access_key: watches KvAccessKeys, and queues their clusters
 //!                  └─► backup:  watches KvBackups, KvBackupSchedules and KvRestores
 //! ```
 //!
@@ -17,6 +18,7 @@
 //! - `events`: the log lines and the Kubernetes Events of actions.
 //! - `connections`: connections to the nodes of each cluster.
 
+mod access_key;
 mod backup;
 mod cluster;
 mod connections;

@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use futures::TryStreamExt;
+use futures::channel::mpsc;
+use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::core::DeserializeGuard;
@@ -15,10 +16,11 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::connections::ConnectionPool;
-use super::{Environment, Options, backup, cluster, table};
+use super::{Environment, Options, access_key, backup, cluster, table};
 use crate::admin_client::DataPlane;
 use crate::admin_client::backups::Backups;
 use crate::controller::events::Publisher;
+use crate::crd::access::KvAccessKey;
 use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
@@ -38,6 +40,8 @@ pub struct Scope {
     restores: Controller<KvRestore>,
     /// Signals that each kind has been listed, in the order of the fields above.
     listed: [Synced; 5],
+    keys: Controller<KvAccessKey>,
+    keys_listed: Synced,
 }
 
 impl Scope {
@@ -101,7 +105,10 @@ impl Scope {
             |_| (),
             count_rejections(metrics, "KvRestore"),
         );
+        let (clusters, keys, keys_listed) = watch_keys(clusters, api(client, namespace), metrics);
         Self {
+            keys,
+            keys_listed,
             clusters,
             caches: Caches {
                 stateful_sets,
@@ -127,7 +134,9 @@ impl Scope {
     /// Completes once every watch has received its initial list.
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
+        let keys_listed = self.keys_listed.clone();
         async move {
+            keys_listed.wait().await;
             for kind in listed {
                 kind.wait().await;
             }
@@ -144,6 +153,8 @@ impl Scope {
         environment: &Environment<D>,
     ) {
         let Self {
+            keys,
+            keys_listed,
             clusters,
             caches,
             tables,
@@ -164,6 +175,13 @@ impl Scope {
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
         });
+        let for_keys = access_key::Context {
+            client: client.clone(),
+            metrics: metrics.clone(),
+            clusters: clusters.store(),
+            clusters_listed: clusters_listed.clone(),
+            now: environment.now,
+        };
         let context = table::Context {
             client: client.clone(),
             metrics: metrics.clone(),
@@ -180,6 +198,8 @@ impl Scope {
         let context = cluster::Context {
             client: client.clone(),
             caches,
+            keys: keys.store(),
+            keys_listed,
             metrics: metrics.clone(),
             publisher,
             node_defaults: NodeDefaults {
@@ -195,6 +215,7 @@ impl Scope {
         tokio::join!(
             clusters,
             tables,
+            access_key::run(keys, for_keys),
             backup::run(backups, Arc::clone(&for_backups)),
             backup::run(schedules, Arc::clone(&for_backups)),
             backup::run(restores, for_backups),
@@ -239,6 +260,36 @@ where
         .inspect_err(on_error);
     let queue = Controller::for_stream(changes, store).trigger_backoff(watches::NoBackoff);
     (queue, listed)
+}
+
+/// Creates the controller of the keys, and queues the cluster of each changed key.
+fn watch_keys(
+    clusters: Controller<KvCluster>,
+    api: Api<DeserializeGuard<KvAccessKey>>,
+    metrics: &Metrics,
+) -> (Controller<KvCluster>, Controller<KvAccessKey>, Synced) {
+    // One task polls both ends, so the channel holds no more than one list of keys.
+    let (sender, changes) = mpsc::unbounded();
+    let queue = metrics.queue().clone();
+    let (keys, listed) = watch_custom_resource::<KvAccessKey>(
+        api,
+        |metadata| KvAccessKey {
+            metadata,
+            spec: Default::default(),
+            status: None,
+        },
+        // The receiver is dropped only when the operator stops.
+        move |key| drop(sender.unbounded_send(key.clone())),
+        count_rejections(metrics, "KvAccessKey"),
+    );
+    let known = clusters.store();
+    let clusters = clusters.watches_stream(changes.map(Ok), move |key: KvAccessKey| {
+        let cluster = ObjectRef::new(&key.spec.cluster_name).within(&key.namespace()?);
+        known.get(&cluster)?;
+        queue.ask(cluster.clone(), Instant::now());
+        Some(cluster)
+    });
+    (clusters, keys, listed)
 }
 
 /// Caches the objects of one kind, and queues the cluster whose label a changed object carries.

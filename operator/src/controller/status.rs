@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
+use crate::crd::access::KvAccessKeyStatus;
 use crate::crd::backup::{KvBackupScheduleStatus, KvBackupStatus, KvRestoreStatus};
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
@@ -55,6 +56,7 @@ macro_rules! statuses {
 statuses! {
     KvClusterStatus = "KvCluster",
     KvTableStatus = "KvTable",
+    KvAccessKeyStatus = "KvAccessKey",
     KvBackupStatus = "KvBackup",
     KvBackupScheduleStatus = "KvBackupSchedule",
     KvRestoreStatus = "KvRestore",

@@ -34,22 +34,27 @@ pub enum ConditionType {
     BackupReady,
     /// A recovery window has times that cannot be restored.
     RecoveryGap,
-    /// A backup or a restore is in progress. It is present only while it is `True`.
-    Reconciling,
-    /// A backup, a schedule or a restore needs an administrator. It is present only while it is
+    /// The running nodes use the current access keys and client certificate. Only a cluster with
+    /// authentication or client TLS has this condition.
+    AccessReady,
+    /// A backup, a restore or a change of a key is in progress. It is present only while it is
     /// `True`.
+    Reconciling,
+    /// A backup, a schedule, a restore or a key needs an administrator. It is present only while it
+    /// is `True`.
     Stalled,
 }
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 10] = [
+    pub const OF_CLUSTERS: [Self; 11] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
         Self::DataLost,
         Self::BackupReady,
         Self::RecoveryGap,
+        Self::AccessReady,
         Self::HotKey,
         Self::SplitsBlocked,
         Self::RegionsReady,
@@ -178,6 +183,18 @@ reasons! {
     RestoreFailed,
     /// Ready (table): the table is not created, because a `KvRestore` is to create it.
     WaitingForRestore,
+    /// AccessReady: all running nodes have loaded the current access configuration.
+    AccessCurrent,
+    /// AccessReady: nodes have not confirmed the current access configuration yet.
+    AccessPending,
+    /// AccessReady and Degraded: the cluster's key or the client certificate is unusable.
+    AccessMisconfigured,
+    /// Ready (access key): the nodes accept the key in the Secret.
+    KeyActive,
+    /// Ready (access key): the key is on its way to the nodes or to its Secret.
+    KeyPending,
+    /// Ready (access key): the cluster cannot have the key, or the name of its Secret is taken.
+    KeyRejected,
     /// HotKey: one key overloads its partition, so a split cannot help.
     KeyTooHot,
     /// HotKey: no key overloads its partition.

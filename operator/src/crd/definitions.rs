@@ -5,8 +5,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 };
 use kube::CustomResourceExt;
 
+use super::access::KvAccessKey;
 use super::backup::{self, KvBackup, KvBackupSchedule, KvRestore};
-use super::{KvCluster, KvTable, rules, table_rules};
+use super::{KvCluster, KvTable, access_rules, rules, table_rules};
 
 /// The API group of every kind.
 pub const GROUP: &str = "ringkv.dev";
@@ -38,7 +39,7 @@ impl Definition {
 
 /// Returns the definitions of all kinds.
 #[must_use]
-pub fn definitions() -> [Definition; 5] {
+pub fn definitions() -> [Definition; 6] {
     let table_rules = table_rules::RULES.iter().map(rules::Rule::to_cel).collect();
     [
         Definition {
@@ -65,6 +66,15 @@ pub fn definitions() -> [Definition; 5] {
         Definition {
             file_name: "ringkv.dev_kvrestores.yaml",
             crd: with_kstatus(KvRestore::crd(), None, backup::rules::RESTORE),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvaccesskeys.yaml",
+            // A label of its Secret holds the name.
+            crd: with_kstatus(
+                KvAccessKey::crd(),
+                Some(rules::name_rule()),
+                access_rules::KEY,
+            ),
         },
     ]
 }
@@ -102,6 +112,7 @@ fn with_kstatus<S>(
 #[must_use]
 pub fn definition() -> CustomResourceDefinition {
     let rows = rules::RULES.iter().chain(backup::rules::CLUSTER);
+    let rows = rows.chain(access_rules::CLUSTER);
     let rows = rows.map(rules::Rule::to_cel).collect();
     with_rules(KvCluster::crd(), Some(rules::name_rule()), rows)
 }

@@ -1,14 +1,15 @@
-//! Reads a `KvCluster` from YAML, and reports the path and line of each error.
+//! Reads a `KvCluster` or a `KvAccessKey` from YAML, and reports the path and line of each error.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, Visitor};
 
+use super::access::KvAccessKey;
 use super::condition::Reason;
 use super::rules::{self, Violation};
-use super::{GROUP, KvCluster, KvClusterSpec, VERSION};
+use super::{GROUP, KvCluster, KvClusterSpec, VERSION, access_rules};
 
 /// An error in a manifest. It is formatted to follow the file name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,13 +55,13 @@ struct Header {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Manifest {
+struct Manifest<S> {
     #[serde(rename = "apiVersion")]
     _api_version: IgnoredAny,
     #[serde(rename = "kind")]
     _kind: IgnoredAny,
     metadata: Metadata,
-    spec: KvClusterSpec,
+    spec: S,
     #[serde(rename = "status")]
     _status: Option<IgnoredAny>,
 }
@@ -99,7 +100,7 @@ struct Metadata {
 /// # Errors
 /// All rule violations, or the first error if the text cannot be parsed as a `KvCluster`.
 pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<ManifestError>> {
-    let manifest = read(text).map_err(|error| vec![error])?;
+    let manifest = read::<KvClusterSpec>(text, "KvCluster").map_err(|error| vec![error])?;
     let Manifest {
         _api_version: _,
         _kind: _,
@@ -141,7 +142,21 @@ pub fn parse(text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Vec<Manif
         .collect())
 }
 
-fn read(text: &str) -> Result<Manifest, ManifestError> {
+/// Parses and validates the manifest of a `KvAccessKey`.
+///
+/// # Errors
+/// All rule violations, or the first error if the text cannot be parsed as a `KvAccessKey`.
+pub fn parse_access_key(text: &str) -> Result<KvAccessKey, Vec<ManifestError>> {
+    let manifest = read(text, "KvAccessKey").map_err(|error| vec![error])?;
+    let key = KvAccessKey::new(&manifest.metadata.name, manifest.spec);
+    let broken = access_rules::violations(&key);
+    if broken.is_empty() {
+        return Ok(key);
+    }
+    Err(broken.into_iter().map(|one| locate(text, one)).collect())
+}
+
+fn read<S: DeserializeOwned>(text: &str, kind: &str) -> Result<Manifest<S>, ManifestError> {
     let header: Option<Header> = serde_yaml::from_str(text).map_err(|error| from_yaml(&error))?;
     let Some(header) = header else {
         return Err(invalid(
@@ -151,7 +166,7 @@ fn read(text: &str) -> Result<Manifest, ManifestError> {
     };
     let expected = format!("{GROUP}/{VERSION}");
     check_header(text, "apiVersion", header.api_version, &expected)?;
-    check_header(text, "kind", header.kind, "KvCluster")?;
+    check_header(text, "kind", header.kind, kind)?;
     serde_yaml::from_str(text).map_err(|error| from_yaml(&error))
 }
 

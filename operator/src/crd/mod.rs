@@ -1,5 +1,6 @@
 //! The custom resources.
 //!
+//! - [`access`], [`access_rules`]: access keys and client TLS, with their rules.
 //! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - `capacity`: the capacity settings of both.
@@ -9,6 +10,8 @@
 //! - `definitions`: generates the CRDs.
 //! - [`manifest`]: reads a YAML manifest, and reports the line and path of each error.
 
+pub mod access;
+pub mod access_rules;
 pub mod backup;
 mod capacity;
 pub mod condition;

@@ -129,11 +129,14 @@ pub struct KvClusterSpec {
     #[schemars(length(max = 64))]
     pub restarted_at: Option<String>,
 
-    /// Authentication for the DynamoDB API. Default: on Kubernetes, the access keys that the
-    /// operator generates in the Secret `<cluster>-credentials`; on the local platform, no
-    /// authentication.
+    /// Authentication of clients. A change restarts no nodes. Default: mode `Generated` on
+    /// Kubernetes, and mode `None` on the local platform.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
+
+    /// TLS for clients. A change restarts no nodes. Default: unset, so clients connect without TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_tls: Option<super::access::ClientTlsSettings>,
 
     /// Certificates for mutual TLS among the nodes and the operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -211,9 +214,10 @@ pub enum ServiceType {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Pod {
-    /// Secrets in the cluster's namespace for pulling the image, at most 20. A change restarts no
-    /// nodes and takes effect at each node's next start. Default: `nodeImage.pullSecrets` from the
-    /// Helm chart, or else the pull Secrets of the ServiceAccount.
+    /// Secrets in the cluster's namespace for pulling the image, at most 20. Each needs the label
+    /// `ringkv.dev/allow-use: "true"`. A change restarts no nodes and takes effect at each node's
+    /// next start. Default: `nodeImage.pullSecrets` from the Helm chart, or else the pull Secrets
+    /// of the ServiceAccount.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 20))]
     pub image_pull_secrets: Option<Vec<PullSecret>>,
@@ -543,20 +547,25 @@ pub fn time_of_day(text: &str) -> Option<u64> {
     Some(number(hours, 24)? * 3_600 + number(minutes, 60)? * 60)
 }
 
-/// Authentication for the DynamoDB API.
+/// Authentication of clients, and the source of the cluster's own key, which has the role `Admin`.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Auth {
-    /// `None` accepts any signature. `Secret` requires requests to be signed with the access keys
-    /// in the Secret `secretName`, and is not available on the local platform. Required.
+    /// `None` accepts any signature. With the other modes, requests must be signed with the
+    /// cluster's key or with a `KvAccessKey`. `Generated` creates the cluster's key in the Secret
+    /// `<cluster>-credentials`, and `Secret` reads it from the Secret `secretName`. Required.
     pub mode: AuthMode,
-    /// Name of the Secret with the access keys, in the cluster's namespace. At most 253 characters.
-    /// Required with mode `Secret`, and not allowed with mode `None`. Changing the keys in the
-    /// Secret restarts all nodes, one at a time. They also accept the previous keys until you
-    /// restart them again by changing `restartedAt`.
+    /// Name of the Secret with the cluster's key, in the cluster's namespace. At most 253
+    /// characters. It needs the label `ringkv.dev/allow-use: "true"`. Required with mode `Secret`,
+    /// and not allowed with other modes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub secret_name: Option<String>,
+    /// How long the cluster's previous key stays valid after the key was replaced, such as `30m`.
+    /// With `0s`, it is revoked at once. Default: 1h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 7))]
+    pub grace_period: Option<String>,
 }
 
 /// Certificates for mutual TLS among the nodes and the operator. Each is renewed in the last third
@@ -570,9 +579,10 @@ pub struct Tls {
     #[schemars(length(max = 64))]
     pub rotated_at: Option<String>,
     /// Name of a Secret in the cluster's namespace that supplies the CA in `ca.crt` and `ca.key`.
-    /// At most 253 characters. Updating the Secret rotates the CA without downtime. An unusable CA
-    /// is rejected, and the previous one stays in use. If this field is set, `rotatedAt` and
-    /// `caDuration` are ignored. Kubernetes only. Default: the operator generates a CA.
+    /// At most 253 characters. It needs the label `ringkv.dev/allow-use: "true"`. Updating the
+    /// Secret rotates the CA without downtime. An unusable CA is rejected, and the previous one
+    /// stays in use. If this field is set, `rotatedAt` and `caDuration` are ignored. Kubernetes
+    /// only. Default: the operator generates a CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub secret_name: Option<String>,
@@ -593,8 +603,10 @@ pub struct Tls {
 pub enum AuthMode {
     /// Any signature is accepted.
     None,
-    /// Requests must be signed with access keys from a Secret.
+    /// Requests must be signed, and a Secret supplies the cluster's key.
     Secret,
+    /// Requests must be signed, and the operator generates the cluster's key.
+    Generated,
 }
 
 impl KvClusterSpec {

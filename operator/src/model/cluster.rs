@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_proto::admin::{Node, Settings};
 use kv_ring::NodeId;
 
+use super::access::AccessPolicy;
 use super::backup::BackupPolicy;
 use super::regions::Regions;
 use super::tls::Policy;
@@ -43,6 +44,8 @@ pub struct Cluster {
     pub deletes_disks: bool,
     /// The limit for automatic volume growth, if that is enabled.
     pub disk_limit_bytes: Option<u64>,
+    /// The authentication and the TLS of clients.
+    pub access: AccessPolicy,
     /// The backup settings, if the cluster has a backup location.
     pub backup: Option<BackupPolicy>,
     /// How long all nodes must support a newer version before it is enabled.

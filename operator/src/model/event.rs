@@ -94,6 +94,10 @@ kinds! {
     CertificatesDistributed = "certificates_distributed",
     /// The identity Secret or the credentials Secret was restored or given another owner.
     SecretUpdated = "secret_updated",
+    /// The access configuration of the nodes was written.
+    AccessConfigUpdated = "access_config_updated",
+    /// Access keys or the CA were written to the Secrets that clients read.
+    ClientSecretsUpdated = "client_secrets_updated",
     /// The Services were created or updated.
     ServicesUpdated = "services_updated",
     /// The `PodDisruptionBudget` was created or updated.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kv_ring::NodeId;
 
+use super::access::AccessState;
 use super::backup::BackupConfigState;
 use super::regions::ResolvedPeers;
 use super::tls::Trust;
@@ -113,6 +114,8 @@ pub struct Inventory {
     pub nodes: BTreeMap<NodeId, NodeObject>,
     /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
     pub orphaned: Option<String>,
+    /// The access configuration of the nodes.
+    pub access: AccessState,
     /// The backup configuration of the nodes.
     pub backup_config: BackupConfigState,
     /// The public state of the CAs, once there are any.

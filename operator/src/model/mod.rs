@@ -4,12 +4,14 @@
 //! - Desired state: [`validate`] builds a [`Cluster`], with its [`Workload`], [`tls`] policy,
 //!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests,
 //!   and [`regions`] the peer regions.
+//! - [`access`]: the desired and the observed access keys and client TLS.
 //! - [`backup`]: the desired and the observed backup configuration.
 //! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
 //!   the nodes.
 //! - Writes: [`Action`] and [`ResourceStep`], which a platform applies. [`event`] records them
 //!   with their reasons.
 
+pub mod access;
 mod action;
 pub mod backup;
 mod cluster;
@@ -26,6 +28,7 @@ pub mod volume;
 pub mod windows;
 mod workload;
 
+pub use access::Auth;
 pub use action::{Action, RotationStep};
 pub use cluster::{Cluster, Defaults, DesiredMember, GROUP_DEFAULT, GroupSettings, WEIGHT_DEFAULT};
 pub use inventory::{
@@ -35,4 +38,4 @@ pub use inventory::{
 pub use resources::{ResourceStep, Resources, Stale};
 pub use restart_settings::RestartSettings;
 pub use view::{ClusterView, NodeView};
-pub use workload::{Auth, Workload};
+pub use workload::Workload;

@@ -1,6 +1,6 @@
 //! The supporting resources of a cluster on Kubernetes: Secrets, Services, volume sizes and the
-//! `PodDisruptionBudget`. The local platform has none of them, but shares the step for the backup
-//! configuration.
+//! `PodDisruptionBudget`. The local platform has none of them, but shares the steps for the access
+//! and backup configurations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +26,6 @@ pub struct Resources {
     pub ready_pods: BTreeSet<NodeId>,
     /// Nodes whose pods differ from the pods that the operator would create now.
     pub stale_pods: BTreeMap<NodeId, Stale>,
-    /// Nodes that were started with other access keys than the current ones.
-    pub other_keys: BTreeSet<NodeId>,
     /// The image that new pods run.
     pub image: String,
     /// The URLs of the client Service.
@@ -54,6 +52,12 @@ pub enum ResourceStep {
     RepairCredentials,
     /// Applies the headless Service, the client Service and the Service for other regions.
     ApplyServices,
+    /// Writes the access configuration of the nodes.
+    ApplyAccessConfig,
+    /// Makes the kubelet deliver the stored access configuration to a node.
+    RefreshAccessConfig(NodeId),
+    /// Writes the declared keys and the CA to the Secrets that clients read.
+    PublishClientSecrets,
     /// Writes or deletes the backup configuration of the nodes.
     ApplyBackupConfig,
     /// Scales a node's `StatefulSet` back to one pod.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_proto::admin::{Enforcement, Settings};
 use kv_ring::Token;
 
+use super::access::AccessPolicy;
 use super::backup::BackupPolicy;
 use super::regions::Regions;
 use super::tls::Policy;
@@ -13,9 +14,7 @@ use super::{
     windows,
 };
 use crate::crd::rules::{self, Violation};
-use crate::crd::{
-    AuthMode, Enforce, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration,
-};
+use crate::crd::{Enforce, KvCluster, KvClusterSpec, NodeGroup, Pod, StoragePolicy, duration};
 
 /// The default of `spec.drainSeconds`.
 const DRAIN_SECONDS_DEFAULT: u32 = 10;
@@ -65,7 +64,7 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
         zones: zones
             .unwrap_or_else(|| defaults.zones.iter().map(|&zone| zone.to_owned()).collect()),
         names_zones: spec.zones.is_some(),
-        groups: groups(spec, defaults),
+        groups: groups(spec),
         settings: settings(spec, repair_after),
         drain_seconds: spec.drain_seconds.map_or(DRAIN_SECONDS_DEFAULT, count),
         repair_after,
@@ -74,6 +73,7 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
             .unwrap_or(false),
         deletes_disks: policy == Some(StoragePolicy::Delete),
         disk_limit_bytes: growth.and_then(|growth| growth.limit.get()),
+        access: AccessPolicy::of(spec, defaults),
         backup: spec.backup.as_ref().map(BackupPolicy::of),
         soak: time(
             spec.upgrade
@@ -125,7 +125,7 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
     }
 }
 
-fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<GroupSettings> {
+fn groups(spec: &KvClusterSpec) -> Vec<GroupSettings> {
     let all = NodeGroup {
         name: GROUP_DEFAULT.to_owned(),
         ..NodeGroup::default()
@@ -138,7 +138,7 @@ fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<GroupSettings> {
         .sum();
     let rest = count(spec.nodes).saturating_sub(given);
     let make = |group: NodeGroup| {
-        let parts = revision_parts(spec, &group, defaults);
+        let parts = revision_parts(spec, &group);
         let NodeGroup {
             name,
             count: wanted,
@@ -160,18 +160,10 @@ fn groups(spec: &KvClusterSpec, defaults: Defaults) -> Vec<GroupSettings> {
 
 /// Returns the settings that require a restart. They omit the operator's own defaults, so that
 /// upgrading the operator restarts nothing.
-fn revision_parts(
-    spec: &KvClusterSpec,
-    group: &NodeGroup,
-    defaults: Defaults,
-) -> serde_json::Value {
-    // An explicit default must give the same digest as an omitted one.
-    let auth = spec
-        .auth
-        .as_ref()
-        .filter(|auth| !defaults.is_open || auth.mode != AuthMode::None);
+fn revision_parts(spec: &KvClusterSpec, group: &NodeGroup) -> serde_json::Value {
     let mut parts = serde_json::json!({
-        "auth": auth,
+        // Authentication changes at run time. The entry keeps existing revisions valid.
+        "auth": null,
         "resources": group.resources.as_ref().or(spec.resources.as_ref()),
         "restartedAt": spec.restarted_at,
     });
@@ -232,6 +224,7 @@ mod tests {
                 allow_unavailable,
                 deletes_disks,
                 disk_limit_bytes,
+                access,
                 backup,
                 soak,
                 tls,
@@ -271,6 +264,8 @@ mod tests {
             assert_eq!(regions, None);
             assert_eq!(windows, []);
             assert_eq!(backup, None);
+            assert_eq!(access.auth == crate::model::Auth::Open, defaults.is_open);
+            assert_eq!((access.grace_period.as_secs(), access.tls), (3_600, None));
             assert_eq!((workload.size.as_str(), workload.growth), ("10Gi", None));
         }
         assert_eq!(valid("nodes: 2", kubernetes).replication_factor(), 2);
@@ -294,6 +289,8 @@ mod tests {
             "{nodes: 3, service: {type: NodePort}}",
             "{nodes: 3, monitoring: {annotations: true}}",
             "{nodes: 3, tls: {rotatedAt: now}}",
+            "{nodes: 3, auth: {mode: None}}",
+            "{nodes: 3, auth: {mode: Secret, secretName: keys}, clientTls: {}}",
             "{nodes: 3, backup: {location: {url: 's3://bucket', secretName: s3}}}",
             "{nodes: 3, maintenance: {windows: [{start: \"03:00\", duration: 1h}]}}",
             "{nodes: 3, nodeGroups: [{name: default, weight: 2}]}",
@@ -307,7 +304,6 @@ mod tests {
             "{nodes: 3, image: other}",
             "{nodes: 3, regions: {name: east}}",
             "{nodes: 3, backup: {location: {url: 'file:///backups'}, claimName: shared}}",
-            "{nodes: 3, auth: {mode: None}}",
             "{nodes: 3, resources: {requests: {cpu: 500m}}}",
             "{nodes: 3, nodeGroups: [{name: default, resources: {requests: {cpu: 200m}}}]}",
             "{nodes: 3, pod: {priorityClassName: high}}",

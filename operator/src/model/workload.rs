@@ -7,21 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
 use super::volume::Growth;
-use crate::crd::{AuthMode, Bytes, KvCluster, Pod, Service};
+use crate::crd::{Bytes, KvCluster, Pod, Service};
 
 /// The default of `spec.storage.size`.
 const SIZE_DEFAULT: &str = "10Gi";
-
-/// The source of a cluster's access keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Auth {
-    /// The API requires no authentication.
-    Open,
-    /// The operator generates the keys and stores them in a Secret.
-    Generated,
-    /// The keys are in the Secret with this name.
-    Named(String),
-}
 
 /// The part of a validated `KvCluster` from which the Kubernetes objects are built.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,8 +23,6 @@ pub struct Workload {
     pub owner: OwnerReference,
     /// The node image, if the spec names one.
     pub image: Option<String>,
-    /// The source of the access keys.
-    pub auth: Auth,
     /// Compute resources by node group, for the groups that set their own.
     pub resources: BTreeMap<String, ResourceRequirements>,
     /// Compute resources of all other groups.
@@ -65,17 +52,11 @@ impl Workload {
         let resources = groups
             .filter_map(|group| Some((group.name.clone(), group.resources.clone()?)))
             .collect();
-        let auth = match &spec.auth {
-            None => Auth::Generated,
-            Some(auth) if auth.mode == AuthMode::None => Auth::Open,
-            Some(auth) => Auth::Named(auth.secret_name.clone().unwrap_or_default()),
-        };
         Self {
             namespace: object.namespace().unwrap_or_default(),
             uid: object.uid().unwrap_or_default(),
             owner: object.controller_owner_ref(&()).unwrap_or_default(),
             image: spec.image.clone(),
-            auth,
             resources,
             resources_default: spec.resources.clone(),
             pod: spec.pod.clone().unwrap_or_default(),

@@ -142,6 +142,22 @@ pub fn resource_step(input: &PlanInput<'_>, step: ResourceStep) -> Option<Event>
             "updating the Services",
             "they are missing or differ from the spec",
         ),
+        ResourceStep::ApplyAccessConfig => {
+            // The first configuration is part of the creation of the nodes.
+            let identity = input.inventory.identity.as_ref();
+            identity.filter(|identity| identity.is_formed)?;
+            Event::new(
+                Kind::AccessConfigUpdated,
+                "updating the access keys and the client certificate of the nodes",
+                "the spec, a KvAccessKey or a Secret changed, or a grace period or a renewal is due",
+            )
+        }
+        ResourceStep::RefreshAccessConfig(_) => return None,
+        ResourceStep::PublishClientSecrets => Event::new(
+            Kind::ClientSecretsUpdated,
+            "writing access keys or the CA to the Secrets for clients",
+            "they are missing or outdated",
+        ),
         ResourceStep::ApplyBackupConfig => Event::new(
             Kind::BackupConfigUpdated,
             "updating the backup configuration of the nodes",
@@ -318,10 +334,6 @@ fn changes(input: &PlanInput<'_>, id: NodeId) -> Vec<String> {
             wanted = wanted.with_image(&resources.image);
         }
         changes = wanted.changes_since(before);
-    }
-    let resources = inventory.resources.as_ref();
-    if resources.is_some_and(|resources| resources.other_keys.contains(&id)) {
-        changes.push("the access keys changed".to_owned());
     }
     changes
 }

@@ -17,6 +17,7 @@
 //!   [`membership`] (which nodes), [`tokens`] (the ring) and [`space`] (disk capacity).
 //! - `restart`: rolling restarts. `rotation`: certificates. [`regions`]: peer regions.
 //! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
+//!   `access`: the delivery of access keys.
 //! - [`explain`]: the action and the reason of each step, for logs and Kubernetes Events.
 //! - [`preview`]: the output of the `plan` command.
 //! - [`recommend`]: the recommended number of nodes.
@@ -28,6 +29,7 @@
 //! - A registered node with an empty disk is never started, because it has lost its Raft votes.
 //! - A process is stopped permanently only once its node is empty or removed.
 
+mod access;
 pub mod bootstrap;
 pub mod budget;
 pub mod explain;

@@ -5,13 +5,13 @@
 
 use kv_ring::NodeId;
 
-use super::PlanInput;
 use super::budget::Budget;
 use super::growth::{self, DiskUsage};
+use super::{PlanInput, access};
 use crate::model::{ResourceStep, Resources, volume};
 
 /// The plan for the supporting resources. On a platform that has none, it can only update the
-/// backup configuration.
+/// access and backup configurations.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourcePlan {
     /// The steps that precede the node steps, in order. Repairs of the identity come first.
@@ -28,8 +28,10 @@ pub struct ResourcePlan {
 #[must_use]
 pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
     let Some(resources) = &input.inventory.resources else {
+        let mut steps = access::steps(input);
+        steps.extend(backup_config(input));
         return ResourcePlan {
-            steps: backup_config(input).into_iter().collect(),
+            steps,
             ..ResourcePlan::default()
         };
     };
@@ -49,6 +51,7 @@ pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
     if resources.credentials_need_repair {
         plan.steps.push(ResourceStep::RepairCredentials);
     }
+    plan.steps.extend(access::steps(input));
     plan.steps.push(ResourceStep::ApplyServices);
     plan.steps.extend(backup_config(input));
     let overscaled = resources.overscaled.iter().copied();

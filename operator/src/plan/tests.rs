@@ -54,6 +54,7 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         }),
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
         orphaned: None,
+        access: Default::default(),
         backup_config: Default::default(),
         trust: None,
         peers: None,

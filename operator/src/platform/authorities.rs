@@ -65,7 +65,9 @@ impl Authorities {
         format!("{}{next}", self.current.cert)
     }
 
-    fn issuing(&self) -> &Pair {
+    /// Returns the CA that issues new certificates.
+    #[must_use]
+    pub fn issuing(&self) -> &Pair {
         self.next
             .as_ref()
             .filter(|_| self.is_issuing)

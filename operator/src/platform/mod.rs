@@ -3,12 +3,13 @@
 //! - [`kubernetes`]: each node is a `StatefulSet` with one pod.
 //! - [`local`]: each node is a child process.
 //! - [`pki`], [`authorities`]: certificates and the CAs of a cluster, for both platforms.
-//! - [`node_config`], [`backup_config`]: the configuration files of a node.
+//! - [`node_config`], [`access`], [`backup_config`]: the configuration files of a node.
 //! - [`trust_secret`]: the Secret by which a region trusts a peer.
 //!
 //! A platform never reports a process as absent when it merely cannot tell; it reports
 //! [`Phase::Unknown`](crate::model::Phase::Unknown).
 
+pub mod access;
 pub mod authorities;
 pub mod backup_config;
 pub mod kubernetes;

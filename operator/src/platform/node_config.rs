@@ -32,8 +32,8 @@ pub struct NodeConfig {
     pub backup_config: Option<PathBuf>,
     /// The nodes of the cluster, including this one.
     pub seeds: Vec<Seed>,
-    /// The authentication settings of the DynamoDB API.
-    pub auth: AuthConfig,
+    /// The file with the access keys and the client certificate. It must exist at the start.
+    pub access_config: PathBuf,
     /// How long the node keeps serving after it is told to stop, in seconds.
     #[serde(default)]
     pub drain_seconds: u64,
@@ -88,24 +88,4 @@ pub struct Seed {
     pub id: u64,
     /// The address of the node's peer API.
     pub address: String,
-}
-
-/// The authentication settings of the DynamoDB API.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AuthConfig {
-    /// The accepted access keys. If there are none, every signature is accepted.
-    pub access_keys: Vec<AccessKey>,
-}
-
-/// An access key with which clients sign requests.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct AccessKey {
-    /// The access key ID.
-    pub id: String,
-    /// The secret access key.
-    pub secret: String,
-    /// The account whose tables the key can access.
-    pub account: String,
 }

@@ -51,6 +51,9 @@ pub enum Subject<'a> {
     Node(u64, &'a str),
     /// The operator.
     Operator,
+    /// The client ports, with their DNS names and IP addresses. This subject has no identity, so it
+    /// cannot act as a node.
+    Service(&'a [String]),
 }
 
 impl Authority {
@@ -133,6 +136,11 @@ fn leaf(
             "operator",
             vec![uri(Identity::operator(cluster_id))?],
             vec![ExtendedKeyUsagePurpose::ClientAuth],
+        ),
+        Subject::Service(names) => (
+            "ringkv client API",
+            CertificateParams::new(names)?.subject_alt_names,
+            vec![ExtendedKeyUsagePurpose::ServerAuth],
         ),
     };
     let mut params = params(name, validity);

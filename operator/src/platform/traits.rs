@@ -24,8 +24,8 @@ pub trait Platform: Observe {
     /// Performs one action.
     fn apply(&mut self, action: &Action) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Writes one supporting resource. Without [`Inventory::resources`], the only step is
-    /// [`ResourceStep::ApplyBackupConfig`].
+    /// Writes one supporting resource. Without [`Inventory::resources`], the only steps are
+    /// those for the access and backup configurations.
     fn apply_resource(
         &mut self,
         _step: ResourceStep,

@@ -7,6 +7,7 @@ use kv_proto::admin::RegionPeer;
 use uuid::Uuid;
 use x509_parser::pem::Pem;
 
+use crate::crd::access::ALLOW_USE;
 use crate::crd::regions::is_region_name;
 
 const REGION: &str = "region";
@@ -50,6 +51,7 @@ impl Export {
         Secret {
             metadata: ObjectMeta {
                 name: Some(name),
+                labels: Some([(ALLOW_USE.to_owned(), "true".to_owned())].into()),
                 ..ObjectMeta::default()
             },
             string_data: Some(entries.into()),
@@ -139,6 +141,8 @@ mod tests {
         let export = export(ca() + &ca());
         let mut secret = export.to_secret("west-trust".into());
         assert_eq!(Export::from_secret(&secret, "west").as_ref(), Ok(&export));
+        let labels = secret.metadata.labels.clone().unwrap_or_default();
+        assert_eq!(labels[ALLOW_USE], "true");
         let entries = secret.string_data.take().into_iter().flatten();
         let entries = entries.map(|(key, text)| (key, ByteString(text.into_bytes())));
         secret.data = Some(entries.collect());

@@ -47,8 +47,8 @@ fn invalid_or_unsupported_changes_do_not_affect_the_cluster() {
     cluster.wait_until_ready();
     assert_eq!(cluster.object().map(|object| object.spec.nodes), Some(3));
 
-    cluster.write_spec("spec:\n  nodes: 3\n  auth: {mode: Secret, secretName: keys}\n");
-    cluster.wait_for_line(":7: spec.auth.mode: must be None on the local platform");
+    cluster.write_spec("spec:\n  nodes: 3\n  tls: {secretName: ca}\n");
+    cluster.wait_for_line(":7: spec.tls.secretName: must be omitted on the local platform");
 
     cluster.write_spec("spec:\n  nodes: 3\n  auth: {mode: None}\n");
     cluster.wait_for_line("applied");

@@ -26,6 +26,9 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
+#[path = "api_server_only/access.rs"]
+mod access;
+
 const NAMESPACE: &str = "there";
 
 thread_local! {
@@ -207,14 +210,18 @@ impl Fixture {
     }
 
     fn apply(&self, name: &str, spec: &Value) {
+        self.put(&kinds::CLUSTER, name, json!({"spec": spec}));
+    }
+
+    fn put(&self, kind: &'static kinds::Kind, name: &str, mut object: Value) {
         let user = Writer {
             manager: "kubectl".to_owned(),
             subresource: String::new(),
         };
-        let object = json!({"metadata": {"name": name}, "spec": spec});
+        object["metadata"]["name"] = name.into();
         let created = self
             .server
-            .change(|store| store.apply(&key(&kinds::CLUSTER, name), object, &user, false));
+            .change(|store| store.apply(&key(kind, name), object, &user, false));
         created.expect("applied");
     }
 
@@ -662,6 +669,9 @@ async fn uses_default_pull_secrets_unless_the_spec_has_some() {
     let fixture = Fixture::start();
     fixture.apply("rides", &json!({"nodes": 1}));
     let own = json!([{"name": "own"}]);
+    let labels = json!({"ringkv.dev/allow-use": "true"});
+    let secret = json!({"metadata": {"labels": labels}});
+    fixture.put(&kinds::SECRET, "own", secret);
     fixture.apply(
         "trips",
         &json!({"nodes": 1, "pod": {"imagePullSecrets": own}}),

@@ -1,4 +1,4 @@
-//! Splits a manifest into its `KvCluster` documents, and chooses a directory for each.
+//! Splits a manifest into its documents, and chooses a directory for each cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -6,9 +6,35 @@ use super::Error;
 use crate::platform::local;
 use crate::platform::local::dir::Dir;
 
-/// Returns the documents of a YAML text that are not empty, or the text itself if there are none.
-/// Each is preceded by blank lines, so that errors have the line numbers of the file.
+/// Returns the documents of the clusters, or the text itself if there are none.
 pub fn split(text: &str) -> Vec<String> {
+    let mut documents = all(text);
+    documents.retain(|document| !is_key(document));
+    if documents.is_empty() {
+        documents.push(text.to_owned());
+    }
+    documents
+}
+
+/// Returns the documents of the `KvAccessKey`s.
+pub fn keys(text: &str) -> Vec<String> {
+    let mut documents = all(text);
+    documents.retain(|document| is_key(document));
+    documents
+}
+
+/// A key with a syntax error still counts as one. Skipping it would revoke it.
+fn is_key(document: &str) -> bool {
+    const KIND: &str = "KvAccessKey";
+    match serde_yaml::from_str::<serde_yaml::Value>(document) {
+        Ok(value) => value.get("kind").and_then(|kind| kind.as_str()) == Some(KIND),
+        Err(_) => document.contains(KIND),
+    }
+}
+
+/// Returns the documents of a YAML text that are not empty. Each is preceded by blank lines, so
+/// that errors have the line numbers of the file.
+fn all(text: &str) -> Vec<String> {
     let mut documents = vec![String::new()];
     for (index, line) in text.lines().enumerate() {
         // YAML forbids this marker at the start of any line within a document.
@@ -26,9 +52,6 @@ pub fn split(text: &str) -> Vec<String> {
             .map(|line| line.trim_start_matches("---").trim());
         lines.any(|line| !line.is_empty() && !line.starts_with('#'))
     });
-    if documents.is_empty() {
-        documents.push(text.to_owned());
-    }
     documents
 }
 

@@ -23,7 +23,10 @@ pub fn of_clusters(clusters: &[(&KvCluster, &Path)], program: &str) -> Option<St
         let name = object.metadata.name.as_deref().unwrap_or_default();
         // Writing to a String does not fail.
         let _ = writeln!(text, "DynamoDB API of {name}: {}", urls.join("  "));
-        if let Some(own) = &object.spec.regions {
+        if condition::find(&status.conditions, ConditionType::AccessReady).is_some() {
+            let folder = dir.join("credentials");
+            let _ = writeln!(text, "Keys and CA of {name}: {}", folder.display());
+        } else if let Some(own) = &object.spec.regions {
             regions.push((own.name.as_str(), *urls.first()?, status, dir));
         }
     }

@@ -2,7 +2,7 @@
 //! processes in place of pods.
 //!
 //! - [`run`]: the main loop, with `watch` (the manifest), `signals` and `terminal`.
-//!   `documents` and `hints` serve a manifest with several clusters.
+//!   `documents` and `hints` serve a manifest with several clusters, and `keys` reads its keys.
 //! - [`object`], [`operations`]: store the `KvCluster` and the operation requests.
 //! - [`status`], [`admin`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
 
@@ -11,6 +11,7 @@ pub mod delete;
 mod documents;
 pub mod error;
 mod hints;
+mod keys;
 pub mod object;
 pub mod operations;
 pub mod run;

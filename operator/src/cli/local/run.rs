@@ -23,13 +23,14 @@ use super::shutdown::{self, GRACE};
 use super::signals::Signals;
 use super::terminal::{self, Terminal};
 use super::watch::{Change, Watch};
-use super::{Error, documents, hints, operations, program, status};
+use super::{Error, documents, hints, keys, operations, program, status};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::{self, manifest_file};
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::manifest::ManifestError;
-use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
+use crate::crd::{KvCluster, KvClusterStatus};
 use crate::error_chain::chain;
+use crate::model::access::DeclaredKey;
 use crate::model::event::Journal;
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, Lock};
@@ -121,8 +122,9 @@ fn open_all(arguments: &Arguments) -> Result<Vec<Operator>, Error> {
     let documents = documents::split(&text);
     let mut paths = Vec::new();
     for document in &documents {
-        let name = parse_document(file, document, None)?.metadata.name;
-        let name = name.unwrap_or_default();
+        let object = parse_document(file, document, None)?;
+        keys::declared(file, &text, &object)?;
+        let name = object.metadata.name.unwrap_or_default();
         documents::select(file, &text, &name)?;
         let dir = arguments.dir.as_deref();
         let path = documents::directory(file, dir, &name, documents.len() == 1)?;
@@ -217,6 +219,7 @@ impl Operator {
         // Parse again to check immutable fields against the applied spec.
         let document = documents::select(file, text, name)?;
         let object = parse_document(file, &document, store.get())?;
+        let keys = keys::declared(file, text, &object)?;
         store.apply(object, Timestamp::now())?;
         let terminal = if options.siblings.is_empty() {
             Terminal::new(dir.clone())
@@ -224,9 +227,11 @@ impl Operator {
             Terminal::shared(dir.clone(), name)
         };
         terminal.print_line(&format!("cluster {name} in {}", dir.root().display()));
+        let mut platform = LocalPlatform::new(dir.clone(), options);
+        platform.set_access_keys(keys);
         Ok(Self {
             watch: Watch::new(file, text.to_owned()),
-            platform: LocalPlatform::new(dir.clone(), options),
+            platform,
             dataplane: AdminClients::new(tls::operator_paths(&dir)),
             file: file.to_owned(),
             count: documents::split(text).len(),
@@ -243,6 +248,12 @@ impl Operator {
         })
     }
 
+    fn parse_with_keys(&self, text: &str) -> Result<(KvCluster, Vec<DeclaredKey>), Error> {
+        let object = parse(&self.file, text, self.store.get())?;
+        let keys = keys::declared(&self.file, text, &object)?;
+        Ok((object, keys))
+    }
+
     /// Applies a changed manifest. If it is invalid, the previous spec remains in effect.
     fn watch_file(&mut self) -> Result<(), Error> {
         let file = self.file.display().to_string();
@@ -252,12 +263,13 @@ impl Operator {
             Change::Unreadable(error) => {
                 (Reason::InvalidSpec, format!("cannot read {file}: {error}"))
             }
-            Change::Text(text) => match parse(&self.file, &text, self.store.get()) {
-                Ok(object) => {
+            Change::Text(text) => match self.parse_with_keys(&text) {
+                Ok((object, keys)) => {
                     let applied = self.store.apply(object, Timestamp::now());
                     let is_new = applied.inspect_err(|_| self.watch.reset())?;
                     let was_rejected = self.rejected.take().is_some();
-                    if is_new {
+                    let has_new_keys = self.platform.set_access_keys(keys);
+                    if is_new || has_new_keys {
                         self.terminal.print_line(&format!("{file} applied"));
                     } else if was_rejected {
                         self.terminal.print_line(&format!("{file} is valid again"));
@@ -388,28 +400,11 @@ pub(super) fn parse(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<
 /// does not support.
 fn parse_document(file: &Path, text: &str, old: Option<&KvCluster>) -> Result<KvCluster, Error> {
     let object = manifest_file::parse(file, text, old)?;
-    let spec = &object.spec;
-    let wants_keys = spec
-        .auth
-        .as_ref()
-        .is_some_and(|auth| auth.mode == AuthMode::Secret);
-    let wants_ca = spec
-        .tls
-        .as_ref()
-        .is_some_and(|tls| tls.secret_name.is_some());
-    let (field, message) = if wants_keys {
-        (
-            "spec.auth.mode",
-            "must be None on the local platform, which has no Secrets and listens only on this machine, got Secret",
-        )
-    } else if wants_ca {
-        (
-            "spec.tls.secretName",
-            "must be omitted on the local platform, which has no Secrets and generates its own CA",
-        )
-    } else {
+    if object.spec.tls.iter().all(|tls| tls.secret_name.is_none()) {
         return Ok(object);
-    };
+    }
+    let field = "spec.tls.secretName";
+    let message = "must be omitted on the local platform, which generates its own CA";
     Err(commands::Error::InvalidManifest {
         file: file.to_owned(),
         errors: vec![ManifestError::at(text, field, message, Reason::InvalidSpec)],

@@ -186,19 +186,23 @@ impl Terminal {
                 condition::find(&before.conditions, type_).is_none_or(|b| b.reason != text)
             };
             if let Some(now) = now.filter(|now| now.status == "True" && is_new(&now.reason)) {
-                // Exits and failed starts were already printed as events. Under-replication is
-                // printed below.
+                // Exits and failed starts were already printed as events. Under-replication and
+                // unusable keys are printed below.
                 if !matches!(
                     now.reason.as_str(),
                     "NodesDown"
                         | "CannotStart"
                         | "NodesUnresponsive"
                         | "StepFailed"
+                        | "AccessMisconfigured"
                         | "UnderReplicated"
                 ) {
                     self.print_line(&format!("{}: {}", now.reason, now.message));
                 }
             }
+        }
+        if let Some(new) = access_problem(after).filter(|&it| access_problem(before) != Some(it)) {
+            self.print_line(&format!("AccessMisconfigured: {new}"));
         }
         self.report_under_replication(after, Instant::now());
         let is_ready = condition::holds(&after.conditions, ConditionType::Ready);
@@ -295,6 +299,11 @@ impl Terminal {
     }
 }
 
+fn access_problem(status: &KvClusterStatus) -> Option<&str> {
+    let ready = condition::find(&status.conditions, ConditionType::AccessReady)?;
+    (ready.reason == "AccessMisconfigured").then_some(ready.message.as_str())
+}
+
 /// Whether the cluster is ready and no node is still starting, joining or stopping.
 fn is_settled(status: &KvClusterStatus) -> bool {
     let mut states = status.nodes.iter().map(|node| node.state);
@@ -338,6 +347,20 @@ fn hints(status: &KvClusterStatus, dir: &Path, program: &str) -> String {
     let url = urls.first().copied().unwrap_or("http://127.0.0.1:8000");
     let list = urls.join("  ");
     let dir = dir.display();
+    if condition::find(&status.conditions, ConditionType::AccessReady).is_some() {
+        return format!(
+            r"
+DynamoDB API: {list}
+
+The cluster requires keys or TLS. Its generated keys and its CA are in {dir}/credentials:
+  source {dir}/credentials/NAME.env
+  aws dynamodb list-tables
+
+Status: {program} local status --dir {dir}
+Ctrl-C stops all nodes; their data remains in {dir}
+"
+        );
+    }
     format!(
         r#"
 DynamoDB API: {list}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use kube::runtime::controller::{Action, Config, Controller, Error as ControllerError};
-use kube::runtime::reflector::ObjectRef;
+use kube::runtime::reflector::{ObjectRef, Store};
 use kube::{Client, ResourceExt};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -20,9 +20,11 @@ use crate::admin_client::DataPlane;
 use crate::controller::connections::ConnectionPool;
 use crate::controller::events::Publisher;
 use crate::crd::KvCluster;
+use crate::crd::access::KvAccessKey;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::Caches;
 use crate::platform::kubernetes::desired::NodeDefaults;
+use crate::platform::kubernetes::watches::Synced;
 
 /// The maximum number of clusters that are reconciled at a time.
 const CONCURRENCY: u16 = 64;
@@ -35,6 +37,9 @@ type Reconcilers<D> = HashMap<ObjectRef<KvCluster>, Arc<Mutex<ClusterReconciler<
 pub struct Context<D> {
     pub client: Client,
     pub caches: Caches,
+    pub keys: Store<KvAccessKey>,
+    /// Signals that `keys` is complete. A key that is missing from it would be revoked.
+    pub keys_listed: Synced,
     pub metrics: Metrics,
     pub publisher: Publisher,
     pub node_defaults: NodeDefaults,
@@ -95,6 +100,7 @@ async fn reconcile<D: DataPlane>(
         return Ok(Action::await_change());
     }
     context.caches.wait_until_synced().await;
+    context.keys_listed.wait().await;
 
     let new_reconciler = || ClusterReconciler::new(&object, (context.dataplane)());
     let reconciler = Arc::clone(context.reconcilers().entry(key.clone()).or_insert_with(|| {

@@ -42,10 +42,13 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
     .contains(&condition.type_.as_str());
     // The absence of a problem is reported only after the problem was.
     let is_quiet = is_bad || condition.type_ == "RestartPending";
-    if !is_new || (was.is_none() && is_quiet && condition.status == "False") {
+    // Every change of a key passes through this state within seconds.
+    let is_routine = condition.reason == "AccessPending";
+    if !is_new || is_routine || (was.is_none() && is_quiet && condition.status == "False") {
         return None;
     }
     let is_warning = (is_bad && condition.status == "True")
+        || condition.reason == "AccessMisconfigured"
         || (["Ready", "RegionsReady"].contains(&condition.type_.as_str())
             && condition.status == "False"
             && was.is_some_and(|was| was.status == "True"));

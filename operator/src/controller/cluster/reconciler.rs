@@ -10,6 +10,7 @@ use kv_proto::client::ClientTls;
 use super::requeue::{BACKOFF_MAX, Requeue};
 use super::{Context, events};
 use crate::admin_client::DataPlane;
+use crate::controller::access_key::{Keys, Statuses};
 use crate::controller::status::StatusWriter;
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::event::Journal;
@@ -42,6 +43,7 @@ pub struct ClusterReconciler<D> {
     platform: Option<KubernetesPlatform>,
     dataplane: D,
     written: StatusWriter<KvClusterStatus>,
+    key_statuses: Statuses,
     journal: Journal,
     requeue: Requeue,
     volumes_grow: bool,
@@ -56,6 +58,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             platform: None,
             dataplane,
             written: StatusWriter::default(),
+            key_statuses: Statuses::default(),
             journal: Journal::default(),
             requeue: Requeue::default(),
             volumes_grow: false,
@@ -141,6 +144,8 @@ impl<D: DataPlane> ClusterReconciler<D> {
             KubernetesPlatform::new(context.caches.clone(), writer, desired.clone())
         });
         platform.set_desired(desired, now);
+        let keys = Keys::of(&cluster, &context.keys);
+        platform.set_access_keys(keys.declared());
         let request = Request {
             cluster: &cluster,
             object: &latest,
@@ -170,6 +175,10 @@ impl<D: DataPlane> ClusterReconciler<D> {
         *recommended = Some(self.recommender.observe(*recommended, sample));
         let interval = self.requeue.after(&outcome, platform, object);
         let is_written = self.write_status(context, object, &outcome.status).await?;
+        let clients = (&context.client, &context.metrics, &context.publisher);
+        self.key_statuses
+            .write(clients, &keys, &outcome.observed, now)
+            .await?;
         Ok(if is_written {
             interval
         } else {

@@ -89,6 +89,14 @@ impl Requeue {
         } else {
             interval
         };
+        // Nor does one report that a node has loaded new keys.
+        let observed = &outcome.observed;
+        let is_delivering = observed.inventory().access.is_changing(observed.view());
+        let interval = if is_delivering && !outcome.is_stuck {
+            interval.min(SLOW)
+        } else {
+            interval
+        };
         let pod_retry = platform.observer().next_pod_retry_in();
         pod_retry.map_or(interval, |retry| interval.min(retry.max(BUSY)))
     }

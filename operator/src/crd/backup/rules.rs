@@ -125,6 +125,8 @@ macro_rules! common {
     };
 }
 
+pub(in crate::crd) use {common, immutable, optional, rule};
+
 const TABLE_NAMES: &str = "names must be 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-'";
 
 /// The rules of `spec.backup` in a `KvCluster`.
@@ -430,7 +432,7 @@ fn is_id(id: &str) -> bool {
     is_lowercase(id, "-")
 }
 
-fn is_account(account: &str) -> bool {
+pub(in crate::crd) fn is_account(account: &str) -> bool {
     has_shape(account, "000000000000")
 }
 

@@ -20,6 +20,8 @@ use tokio::time::Instant;
 use super::error::{Class, Error, class};
 use super::names;
 use crate::crd::KvCluster;
+use crate::crd::access::ALLOW_USE;
+use crate::crd::access_rules::is_secret_name;
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
 
@@ -85,9 +87,16 @@ impl Reader {
     /// author of a spec may have no access to the Secret.
     ///
     /// # Errors
-    /// The request failed or timed out.
+    /// The request failed or timed out. The class is [`Class::Rejected`] if the name is invalid, or
+    /// if the Secret lacks the label [`ALLOW_USE`].
     pub async fn user_secret(&self, name: &str) -> Result<Option<Secret>, Error> {
-        self.secret(name).await
+        // The name becomes part of a URL.
+        if !is_secret_name(name) {
+            let name = name.to_owned();
+            return Err(Error::InvalidSecretName { name });
+        }
+        let secret = self.secret(name).await?;
+        secret.map(|it| require_consent(name, it)).transpose()
     }
 
     /// Gets a `KvCluster` that a spec names as a peer. It may be outside the watched namespace.
@@ -101,6 +110,15 @@ impl Reader {
         // An object that this operator cannot parse counts as missing, as it does in the watches.
         Ok(found.and_then(|guard| guard.0.ok()))
     }
+}
+
+/// Returns the Secret if its owner has allowed specs to name it.
+pub(super) fn require_consent(name: &str, secret: Secret) -> Result<Secret, Error> {
+    if names::label(&secret.metadata, ALLOW_USE) == Some("true") {
+        return Ok(secret);
+    }
+    let name = name.to_owned();
+    Err(Error::SecretNotAllowed { name })
 }
 
 /// Write access to the objects of one cluster.
@@ -600,6 +618,23 @@ mod tests {
         writer.delete(&terminating).await.expect("left");
         writer.evict(&terminating).await.expect("left");
         assert!(requests.take().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_spec_can_name_only_secrets_with_the_label() {
+        let stored = [("yes", "true"), ("no", "false")].map(|(name, value)| {
+            let path = format!("/api/v1/namespaces/there/secrets/{name}");
+            (path, json!({"metadata": {"labels": {ALLOW_USE: value}}}))
+        });
+        let (writer, requests) = writer(stored.into());
+        let reader = writer.reader();
+        let invalid = reader.user_secret("../../other/secrets/yes").await;
+        assert!(matches!(invalid, Err(Error::InvalidSecretName { .. })));
+        assert!(requests.take().is_empty());
+        assert!(matches!(reader.user_secret("yes").await, Ok(Some(_))));
+        assert!(matches!(reader.user_secret("missing").await, Ok(None)));
+        let rejected = reader.user_secret("no").await.expect_err("not allowed");
+        assert_eq!(rejected.class(), Class::Rejected);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Secret;
 use tokio::time::Instant;
 
 use super::desired::Desired;
+use super::error::Class;
 use super::identity::IdentitySecret;
 use super::objects::NodeRef;
 use super::observer::SECRET_CACHE_TTL;
@@ -90,9 +91,12 @@ impl Observer {
             supplied_ca.secret_name == name && supplied_ca.read.elapsed() < SECRET_CACHE_TTL
         };
         if !self.supplied_ca.as_ref().is_some_and(is_fresh) {
-            let secret = self.reader.user_secret(&name).await?;
+            let pair = match self.reader.user_secret(&name).await {
+                Err(error) if error.class() == Class::Rejected => Err(error.to_string()),
+                secret => parse_ca(&name, secret?.as_ref()),
+            };
             self.supplied_ca = Some(SuppliedCa {
-                pair: parse_ca(&name, secret.as_ref()),
+                pair,
                 secret_name: name,
                 read: Instant::now(),
             });

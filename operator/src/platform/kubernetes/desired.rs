@@ -6,10 +6,11 @@ use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::crd::{Pod, PullSecret, Service};
+use crate::model::access::AccessPolicy;
 use crate::model::backup::BackupPolicy;
 use crate::model::regions::Regions;
 use crate::model::tls::Policy;
-use crate::model::{Auth, Cluster, Defaults, RestartSettings, Workload};
+use crate::model::{Cluster, Defaults, RestartSettings, Workload};
 
 /// The zone of all nodes if the spec names none.
 pub const ZONE_DEFAULT: &str = "default";
@@ -42,8 +43,10 @@ pub struct Desired {
     pub owner: OwnerReference,
     /// The node image.
     pub image: String,
-    /// The source of the access keys.
-    pub auth: Auth,
+    /// The authentication and the TLS of clients.
+    pub access: AccessPolicy,
+    /// The pull Secrets that the spec names, as opposed to those of the operator's defaults.
+    pub named_pull_secrets: Vec<String>,
     /// Compute resources by node group, for the groups that set their own.
     resources: BTreeMap<String, ResourceRequirements>,
     resources_default: Option<ResourceRequirements>,
@@ -84,7 +87,6 @@ impl Desired {
             uid,
             owner,
             image,
-            auth,
             resources,
             resources_default,
             mut pod,
@@ -95,6 +97,8 @@ impl Desired {
             class_name,
             adopt,
         } = cluster.workload.clone();
+        let named = pod.image_pull_secrets.iter().flatten();
+        let named_pull_secrets = named.map(|secret| secret.name.clone()).collect();
         if pod.image_pull_secrets.is_none() && !defaults.pull_secrets.is_empty() {
             let names = defaults.pull_secrets.iter().cloned();
             pod.image_pull_secrets = Some(names.map(|name| PullSecret { name }).collect());
@@ -111,7 +115,8 @@ impl Desired {
             uid,
             owner,
             image,
-            auth,
+            access: cluster.access.clone(),
+            named_pull_secrets,
             resources,
             resources_default,
             pod,

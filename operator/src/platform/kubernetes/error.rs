@@ -1,5 +1,6 @@
 //! The errors of the Kubernetes platform, and their classification for retries and metrics.
 
+use crate::crd::access::ALLOW_USE;
 use crate::platform::pki;
 
 /// The category of a failed request.
@@ -96,15 +97,33 @@ pub enum Error {
         /// The name of the Secret.
         name: String,
     },
-    /// The Secret with the supplied access keys is missing or incomplete.
+    /// The first access configuration cannot be built, so no node can start.
+    #[error("{why}")]
+    Access {
+        /// The unusable Secret, and the next step.
+        why: String,
+    },
+    /// The owner of a Secret has not allowed specs to name it.
     #[error(
-        "Secret {name} with the cluster's access keys {what}: provide it with the entries AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        "Secret {name} lacks the label {ALLOW_USE}=true: if everyone who can edit ringkv objects in this namespace may use it, run `kubectl label secret {name} {ALLOW_USE}=true`"
     )]
-    Credentials {
+    SecretNotAllowed {
         /// The name of the Secret.
         name: String,
-        /// A description of the defect.
-        what: &'static str,
+    },
+    /// A spec names a Secret that cannot exist.
+    #[error("{name:?} is not the name of a Secret: use DNS labels in lowercase, separated by '.'")]
+    InvalidSecretName {
+        /// The text in the spec.
+        name: String,
+    },
+    /// A pull Secret that the spec names does not exist.
+    #[error(
+        "Secret {name} in spec.pod.imagePullSecrets does not exist: create it with the label {ALLOW_USE}=true"
+    )]
+    PullSecretMissing {
+        /// The name of the Secret.
+        name: String,
     },
     /// A certificate could not be generated.
     #[error("cannot generate certificates for cluster {cluster_id}")]
@@ -170,7 +189,10 @@ impl Error {
             Self::Damaged { .. }
             | Self::Newer { .. }
             | Self::IdentityMissing { .. }
-            | Self::Credentials { .. }
+            | Self::Access { .. }
+            | Self::SecretNotAllowed { .. }
+            | Self::InvalidSecretName { .. }
+            | Self::PullSecretMissing { .. }
             | Self::Certificate { .. }
             | Self::Foreign { .. }
             | Self::Retired { .. }

@@ -52,12 +52,12 @@ impl Observer {
             since: self.now,
             retried: self.now,
         };
-        let revision_tag = members.iter().filter(|(_, member)| has_no_pod(member));
-        let revision_tag = revision_tag.map(|(id, member)| {
+        let waiting = members.iter().filter(|(_, member)| has_no_pod(member));
+        let waiting = waiting.map(|(id, member)| {
             let before = self.failed_create.get(id).cloned();
             (*id, before.unwrap_or_else(|| new(member)))
         });
-        self.failed_create = revision_tag.collect();
+        self.failed_create = waiting.collect();
     }
 
     /// Returns the nodes for which another attempt to create the pod is due.

@@ -9,9 +9,10 @@ use kube::ResourceExt;
 use kv_ring::NodeId;
 
 use super::objects::NodeRef;
-use super::{Observer, keys, names, objects, pod_state, volumes};
+use super::{Observer, names, objects, pod_state, volumes};
 use crate::crd::Endpoint;
 use crate::crd::condition::Reason;
+use crate::model::access::scheme;
 use crate::model::tls::Trust;
 use crate::model::{
     ClusterIdentity, Disk, Inventory, NodeObject, Phase, Resources, RestartSettings,
@@ -41,6 +42,7 @@ impl Observer {
         }
         inventory.peers = self.resolved_peers();
         self.seen.clone_from(&inventory.identity);
+        inventory.access = self.access_state();
         inventory.backup_config = self.backup_config_state();
         let members = self.members();
         self.track_failed_creates(&members);
@@ -92,12 +94,7 @@ impl Observer {
             let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
             pod.is_some_and(|pod| pod_state::is_ready(&pod))
         });
-        let other_keys = ids(&|node| {
-            let revision = node.started_revision.as_deref();
-            revision.is_some_and(keys::are_outdated)
-        });
         Resources {
-            other_keys,
             identity_needs_repair: self.identity_needs_repair(),
             credentials_need_repair: self.credentials_need_repair(),
             overscaled,
@@ -113,12 +110,18 @@ impl Observer {
         }
     }
 
-    fn endpoints(&self) -> Vec<Endpoint> {
+    /// Returns the URL of a port of the client Service.
+    pub(super) fn client_url(&self, port: i32) -> String {
         let (name, namespace) = (&self.desired.name, &self.desired.namespace);
+        let scheme = scheme(self.desired.access.tls.is_some());
+        format!("{scheme}://{name}.{namespace}.svc:{port}")
+    }
+
+    fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |protocol: &str, port: i32| Endpoint {
             name: protocol.to_owned(),
             node: String::new(),
-            url: format!("http://{name}.{namespace}.svc:{port}"),
+            url: self.client_url(port),
         };
         vec![
             endpoint("dynamodb", names::port::DYNAMO),
@@ -194,7 +197,7 @@ impl Observer {
         let template = set
             .as_ref()
             .and_then(|set| set.spec.template.metadata.as_ref());
-        let revision_tag = template.and_then(|meta| names::annotation(meta, names::REVISION));
+        let revision = template.and_then(|meta| names::annotation(meta, names::REVISION));
         let (phase, not_running_reason) = match (&pod, self.failed_create.get(&id)) {
             (None, Some(failed_create)) => {
                 pod_state::failed_create(&member.name, failed_create.since, self.now)
@@ -234,13 +237,8 @@ impl Observer {
         };
         let started_revision = match &pod {
             Some(pod) if has_old_template(pod) => Some(String::new()),
-            Some(pod) => {
-                pod_state::revision(pod).map(|revision_tag| self.revision_of(&revision_tag))
-            }
-            None => {
-                let revision_tag = revision_tag.filter(|revision_tag| !revision_tag.is_empty());
-                revision_tag.map(|revision_tag| self.revision_of(revision_tag))
-            }
+            Some(pod) => pod_state::revision(pod),
+            None => revision.filter(|text| !text.is_empty()).map(str::to_owned),
         };
         let object = NodeObject {
             id,

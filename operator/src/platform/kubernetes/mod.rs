@@ -15,12 +15,13 @@
 //!
 //! # Modules
 //! - Reading: `observer` and `inventory`, with [`pod_state`], `failed_create`, `pending`,
-//!   `volumes`, `keys`, [`backup`], `certificates` and `peers`. [`caches`] and [`watches`] supply
+//!   `volumes`, `access`, [`backup`], `certificates` and `peers`. [`caches`] and [`watches`] supply
 //!   the objects.
 //! - Writing: `apply`.
 //! - Pure builders: [`desired`], [`objects`], `affinity`, [`identity`] and [`names`].
 //! - Requests to the API server: [`api`] and [`error`].
 
+mod access;
 mod affinity;
 pub mod api;
 mod apply;
@@ -32,7 +33,6 @@ pub mod error;
 mod failed_create;
 pub mod identity;
 mod inventory;
-mod keys;
 pub mod names;
 pub mod objects;
 mod observer;
@@ -44,9 +44,9 @@ mod recorder;
 mod volumes;
 pub mod watches;
 
+pub use super::access::ACCOUNT;
 pub use apply::KubernetesPlatform;
 pub use caches::{Cache, Caches};
 pub use desired::DEFAULTS;
 pub use error::Error;
-pub use keys::ACCOUNT;
 pub use observer::Observer;

@@ -58,6 +58,13 @@ pub const CERTIFICATES: &str = "ringkv.dev/certificates";
 /// Annotation of a pod: the revision of the backup configuration that was last written. Setting it
 /// makes the kubelet refresh the mounted Secret.
 pub const BACKUP_CONFIG: &str = "ringkv.dev/backup-config";
+/// Annotation of a pod: the revision of the access configuration that it was last sent. Setting it
+/// makes the kubelet refresh the mounted Secret.
+pub const ACCESS_CONFIG: &str = "ringkv.dev/access-config";
+/// Label of a Secret: the name of the `KvAccessKey` whose key it holds.
+pub const ACCESS_KEY: &str = "ringkv.dev/access-key";
+/// Annotation of such a Secret: the `spec.rotatedAt` for which its key was generated.
+pub const ROTATED_AT: &str = "ringkv.dev/rotated-at";
 /// Label of a `KvBackup`: the name of the schedule that created it and will delete it.
 pub const SCHEDULE: &str = "ringkv.dev/schedule";
 /// Finalizer of a `KvBackup` or `KvRestore` whose deletion cancels work or deletes a backup.
@@ -98,6 +105,18 @@ pub fn identity(cluster: &str) -> String {
 #[must_use]
 pub fn credentials(cluster: &str) -> String {
     format!("{cluster}-credentials")
+}
+
+/// Returns the name of the Secret with the access keys and the client certificate of the nodes.
+#[must_use]
+pub fn access_config(cluster: &str) -> String {
+    format!("{cluster}-access-config")
+}
+
+/// Returns the name of the Secret with the CAs that clients must trust.
+#[must_use]
+pub fn client_ca(cluster: &str) -> String {
+    format!("{cluster}-client-ca")
 }
 
 /// Returns the name of the Secret with the backup configuration of the nodes.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, ContainerPort, HTTPGetAction, LocalObjectReference,
+    Capabilities, Container, ContainerPort, HTTPGetAction, KeyToPath, LocalObjectReference,
     PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimVolumeSource,
     PodSecurityContext, PodSpec, PodTemplateSpec, Probe, SeccompProfile, Secret,
     SecretVolumeSource, SecurityContext, Service, ServicePort, ServiceSpec, Volume, VolumeMount,
@@ -22,7 +22,7 @@ use super::desired::Desired;
 use super::names::{self, port};
 use crate::crd::backup::CLAIM_DIR;
 use crate::crd::{self, ServiceType};
-use crate::model::Auth;
+use crate::platform::access;
 use crate::platform::backup_config::FILE_NAME;
 
 /// The user and group ID of the nodes: the conventional non-root ID, which no system account uses.
@@ -33,6 +33,8 @@ pub const KILL_AFTER_SECONDS: i64 = 30;
 const STARTUP_SECONDS: i32 = 1800;
 /// The mount path of the configuration and the certificates.
 pub const CONFIG_DIR: &str = "/etc/ringkv";
+/// The mount path of the access configuration.
+const ACCESS_CONFIG_DIR: &str = "/etc/ringkv-access";
 /// The mount path of the backup configuration.
 const BACKUP_CONFIG_DIR: &str = "/etc/ringkv-backup";
 /// The mount path of the volume.
@@ -52,7 +54,7 @@ pub struct NodeRef {
 }
 
 /// Returns the metadata of an object that is deleted with its `KvCluster`.
-fn meta(desired: &Desired, name: String) -> ObjectMeta {
+pub(super) fn meta(desired: &Desired, name: String) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),
         namespace: Some(desired.namespace.clone()),
@@ -229,6 +231,42 @@ pub fn node_secret(
     }
 }
 
+/// Builds a Secret with entries of text.
+pub fn secret(metadata: ObjectMeta, entries: impl IntoIterator<Item = (String, String)>) -> Secret {
+    let data = entries.into_iter();
+    let data = data.map(|(key, text)| (key, ByteString(text.into_bytes())));
+    Secret {
+        metadata,
+        data: Some(data.collect()),
+        type_: Some("Opaque".to_owned()),
+        ..Secret::default()
+    }
+}
+
+/// Returns the path at which a node finds the access configuration.
+pub fn access_config_path() -> String {
+    format!("{ACCESS_CONFIG_DIR}/{}", access::FILE_NAME)
+}
+
+/// Builds a volume with one entry of a Secret. A pod gets nothing else from that Secret, even if it
+/// is someone else's.
+fn entry_volume(name: &str, secret_name: String, entry: &str, is_optional: bool) -> Volume {
+    Volume {
+        name: name.to_owned(),
+        secret: Some(SecretVolumeSource {
+            secret_name: Some(secret_name),
+            default_mode: Some(0o440),
+            optional: is_optional.then_some(true),
+            items: Some(vec![KeyToPath {
+                key: entry.to_owned(),
+                path: entry.to_owned(),
+                mode: None,
+            }]),
+        }),
+        ..Volume::default()
+    }
+}
+
 /// Builds the Secret with the backup configuration of all nodes.
 pub fn backup_config(desired: &Desired, json: &str) -> Secret {
     Secret {
@@ -247,16 +285,8 @@ pub fn backup_config_path() -> String {
 /// Adds the volumes for backups to a pod. Every pod mounts the configuration as an optional Secret,
 /// so that it can appear without a restart.
 fn mount_backups(desired: &Desired, template: &mut PodTemplateSpec) {
-    let config = Volume {
-        name: "backup-config".to_owned(),
-        secret: Some(SecretVolumeSource {
-            secret_name: Some(names::backup_config(&desired.name)),
-            default_mode: Some(0o440),
-            optional: Some(true),
-            ..SecretVolumeSource::default()
-        }),
-        ..Volume::default()
-    };
+    let secret_name = names::backup_config(&desired.name);
+    let config = entry_volume("backup-config", secret_name, FILE_NAME, true);
     let claim_name = desired
         .backup
         .iter()
@@ -424,6 +454,12 @@ fn bare_template(
                     }),
                     ..Volume::default()
                 },
+                entry_volume(
+                    "access-config",
+                    names::access_config(&desired.name),
+                    access::FILE_NAME,
+                    false,
+                ),
             ]),
             ..PodSpec::default()
         }),
@@ -433,14 +469,11 @@ fn bare_template(
 }
 
 fn container(desired: &Desired, member: &NodeRef) -> Container {
-    let mut args = vec![
+    let args = vec![
         "run".to_owned(),
         "--config".to_owned(),
         format!("{CONFIG_DIR}/node.json"),
     ];
-    if desired.auth == Auth::Open {
-        args.push("--allow-unauthenticated".to_owned());
-    }
     let ports = [
         ("dynamo", port::DYNAMO),
         ("kv", port::KV),
@@ -486,6 +519,7 @@ fn container(desired: &Desired, member: &NodeRef) -> Container {
         volume_mounts: Some(vec![
             mount("data", DATA_DIR, false),
             mount("config", CONFIG_DIR, true),
+            mount("access-config", ACCESS_CONFIG_DIR, true),
         ]),
         ..Container::default()
     }
@@ -553,8 +587,7 @@ mod tests {
                 .expect("arguments")
                 .last()
                 .map(String::as_str),
-            Some("/etc/ringkv/node.json"),
-            "authentication is required by default"
+            Some("/etc/ringkv/node.json")
         );
     }
 
@@ -670,15 +703,12 @@ mod tests {
 
     #[test]
     fn operator_labels_override_spec_labels() {
-        let spec =
-            "{nodes: 3, pod: {labels: {ringkv.dev/cluster: other, team: a}}, auth: {mode: None}}";
+        let spec = "{nodes: 3, pod: {labels: {ringkv.dev/cluster: other, team: a}}}";
         let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
         let meta = set.spec.template.metadata.clone().expect("metadata");
         assert_eq!(names::label(&meta, names::CLUSTER), Some("rides"));
         assert_eq!(names::label(&meta, "team"), Some("a"));
         assert_eq!(names::annotation(&meta, names::REVISION), Some("r1"));
-        let args = pod(&set).containers[0].args.clone().expect("arguments");
-        assert!(args.contains(&"--allow-unauthenticated".to_owned()));
     }
 
     #[test]
@@ -730,8 +760,11 @@ mod tests {
         let shared = pod("{nodes: 3, backup: {location: {url: 'file:///backups'}, claimName: c}}");
         let mounts = shared.containers[0].volume_mounts.iter().flatten();
         let paths: Vec<&str> = mounts.map(|mount| mount.mount_path.as_str()).collect();
-        assert_eq!(paths, [DATA_DIR, CONFIG_DIR, BACKUP_CONFIG_DIR, CLAIM_DIR]);
-        assert_eq!(shared.volumes.expect("volumes").len(), 4);
+        assert_eq!(paths[..3], [DATA_DIR, CONFIG_DIR, ACCESS_CONFIG_DIR]);
+        assert_eq!(paths[3..], [BACKUP_CONFIG_DIR, CLAIM_DIR]);
+        assert_eq!(shared.volumes.expect("volumes").len(), 5);
+        let secured = "{nodes: 3, auth: {mode: Secret, secretName: keys}, clientTls: {}}";
+        assert_eq!(pod(secured), pod("{nodes: 3, auth: {mode: None}}"));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::failed_create::FailedCreate;
 use super::identity::IdentitySecret;
 use super::inventory::id_of;
 use super::objects::NodeRef;
-use super::{Cache, Caches, Error, backup, certificates, keys, names, peers};
+use super::{Cache, Caches, Error, access, backup, certificates, names, peers};
 use crate::model::{ClusterIdentity, Inventory};
 
 /// How long the content of a Secret is cached. Secrets are not watched.
@@ -52,7 +52,7 @@ pub struct Observer {
     pub(super) volume_deleted: BTreeSet<NodeId>,
     /// The volumes on which the plan of this reconcile is based.
     pub(super) volumes: BTreeMap<NodeId, Arc<PersistentVolumeClaim>>,
-    pub(super) keys: Option<keys::Seen>,
+    pub(super) access: access::Seen,
     pub(super) backup: Option<backup::Seen>,
     pub(super) supplied_ca: Option<certificates::SuppliedCa>,
     /// The peer regions, cached until they expire or the desired state changes.
@@ -63,7 +63,7 @@ pub struct Observer {
 
 impl Observer {
     /// Creates an observer that has read nothing yet.
-    pub(super) const fn new(caches: Caches, reader: Reader, desired: Desired) -> Self {
+    pub(super) fn new(caches: Caches, reader: Reader, desired: Desired) -> Self {
         Self {
             caches,
             reader,
@@ -79,7 +79,7 @@ impl Observer {
             rejected_nodes: BTreeSet::new(),
             volume_deleted: BTreeSet::new(),
             volumes: BTreeMap::new(),
-            keys: None,
+            access: access::Seen::default(),
             backup: None,
             supplied_ca: None,
             peers: BTreeMap::new(),
@@ -119,7 +119,7 @@ impl Observer {
         }
         if self.stored_identity().is_none() || self.own().is_ok() {
             self.read_supplied_ca().await?;
-            self.read_keys().await?;
+            self.read_access().await?;
             self.read_peers().await?;
         }
         self.read_backup_config().await?;

@@ -6,6 +6,9 @@
 //! DIR/status.json      the KvCluster with its applied spec and its status
 //! DIR/operations.json  the operation requests
 //! DIR/operator.log     the operator's output; its older part is in operator.log.1
+//! DIR/access.json      the access keys and the client certificate, which all nodes read; the
+//!                      operator derives it from access-ledger.json
+//! DIR/credentials/     the files for clients: <name>.env for each key, and ca.crt
 //! DIR/backup.json      the backup configuration, which all nodes read
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
 //! DIR/secrets/         the Secrets that the user provides, each as <name>.yaml
@@ -25,7 +28,7 @@ use rustix::fs::FlockOperation;
 use uuid::Uuid;
 
 use super::process::Process;
-use super::{Error, tls};
+use super::{Error, access, tls};
 
 const RETIRED: &str = "retired";
 /// The extension of the temporary file that [`write_file`] renames into place.
@@ -84,6 +87,24 @@ impl Dir {
     #[must_use]
     pub fn operations(&self) -> PathBuf {
         self.root.join("operations.json")
+    }
+
+    /// The file with the access configuration of the nodes.
+    #[must_use]
+    pub fn access_config(&self) -> PathBuf {
+        self.root.join(crate::platform::access::FILE_NAME)
+    }
+
+    /// The file with the operator's record of the access keys.
+    #[must_use]
+    pub fn access_ledger(&self) -> PathBuf {
+        self.root.join(crate::platform::access::LEDGER_NAME)
+    }
+
+    /// The directory with the keys and the CA for clients.
+    #[must_use]
+    pub fn credentials(&self) -> PathBuf {
+        self.root.join("credentials")
     }
 
     /// The file with the backup configuration.
@@ -238,7 +259,10 @@ impl Dir {
             }
         }
         let mut files = tls::files(self).to_vec();
+        files.extend(access::client_files(self)?);
         files.extend([
+            self.access_config(),
+            self.access_ledger(),
             self.old_log(),
             self.log(),
             self.backup_config(),
@@ -252,7 +276,8 @@ impl Dir {
             remove_if_exists(&file)?;
         }
         remove_if_exists(&self.lock_file())?;
-        for dir_path in [&self.nodes(), &retired, &self.tls(), &self.root] {
+        let folders = [self.nodes(), retired, self.tls(), self.credentials()];
+        for dir_path in folders.iter().chain([&self.root]) {
             // This fails if the directory contains unrelated files or is a mount point.
             let _ = fs::remove_dir(dir_path);
         }
@@ -477,6 +502,9 @@ mod tests {
             "nodes/rides-12/node.json",
             "tls/ca.key",
             "tls/operator.crt.new",
+            "access.json",
+            "access-ledger.json",
+            "credentials/app.env",
             &format!("retired/{id}/rides-2/node.json"),
             "operations.json",
             "cluster.json",

@@ -78,6 +78,12 @@ pub enum Error {
         /// The file.
         path: PathBuf,
     },
+    /// The first access configuration cannot be built, so no node can start.
+    #[error("{why}")]
+    Access {
+        /// The unusable Secret, and the next step.
+        why: String,
+    },
     /// A certificate cannot be generated.
     #[error("cannot generate the certificate {}", path.display())]
     Certificate {
@@ -171,6 +177,7 @@ impl Error {
             Self::UnsupportedFormat { .. }
             | Self::OtherCluster { .. }
             | Self::IdentityConflict { .. }
+            | Self::Access { .. }
             | Self::IdentityMissing { .. } => Exit::Configuration,
             Self::Certificate { .. } => Exit::Software,
             Self::PortInUse { .. }

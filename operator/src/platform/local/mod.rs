@@ -7,8 +7,10 @@
 //! - `platform`: [`LocalPlatform`]. `supervisor` supervises one node, with a restart [`backoff`].
 //! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
 //! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`],
-//!   [`backup`] and [`log`] each manage one kind of file in it. [`peers`]: finds the peer regions.
+//!   [`access`], [`backup`] and [`log`] each manage one kind of file in it. [`peers`]: finds the
+//!   peer regions.
 
+pub mod access;
 pub mod backoff;
 pub mod backup;
 pub mod dir;

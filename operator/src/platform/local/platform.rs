@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use kv_ring::NodeId;
 use rustix::process::Signal;
 
+use super::access::Access;
 use super::dir::Dir;
 use super::identity::IdentityFile;
 use super::launch::Binaries;
@@ -16,6 +17,7 @@ use super::node_meta::NodeMeta;
 use super::ports::{Ports, Preference};
 use super::supervisor::Supervisor;
 use super::{Error, Event, backup, dir, identity, launch, log, node_config, peers, ports, tls};
+use crate::model::access::{AccessState, DeclaredKey};
 use crate::model::backup::BackupPolicy;
 use crate::model::regions::{ClusterName, Regions};
 use crate::model::tls::Policy;
@@ -23,7 +25,7 @@ use crate::model::{
     Action, Addresses, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, GroupSettings,
     Inventory, NodeObject, Phase, ResourceStep, RotationStep,
 };
-use crate::platform::node_config::{Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls};
+use crate::platform::node_config::{Advertise, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
 
 /// The time that a stopping node has to exit after its drain period, before it is killed.
@@ -69,6 +71,8 @@ pub struct LocalPlatform {
     dir: Dir,
     options: Option<Options>,
     policy: Option<Policy>,
+    access: Option<Access>,
+    keys: Vec<DeclaredKey>,
     backup: Option<BackupPolicy>,
     groups: Vec<GroupSettings>,
     /// The cluster's name and its regions, if the spec has any.
@@ -85,6 +89,8 @@ impl LocalPlatform {
             dir,
             options: Some(options),
             policy: None,
+            access: None,
+            keys: Vec::new(),
             backup: None,
             groups: Vec::new(),
             regions: None,
@@ -100,6 +106,8 @@ impl LocalPlatform {
             dir,
             options: None,
             policy: None,
+            access: None,
+            keys: Vec::new(),
             backup: None,
             groups: Vec::new(),
             regions: None,
@@ -108,9 +116,15 @@ impl LocalPlatform {
         }
     }
 
-    /// Sets the certificate and backup policies, the node groups and the regions for the next
-    /// reconcile.
+    /// Sets the declared keys for the next [`Self::set_desired`]. Returns whether they changed.
+    pub fn set_access_keys(&mut self, keys: Vec<DeclaredKey>) -> bool {
+        std::mem::replace(&mut self.keys, keys) != self.keys
+    }
+
+    /// Sets the access, certificate and backup policies, the node groups and the regions for the
+    /// next reconcile.
     pub fn set_desired(&mut self, cluster: &Cluster) {
+        self.access = Some(Access::new(&self.dir, cluster, &self.keys));
         self.policy = Some(cluster.tls.clone());
         self.backup.clone_from(&cluster.backup);
         self.groups.clone_from(&cluster.groups);
@@ -164,6 +178,24 @@ impl LocalPlatform {
             }
         }
         Ok(configs)
+    }
+
+    /// Returns the address of the DynamoDB API that the files for clients name.
+    fn client_address(&self) -> Result<Option<String>, Error> {
+        let first = self.configs()?.into_values().next();
+        Ok(first.map(|config| config.advertise.dynamo))
+    }
+
+    fn observe_access(&self) -> Result<AccessState, Error> {
+        let Some(access) = &self.access else {
+            return Ok(AccessState::default());
+        };
+        let mut state = access.observe(self.client_address()?.as_deref())?;
+        // Only the running operator has read the declared keys.
+        if self.options.is_none() {
+            (state.is_outdated, state.secrets_are_outdated) = (false, false);
+        }
+        Ok(state)
     }
 
     /// Returns the ports of all nodes of this cluster and of its siblings, running or not.
@@ -378,7 +410,7 @@ impl LocalPlatform {
                 },
                 backup_config: Some(self.dir.backup_config()),
                 seeds: seeds.clone(),
-                auth: AuthConfig::default(),
+                access_config: self.dir.access_config(),
                 drain_seconds: existing
                     .get(&member.id)
                     .map_or(0, |config| config.drain_seconds),
@@ -444,6 +476,7 @@ impl LocalPlatform {
         }
         // The directory may have been moved since.
         config.data_dir = node.data();
+        config.access_config = self.dir.access_config();
         config.backup_config = Some(self.dir.backup_config());
         config.tls = Tls {
             ca: tls::ca_path(&self.dir),
@@ -460,6 +493,7 @@ impl LocalPlatform {
             &give,
             [own].into_iter(),
         )?;
+        self.access.iter().try_for_each(Access::apply)?;
         config.drain_seconds = u64::from(drain_seconds);
         node_config::write(&node.config(), &config)?;
         // Record the revision before the spawn. Otherwise, if the operator died in between, the new
@@ -555,6 +589,7 @@ impl Observe for LocalPlatform {
             ),
             nodes: BTreeMap::new(),
             orphaned: None,
+            access: self.observe_access()?,
             backup_config: backup::observe(&self.dir, self.backup.as_ref()),
             trust: tls::trust(&self.dir)?,
             peers: { self.regions.as_ref() }
@@ -613,10 +648,18 @@ impl Platform for LocalPlatform {
     }
 
     async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
-        if step != ResourceStep::ApplyBackupConfig || self.options.is_none() {
+        let Some(access) = self.access.as_ref().filter(|_| self.options.is_some()) else {
             return Ok(());
+        };
+        match step {
+            ResourceStep::ApplyAccessConfig => access.apply(),
+            ResourceStep::PublishClientSecrets => {
+                let address = self.client_address()?;
+                address.map_or(Ok(()), |address| access.publish(&address))
+            }
+            ResourceStep::ApplyBackupConfig => backup::apply(&self.dir, self.backup.as_ref()),
+            _ => Ok(()),
         }
-        backup::apply(&self.dir, self.backup.as_ref())
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) fn files(dir: &Dir) -> [PathBuf; 5] {
 }
 
 /// Reads the CAs. Returns `None` if there are none.
-fn read(dir: &Dir) -> Result<Option<Authorities>, Error> {
+pub(super) fn read(dir: &Dir) -> Result<Option<Authorities>, Error> {
     let path = authorities_path(dir);
     let Some(text) = read_file(&path)? else {
         let current = read_pair(&ca_path(dir), &ca_key_path(dir))?;

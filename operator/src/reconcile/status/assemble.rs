@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use super::access::access;
 use super::backup::backup;
 use super::degraded::degraded;
 use super::inputs::{Facts, Inputs};
@@ -147,6 +148,7 @@ fn updates(
     // A problem of this cluster matters more than one of a peer.
     let of_peers = regions.and_then(Report::degraded);
     let mut degraded = of_peers.filter(|_| !degraded.holds).unwrap_or(degraded);
+    let access = access(inputs, before, &mut degraded);
     let backup = backup(inputs, before, &mut degraded);
     let lost = match &inputs.plan.get().blocked {
         Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
@@ -166,6 +168,7 @@ fn updates(
     let mut updates = vec![ready, progressing, degraded, lost, hot_key, splits_blocked];
     updates.extend(regions.map(|report| report.ready.clone()));
     updates.extend(backup);
+    updates.extend(access);
     let inventory = inputs.observed.inventory();
     if let Some(resources) = &inventory.resources {
         updates.push(restart_pending(inputs.cluster, inventory, resources));

@@ -120,7 +120,7 @@ fn describe(gap: &RecoveryGap) -> String {
     }
 }
 
-fn listed(all: &[String]) -> String {
+pub(super) fn listed(all: &[String]) -> String {
     let text = all[..all.len().min(LISTED_MAX)].join(", ");
     match all.len().saturating_sub(LISTED_MAX) {
         0 => text,

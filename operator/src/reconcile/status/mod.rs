@@ -3,12 +3,13 @@
 //!
 //! - `assemble`: the entry points, and the `DataLost` condition.
 //! - `inputs`: the inputs and shared helpers.
-//! - `ready`, `progressing`, `degraded`, `restart_pending`: one condition each.
+//! - `access`, `ready`, `progressing`, `degraded`, `restart_pending`: one condition each.
 //! - `backup`: the conditions of the backup location and the recovery windows.
 //! - `nodes`: `status.nodes`. `regions`: `status.regions` and the `RegionsReady` condition.
 //! - `progress`: `status.plan`, `status.upgrade`, index builds, replica health, hot keys and
 //!   blocked splits.
 
+mod access;
 mod assemble;
 mod backup;
 mod degraded;

@@ -4,6 +4,7 @@ use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use crate::crd::{Endpoint, KvClusterStatus, NodeState, NodeStatus};
+use crate::model::access::scheme;
 use crate::model::{NodeObject, NodeView, Phase};
 use crate::plan::space;
 use crate::reconcile::observe::Observed;
@@ -29,7 +30,7 @@ pub fn node_status(node: &NodeObject, observed: &Observed, before: &KvClusterSta
             .filter(|version| !version.is_empty())
             .or_else(|| before.and_then(|before| before.version.clone())),
         endpoint: (!node.addresses.dynamo.is_empty())
-            .then(|| format!("http://{}", node.addresses.dynamo)),
+            .then(|| url(observed, &node.addresses.dynamo)),
         share: share.or(before.map(|before| before.share)).unwrap_or(0.0),
         leaders: load.map_or(0, |load| load.leaders),
         partitions: load
@@ -104,9 +105,14 @@ pub fn endpoints(node: &NodeStatus, observed: &Observed) -> Vec<Endpoint> {
         .map(|(name, address)| Endpoint {
             name: name.into(),
             node: node.name.clone(),
-            url: format!("http://{address}"),
+            url: url(observed, address),
         })
         .collect()
+}
+
+fn url(observed: &Observed, address: &str) -> String {
+    let scheme = scheme(observed.inventory().access.has_tls);
+    format!("{scheme}://{address}")
 }
 
 /// Rounds to four decimals. Further digits change constantly and would cause status writes.

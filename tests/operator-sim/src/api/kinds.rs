@@ -63,8 +63,15 @@ pub static SCHEDULE: Kind = kind(
     true,
 );
 pub static RESTORE: Kind = kind("kvrestores", "KvRestore", "ringkv.dev/v1alpha1", true, true);
+pub static ACCESS_KEY: Kind = kind(
+    "kvaccesskeys",
+    "KvAccessKey",
+    "ringkv.dev/v1alpha1",
+    true,
+    true,
+);
 
-static ALL: [&Kind; 14] = [
+static ALL: [&Kind; 15] = [
     &CONFIG_MAP,
     &SECRET,
     &SERVICE,
@@ -79,6 +86,7 @@ static ALL: [&Kind; 14] = [
     &BACKUP,
     &SCHEDULE,
     &RESTORE,
+    &ACCESS_KEY,
 ];
 
 /// Returns the kind that a URL path names.

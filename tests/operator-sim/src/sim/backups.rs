@@ -6,6 +6,7 @@
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
+use kv_operator::crd::access::ALLOW_USE;
 use kv_operator::crd::backup::{KvBackup, KvRestore};
 use kv_operator::crd::condition::{ConditionType, Reason, find, holds};
 use kv_proto::admin::{Backup, BackupState, NodeBackupStatus};
@@ -38,8 +39,8 @@ pub fn settings() -> Value {
     json!({"location": {"url": "s3://bucket", "secretName": SECRET}})
 }
 
-fn put(shared: &Shared, kind: &'static Kind, name: &str, mut object: Value) {
-    object["metadata"] = json!({"name": name});
+pub fn put(shared: &Shared, kind: &'static Kind, name: &str, mut object: Value) {
+    object["metadata"]["name"] = name.into();
     let applied = shared
         .server
         .change(|store| store.apply(&key(kind, name), object, &kubectl(), true));
@@ -51,7 +52,8 @@ fn put(shared: &Shared, kind: &'static Kind, name: &str, mut object: Value) {
 fn set_key(shared: &Shared, number: u32) {
     let text = ByteString(format!("key-{number}").into_bytes());
     let data = json!({"AWS_ACCESS_KEY_ID": text, "AWS_SECRET_ACCESS_KEY": text});
-    put(shared, &kinds::SECRET, SECRET, json!({"data": data}));
+    let secret = json!({"metadata": {"labels": {ALLOW_USE: "true"}}, "data": data});
+    put(shared, &kinds::SECRET, SECRET, secret);
 }
 
 fn set_schedule(shared: &Shared, cron: &str) {
@@ -133,7 +135,7 @@ pub fn check_deletion(state: &mut State, deleted: &Backup) {
     }
 }
 
-fn secret_entry(store: &Store, name: &str, entry: &str) -> Option<Vec<u8>> {
+pub fn secret_entry(store: &Store, name: &str, entry: &str) -> Option<Vec<u8>> {
     let found = store.get(&key(&kinds::SECRET, name))?;
     let secret: Secret = serde_json::from_value((*found).clone()).ok()?;
     Some(secret.data?.remove(entry)?.0)
@@ -153,7 +155,7 @@ pub fn node_status(store: &Store) -> Option<NodeBackupStatus> {
     })
 }
 
-fn objects<K: DeserializeOwned>(store: &Store, kind: &Kind) -> Vec<K> {
+pub fn objects<K: DeserializeOwned>(store: &Store, kind: &Kind) -> Vec<K> {
     let all = store.list(kind, Some(NAMESPACE)).into_iter();
     all.filter_map(|(_, object)| serde_json::from_value((*object).clone()).ok())
         .collect()

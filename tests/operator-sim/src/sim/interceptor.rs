@@ -207,9 +207,9 @@ impl OperatorInterceptor {
         }
         let before = before?;
         let labels = &before["metadata"]["labels"];
-        if labels["app.kubernetes.io/managed-by"] != "ringkv-operator"
-            || labels["ringkv.dev/cluster"] != NAME
-        {
+        let is_ours =
+            labels["ringkv.dev/cluster"] == NAME || labels["ringkv.dev/access-key"] == call.name;
+        if labels["app.kubernetes.io/managed-by"] != "ringkv-operator" || !is_ours {
             return Some("the object does not belong to this cluster".to_owned());
         }
         if let Some(why) = self.changes_retained_object(state, call) {

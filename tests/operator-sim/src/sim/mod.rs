@@ -3,6 +3,7 @@
 //! - `run`: the phases of a run, the operator processes and the final check.
 //! - `scenario`: spec changes and failures that happen during a run.
 //! - `regions`: the peer regions, in the runs that have them.
+//! - `access`: the access keys of some runs, and their invariants.
 //! - `backups`: the backups and restores of some runs, and their invariants.
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.
@@ -10,6 +11,7 @@
 //! - `panics`: detects the panics that the operator catches.
 //! - `state`, `counts` and `trace`: the shared state, coverage counters and the event trace.
 
+mod access;
 mod backups;
 mod counts;
 mod interceptor;
@@ -68,7 +70,8 @@ pub fn run(options: Options) -> Outcome {
         }
         let shared = state::Shared::new(options.seed, options.with_text);
         // A quarter of the seeds have peer regions.
-        run::Run::execute(shared.clone(), options.seed % 4 == 3, has_backups).await;
+        let (has_regions, has_keys) = (options.seed % 4 == 3, access::are_in_run(options.seed));
+        run::Run::execute(shared.clone(), has_regions, has_backups, has_keys).await;
         let mut state = shared.get();
         Outcome {
             counts: state.counts,

@@ -13,8 +13,8 @@ use kv_proto::admin::{
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
-use super::backups;
 use super::state::{Shared, State};
+use super::{access, backups};
 use crate::clock;
 use kv_fake_dataplane::Model;
 
@@ -121,6 +121,7 @@ impl ObserveNodes for Nodes {
         let now = Instant::now();
         let is_bootstrapped = state.model.is_bootstrapped();
         let backup = backups::node_status(&self.shared.server.store());
+        let access_revision = access::revision(&self.shared.server.store());
         let mut view = ClusterView::default();
         let up = state.up();
         for id in targets.addresses.keys().filter(|id| up.contains(&id.0)) {
@@ -145,6 +146,7 @@ impl ObserveNodes for Nodes {
                 ready: is_ready,
                 node_id: id.0,
                 backup: backup.clone(),
+                access_revision: access_revision.clone(),
                 disk_total_bytes: 1 << 33,
                 disk_free_bytes: 1 << 32,
                 ..GetNodeStatusResponse::default()

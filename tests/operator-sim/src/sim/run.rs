@@ -246,7 +246,7 @@ impl Run {
     }
 
     /// Executes a run until an invariant is violated or the cluster is idle.
-    pub async fn execute(shared: Shared, has_regions: bool, has_backups: bool) {
+    pub async fn execute(shared: Shared, has_regions: bool, has_backups: bool, has_keys: bool) {
         let mut run = Self::new(shared);
         let faults = run.faults();
         scenario::create_foreign_objects(&run.shared);
@@ -279,6 +279,9 @@ impl Run {
         }
         if has_backups {
             backups::execute(&mut run).await;
+        }
+        if has_keys {
+            super::access::execute(&mut run).await;
         }
         run.settle().await;
     }
@@ -337,6 +340,9 @@ impl Run {
             return Some(format!("progressing: {conditions:?}"));
         }
         if let Some(why) = regions::divergence(&self.shared, &cluster) {
+            return Some(why);
+        }
+        if let Some(why) = super::access::divergence(&self.shared) {
             return Some(why);
         }
         if let Some(why) = backups::divergence(&self.shared) {

@@ -145,12 +145,10 @@ pub fn node_of(object: &Value) -> Option<u64> {
         .ok()
 }
 
-/// Returns the revision with which a pod was started, without the digest of its access keys.
+/// Returns the revision with which a pod was started.
 pub fn revision_of(pod: &Value) -> &str {
     let annotation = pod["metadata"]["annotations"]["ringkv.dev/revision"].as_str();
-    annotation
-        .and_then(|annotation| annotation.split('.').next())
-        .unwrap_or_default()
+    annotation.unwrap_or_default()
 }
 
 /// Returns the revisions of a spec's node groups.

@@ -59,6 +59,7 @@ fn collect_garbage(store: &mut Store) {
         &kinds::BUDGET,
         &kinds::SECRET,
         &kinds::CLUSTER,
+        &kinds::ACCESS_KEY,
     ];
     let objects: Vec<_> = kinds
         .into_iter()

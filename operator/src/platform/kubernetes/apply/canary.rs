@@ -71,10 +71,9 @@ impl KubernetesPlatform {
             self.observer.desired.drain_seconds,
         );
         let is_new = |meta: &ObjectMeta| {
-            let revision_tag = names::annotation(meta, names::REVISION).unwrap_or_default();
+            let recorded = names::annotation(meta, names::REVISION).unwrap_or_default();
             names::annotation(meta, names::TEMPLATE) == Some(&digest)
-                && revision
-                    .is_none_or(|revision| self.observer.revision_of(revision_tag) == revision)
+                && revision.is_none_or(|revision| recorded == revision)
         };
         let pod = self
             .observer

@@ -105,15 +105,14 @@ impl KubernetesPlatform {
             let set = self
                 .observer
                 .cached(&self.observer.caches.stateful_sets, &member.name);
-            let (replicas, revision_tag, drain) = applied_settings(set.as_deref());
+            let (replicas, _, drain) = applied_settings(set.as_deref());
             if replicas == 0 {
                 // The node was never started. It gets its Secret when it starts.
                 return Ok(());
             }
             // The node's Secret was deleted.
-            let revision = self.observer.revision_of(&revision_tag);
             let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
-            self.apply_secret(member, &revision, drain).await?;
+            self.apply_secret(member, drain).await?;
         }
         let pod = names::pod(&member.name);
         let annotated = self

@@ -99,7 +99,7 @@ impl KubernetesPlatform {
         self.observer
             .cache_identity(Some(IdentitySecret::read(replaced?)?));
         // The credentials need their final owner too, which the next observation detects.
-        self.observer.keys = None;
+        self.observer.access.read_at = None;
         Ok(())
     }
 

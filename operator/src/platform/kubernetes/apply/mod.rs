@@ -7,14 +7,14 @@
 //! | `canary` | Nothing; it keeps an unproven pod template from reaching a second node. |
 //! | `volumes` | `PersistentVolumeClaim`s. |
 //! | `identity` | The identity Secret. |
-//! | `credentials` | The generated access keys. |
+//! | `access` | The Secrets with access keys and the client certificate. |
 //! | `backup` | The Secret with the backup configuration. |
 //! | `certificates` | The steps of a certificate rotation. |
 
+mod access;
 mod backup;
 mod canary;
 mod certificates;
-mod credentials;
 mod identity;
 mod nodes;
 mod platform;

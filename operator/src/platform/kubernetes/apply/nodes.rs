@@ -12,9 +12,7 @@ use crate::platform::kubernetes::inventory::applied_settings;
 use crate::platform::kubernetes::names::{self, port};
 use crate::platform::kubernetes::objects::{self, NodeRef};
 use crate::platform::kubernetes::{Error, api, certificates, error, pod_state};
-use crate::platform::node_config::{
-    AccessKey, Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls,
-};
+use crate::platform::node_config::{Advertise, Listen, NodeConfig, Seed, Tls};
 
 /// How long a disruption budget may block an eviction before that is reported. A relaxed budget
 /// takes effect only after the disruption controller has seen it.
@@ -59,6 +57,7 @@ impl KubernetesPlatform {
         .peer;
         self.observer.seeds.insert(member.id, peer);
         self.set_up.remove(&NodeId(member.id));
+        self.check_pull_secrets().await?;
         let is_formed = self.observer.is_formed();
         self.apply_volume(cluster_id, member, is_formed).await?;
         let existing = self
@@ -75,7 +74,6 @@ impl KubernetesPlatform {
     pub(super) async fn apply_secret(
         &mut self,
         member: &NodeRef,
-        revision: &str,
         drain_seconds: u32,
     ) -> Result<(), Error> {
         let existing = self.observer.reader.secret(&member.name).await?;
@@ -92,11 +90,8 @@ impl KubernetesPlatform {
             });
         }
         let cluster_id = file.cluster_id.clone();
-        let now = self.access_keys().await?;
-        let access_keys = self
-            .observer
-            .accepted(member, revision, existing.as_ref(), now);
-        let config = self.node_config(&cluster_id, member, access_keys, drain_seconds);
+        self.apply_access_config().await?;
+        let config = self.node_config(&cluster_id, member, drain_seconds);
         let config = serde_json::to_string_pretty(&config).map_err(|source| Error::Json {
             kind: "Secret",
             source,
@@ -117,7 +112,6 @@ impl KubernetesPlatform {
         &self,
         cluster_id: &str,
         member: &NodeRef,
-        access_keys: Vec<AccessKey>,
         drain_seconds: u32,
     ) -> NodeConfig {
         let (namespace, name) = (
@@ -159,7 +153,7 @@ impl KubernetesPlatform {
                 .into_iter()
                 .map(|(id, address)| Seed { id, address })
                 .collect(),
-            auth: AuthConfig { access_keys },
+            access_config: objects::access_config_path().into(),
             drain_seconds: u64::from(drain_seconds),
         }
     }
@@ -177,14 +171,13 @@ impl KubernetesPlatform {
         };
         self.set_up
             .retain(|_, (_, at)| at.elapsed() < api::CACHE_LAG_MAX);
-        let setup_key = |revision_tag: &str| format!("{revision_tag}/{drain_seconds}");
-        let before = self.set_up.get(&id).map(|(setup_key, _)| setup_key);
-        if before == Some(&setup_key(&self.observer.revision_tag(revision))) {
+        let setup_key = format!("{revision}/{drain_seconds}");
+        if self.set_up.get(&id).map(|(before, _)| before) == Some(&setup_key) {
             return Ok(Some(member));
         }
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
-        self.apply_secret(&member, revision, drain_seconds).await?;
-        let revision_tag = self.observer.revision_tag(revision);
+        self.check_pull_secrets().await?;
+        self.apply_secret(&member, drain_seconds).await?;
         // The volume is marked before the pod exists, because a started node may hold data even if
         // the operator crashes next.
         let is_formed = self.observer.is_formed();
@@ -193,16 +186,10 @@ impl KubernetesPlatform {
         let existing = self
             .observer
             .cached(&self.observer.caches.stateful_sets, &member.name);
-        let set = objects::stateful_set(
-            &self.observer.desired,
-            &member,
-            &revision_tag,
-            drain_seconds,
-            1,
-        );
+        let set =
+            objects::stateful_set(&self.observer.desired, &member, revision, drain_seconds, 1);
         self.writer.apply(&set, existing.as_deref()).await?;
-        self.set_up
-            .insert(id, (setup_key(&revision_tag), Instant::now()));
+        self.set_up.insert(id, (setup_key, Instant::now()));
         Ok(Some(member))
     }
 
@@ -225,7 +212,7 @@ impl KubernetesPlatform {
             return Ok(());
         };
         let is_running = pod_state::phase(Some(&pod), self.observer.now).0 == Phase::Running;
-        let is_outdated = pod_state::revision(&pod) != Some(self.observer.revision_tag(revision))
+        let is_outdated = pod_state::revision(&pod).as_deref() != Some(revision)
             || self
                 .observer
                 .cached(&self.observer.caches.stateful_sets, &member.name)
@@ -341,6 +328,9 @@ impl KubernetesPlatform {
         existing: Option<&StatefulSet>,
         replicas: i32,
     ) -> Result<(), Error> {
+        if replicas > 0 {
+            self.check_pull_secrets().await?;
+        }
         let (_, revision, drain) = applied_settings(existing);
         let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
         let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);

@@ -8,8 +8,10 @@ use kv_proto::client::ClientTls;
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
+use super::access::Refreshes;
 use super::certificates::Deliveries;
 use super::nodes::BlockedEviction;
+use crate::model::access::DeclaredKey;
 use crate::model::{Action, Inventory, ResourceStep};
 use crate::platform::kubernetes::api::Writer;
 use crate::platform::kubernetes::desired::Desired;
@@ -29,6 +31,7 @@ pub struct KubernetesPlatform {
     /// The first write of this reconcile that was rejected without failing its step.
     rejection: Option<String>,
     pub(super) delivered: Deliveries,
+    pub(super) refreshes: Refreshes,
     /// The revision and the drain time that were last written for each node, and when.
     pub(super) set_up: BTreeMap<NodeId, (String, Instant)>,
 }
@@ -45,6 +48,7 @@ impl KubernetesPlatform {
             blocked: None,
             rejection: None,
             delivered: Deliveries::new(),
+            refreshes: Refreshes::new(),
             set_up: BTreeMap::new(),
         }
     }
@@ -57,12 +61,17 @@ impl KubernetesPlatform {
         if observer.desired != desired {
             observer.desired = desired;
             observer.identity = None;
-            observer.keys = None;
+            observer.access.read_at = None;
             observer.peers.clear();
             observer.backup = None;
             observer.digests.clear();
             self.set_up.clear();
         }
+    }
+
+    /// Sets the cluster's valid `KvAccessKey`s for the next reconcile. Any other key is revoked.
+    pub fn set_access_keys(&mut self, keys: Vec<DeclaredKey>) {
+        self.observer.access.keys = keys;
     }
 
     /// Returns the read side of the platform.
@@ -171,7 +180,19 @@ impl Platform for KubernetesPlatform {
         self.before_step = (self.writer.writes(), self.stale_steps);
         match step {
             ResourceStep::RepairIdentity => self.repair_identity().await,
-            ResourceStep::RepairCredentials => self.repair_credentials().await,
+            ResourceStep::RepairCredentials => {
+                let repaired = self.repair_credentials().await;
+                self.settle(repaired)
+            }
+            ResourceStep::ApplyAccessConfig => {
+                let applied = self.apply_access_config().await;
+                self.settle(applied)
+            }
+            ResourceStep::RefreshAccessConfig(id) => {
+                self.refresh_access_config(id).await;
+                Ok(())
+            }
+            ResourceStep::PublishClientSecrets => self.publish_client_secrets().await,
             ResourceStep::ApplyServices => self.apply_services().await,
             ResourceStep::ApplyBackupConfig => {
                 let applied = self.apply_backup_config().await;

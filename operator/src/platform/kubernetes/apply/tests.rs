@@ -1,9 +1,8 @@
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::ResourceExt;
 use kv_ring::NodeId;
@@ -15,8 +14,7 @@ use crate::model::{Action, DesiredMember, Phase, ResourceStep};
 use crate::platform::kubernetes::desired::Desired;
 use crate::platform::kubernetes::identity::{self, IdentitySecret};
 use crate::platform::kubernetes::objects::{self, NodeRef};
-use crate::platform::kubernetes::{ACCOUNT, Cache, Caches, certificates, names, recorder};
-use crate::platform::node_config::{AccessKey, AuthConfig, NodeConfig};
+use crate::platform::kubernetes::{Cache, Caches, names, recorder};
 use crate::platform::{Observe, Platform};
 
 fn desired(size: &str) -> Desired {
@@ -88,123 +86,6 @@ async fn growing_a_volume_writes_only_its_claim() {
     assert!(others.is_empty(), "{others:?}");
 }
 
-/// The result of starting or restarting a node.
-struct Started {
-    /// The IDs of the access keys that the node accepts.
-    accepts: Vec<String>,
-    /// The recorded revision and key digest.
-    revision_tag: String,
-    /// The node's Secret.
-    secret: serde_json::Value,
-}
-
-/// Restarts the only node of a cluster with this access key. Also returns the revision that was
-/// observed for the node's previous run, `before`.
-async fn restart_with(
-    identity: &serde_json::Value,
-    key: &str,
-    before: Option<&Started>,
-    revision: &str,
-) -> (Option<String>, Started) {
-    let spec = "{nodes: 1, auth: {mode: Secret, secretName: keys}}";
-    let spec: KvClusterSpec = serde_yaml::from_str(spec).expect("a spec");
-    let desired = of_spec(spec);
-    let member = member();
-    let revision_tag = before.map_or("", |before| before.revision_tag.as_str());
-    let set = objects::stateful_set(&desired, &member, revision_tag, 10, 1);
-    let pod = before.map(|_| Pod {
-        metadata: ObjectMeta {
-            name: Some(names::pod(&member.name)),
-            namespace: Some("there".into()),
-            ..set.spec.template.metadata.clone().expect("metadata")
-        },
-        ..Pod::default()
-    });
-    let mut volume = objects::volume(&desired, &member, "c-1", true, None, "1Gi".into());
-    let used = (names::USED.to_owned(), "true".to_owned());
-    volume.annotations_mut().extend([used]);
-    let caches = Caches {
-        stateful_sets: Cache::of([set]),
-        pods: Cache::of(pod),
-        volumes: Cache::of([volume]),
-        services: Cache::of([]),
-        budgets: Cache::of([]),
-    };
-    let base64 = |text: &str| serde_json::to_value(ByteString(text.into())).expect("JSON");
-    let keys = serde_json::json!({
-        "metadata": {"name": "keys"},
-        "data": {"AWS_ACCESS_KEY_ID": base64(key), "AWS_SECRET_ACCESS_KEY": base64("secret")},
-    });
-    let path = |name: &str| format!("/api/v1/namespaces/there/secrets/{name}");
-    let mut stored = BTreeMap::from([
-        (path("rides-identity"), identity.clone()),
-        (path("keys"), keys),
-    ]);
-    stored.extend(before.map(|before| (path("rides-1"), before.secret.clone())));
-    let (writer, requests) = recorder::writer(stored);
-    let mut platform = KubernetesPlatform::new(caches, writer, desired);
-    let seen = platform.observe().await.expect("observed");
-    let start = Action::Restart {
-        id: NodeId(1),
-        revision: revision.to_owned(),
-        drain_seconds: 10,
-    };
-    platform.apply(&start).await.expect("done");
-    let sent = requests.take();
-    let last = |what: &str| {
-        let matches_path =
-            |sent: &&recorder::Sent| sent.method == "PATCH" && sent.uri.contains(what);
-        sent.iter()
-            .rfind(matches_path)
-            .map(|sent| sent.body.clone())
-    };
-    let secret = last("/secrets/rides-1?").or(before.map(|before| before.secret.clone()));
-    let secret = secret.expect("created");
-    let files: Secret = serde_json::from_value(secret.clone()).expect("a Secret");
-    let config = certificates::text(Some(&files), "node.json").expect("a configuration");
-    let config: NodeConfig = serde_json::from_str(&config).expect("read");
-    let ids = config.auth.access_keys.into_iter().map(|key| key.id);
-    let revision_tag = last("/statefulsets/rides-1?").map(|set| {
-        let revision_tag = &set["spec"]["template"]["metadata"]["annotations"][names::REVISION];
-        revision_tag.as_str().expect("noted").to_owned()
-    });
-    let started = Started {
-        accepts: ids.collect(),
-        revision_tag: revision_tag
-            .unwrap_or_else(|| before.expect("as before").revision_tag.clone()),
-        secret,
-    };
-    (seen.nodes[&NodeId(1)].started_revision.clone(), started)
-}
-
-#[tokio::test]
-async fn old_keys_are_accepted_until_the_next_spec_change() {
-    let identity = identity::make(&desired("1Gi"), "c-1", None).expect("created");
-    let stored = IdentitySecret::read(identity).expect("read");
-    let formed = stored.formed(&desired("1Gi"), [1].into()).expect("created");
-    let identity = serde_json::to_value(formed).expect("JSON");
-    let runs_as = |revision: &str| Some(revision.to_owned());
-    let (_, first) = restart_with(&identity, "A", None, "r1").await;
-    assert_eq!(first.accepts, ["A"]);
-    let (seen, again) = restart_with(&identity, "A", Some(&first), "r1").await;
-    assert_eq!(
-        (seen, again.accepts.as_slice()),
-        (runs_as("r1"), &["A".to_owned()][..])
-    );
-    let (seen, changed) = restart_with(&identity, "B", Some(&again), "r1").await;
-    assert_ne!(seen, runs_as("r1"), "it is outdated");
-    assert_eq!(changed.accepts, ["B", "A"]);
-    let (seen, again) = restart_with(&identity, "B", Some(&changed), "r1").await;
-    assert_eq!(seen, runs_as("r1"));
-    assert_eq!(
-        again.accepts,
-        ["B", "A"],
-        "an unrelated restart keeps the old key"
-    );
-    let (_, next) = restart_with(&identity, "B", Some(&again), "r2").await;
-    assert_eq!(next.accepts, ["B"]);
-}
-
 /// Returns a bootstrapped cluster with one node. The identity and credentials Secrets are missing.
 async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Recorded) {
     let desired = desired("1Gi");
@@ -224,30 +105,11 @@ async fn running(replicas: i32) -> (KubernetesPlatform, recorder::Recorded) {
         services: Cache::of([]),
         budgets: Cache::of([]),
     };
-    let auth = AuthConfig {
-        access_keys: vec![AccessKey {
-            id: "RKVA".into(),
-            secret: "s".into(),
-            account: ACCOUNT.into(),
-        }],
-    };
-    let mut platform = KubernetesPlatform::new(caches, recorder::writer([].into()).0, desired);
+    let (writer, requests) = recorder::writer([].into());
+    let mut platform = KubernetesPlatform::new(caches, writer, desired);
     let stored = IdentitySecret::read(formed).expect("read");
     platform.observer.identity = Some((Instant::now(), Some(stored.clone())));
     platform.observer.remembered = Some(stored);
-    let mut config = platform.node_config("c-1", &member(), Vec::new(), 10);
-    config.auth = auth;
-    let config = ByteString(serde_json::to_vec(&config).expect("JSON"));
-    let secret = objects::node_secret(
-        &platform.observer.desired,
-        &member(),
-        [("node.json".to_owned(), config)].into(),
-    );
-    let path = "/api/v1/namespaces/there/secrets/rides-1".to_owned();
-    let (writer, requests) =
-        recorder::writer([(path, serde_json::to_value(secret).expect("JSON"))].into());
-    platform.observer.reader = writer.reader();
-    platform.writer = writer;
     (platform, requests)
 }
 
@@ -282,19 +144,21 @@ async fn restores_a_deleted_identity() {
 }
 
 #[tokio::test]
-async fn restores_deleted_credentials_from_a_node() {
+async fn restores_deleted_credentials_and_a_deleted_configuration_from_memory() {
     let (mut platform, requests) = running(1).await;
-    let keys = platform.access_keys().await.expect("created");
-    let [key] = &keys[..] else {
-        panic!("{} keys", keys.len());
-    };
-    assert_eq!((key.id.as_str(), key.secret.as_str()), ("RKVA", "s"));
-    let sent = requests.take();
-    let made = sent
-        .iter()
-        .find(|sent| sent.method == "POST")
-        .expect("created");
-    assert_eq!(made.body["metadata"]["name"], "rides-credentials");
+    // The server of this test stores nothing, so both Secrets are missing each time.
+    let mut rounds = Vec::new();
+    for _ in 0..2 {
+        platform.observer.access.read_at = None;
+        platform.apply_access_config().await.expect("created");
+        let sent = requests.take().into_iter();
+        let created = sent.filter(|sent| sent.method == "POST");
+        rounds.push(created.map(|sent| sent.body).collect::<Vec<_>>());
+    }
+    let names = rounds[0].iter().map(|body| &body["metadata"]["name"]);
+    let names: Vec<_> = names.filter_map(|name| name.as_str()).collect();
+    assert_eq!(names, ["rides-credentials", "rides-access-config"]);
+    assert_eq!(rounds[0], rounds[1]);
 }
 
 #[tokio::test]
@@ -684,10 +548,7 @@ async fn keeps_a_pod_whose_volume_was_deleted() {
 
 #[tokio::test]
 async fn restores_a_deleted_node_secret() {
-    let (mut platform, _) = running(1).await;
-    let (writer, requests) = recorder::writer([].into());
-    platform.observer.reader = writer.reader();
-    platform.writer = writer;
+    let (mut platform, requests) = running(1).await;
     platform.observe().await.expect("observed");
     let deliver = crate::model::RotationStep::Distribute([NodeId(1)].into());
     let deliver = Action::RotationStep(deliver);

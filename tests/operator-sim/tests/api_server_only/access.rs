@@ -1,0 +1,177 @@
+//! Tests of `KvAccessKey`s, and of the Secrets that a spec names.
+
+use std::time::Duration;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kv_access::Config;
+use kv_operator::crd::access::{ALLOW_USE, KEYS_MAX};
+use kv_operator_sim::api::kinds;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{Fixture, NAMESPACE, key};
+
+const SOON: Duration = Duration::from_secs(3);
+
+impl Fixture {
+    fn entry(&self, secret: &str, entry: &str) -> Option<String> {
+        let found = self.server.store().get(&key(&kinds::SECRET, secret))?;
+        let secret: Secret = serde_json::from_value((*found).clone()).expect("a Secret");
+        String::from_utf8(secret.data?.remove(entry)?.0).ok()
+    }
+
+    fn config(&self) -> Config {
+        let json = self.entry("rides-access-config", "access.json");
+        serde_json::from_str(&json.expect("written")).expect("JSON")
+    }
+
+    /// Returns the IDs that the nodes accept for a declared key.
+    fn accepted(&self, name: &str) -> Vec<String> {
+        let users = self.config().users.into_iter();
+        let pairs = users
+            .filter(|user| user.name == name)
+            .flat_map(|user| user.keys);
+        pairs.map(|pair| pair.id).collect()
+    }
+
+    fn declare(&self, name: &str, mut spec: Value) {
+        spec["clusterName"] = "rides".into();
+        spec["role"] = "ReadOnly".into();
+        self.put(&kinds::ACCESS_KEY, name, json!({"spec": spec}));
+    }
+
+    fn reason(&self, name: &str) -> Value {
+        let found = self.server.store().get(&key(&kinds::ACCESS_KEY, name));
+        found.expect("present")["status"]["conditions"][0]["reason"].clone()
+    }
+
+    fn remove(&self, kind: &'static kinds::Kind, name: &str) {
+        let key = key(kind, name);
+        let deleted = (self.server).change(|store| store.delete(&key, &Value::Null, None));
+        deleted.expect("deleted");
+    }
+}
+
+fn secret_with_keys() -> Value {
+    let text = ByteString(b"private".to_vec());
+    json!({"data": {"AWS_ACCESS_KEY_ID": text, "AWS_SECRET_ACCESS_KEY": text}})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_is_created_rotated_and_revoked_within_seconds() {
+    let mut fixture = Fixture::start();
+    fixture.declare("app", json!({}));
+    sleep(SOON).await;
+    assert_eq!(fixture.reason("app"), "ClusterMissing");
+    fixture.apply("rides", &json!({"nodes": 1, "clientTls": {}}));
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(fixture.reason("app"), "KeyPending", "no node runs");
+    let id = |fixture: &Fixture| fixture.entry("app", "AWS_ACCESS_KEY_ID").expect("written");
+    let first = id(&fixture);
+    assert_eq!(fixture.accepted("app"), [first.as_str()]);
+    let url = fixture.entry("app", "AWS_ENDPOINT_URL_DYNAMODB");
+    assert_eq!(url.as_deref(), Some("https://rides.there.svc:8000"));
+    assert!(fixture.entry("rides-client-ca", "ca.crt").is_some());
+
+    fixture.remove(&kinds::SECRET, "rides-access-config");
+    fixture.restart();
+    sleep(SOON).await;
+    assert_eq!(fixture.accepted("app"), [first.as_str()], "it is recovered");
+
+    fixture.counter.take_written();
+    fixture.declare("app", json!({"rotatedAt": "now"}));
+    sleep(SOON).await;
+    assert_eq!(fixture.accepted("app"), [id(&fixture), first]);
+    fixture.remove(&kinds::ACCESS_KEY, "app");
+    sleep(SOON).await;
+    assert_eq!(fixture.accepted("app"), Vec::<String>::new());
+    assert!(!fixture.counter.take_written().contains("statefulsets"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_neither_overwrites_a_secret_nor_displaces_another_key() {
+    let fixture = Fixture::start();
+    fixture.put(&kinds::SECRET, "theirs", secret_with_keys());
+    fixture.apply("rides", &json!({"nodes": 1}));
+    sleep(SOON).await;
+    let taken = ["theirs", "rides-identity", "rides-credentials"];
+    let data = || {
+        let store = fixture.server.store();
+        taken.map(|name| store.get(&key(&kinds::SECRET, name)).expect("present")["data"].clone())
+    };
+    let before = data();
+    for index in 0..KEYS_MAX {
+        let spec = json!({"secretName": taken[index % taken.len()]});
+        fixture.declare(&format!("key-{index}"), spec);
+    }
+    sleep(SOON).await;
+    fixture.declare("another", json!({}));
+    sleep(Duration::from_secs(20)).await;
+    for name in ["key-0", "key-1", "key-2", "another"] {
+        assert_eq!(fixture.reason(name), "KeyRejected", "{name}");
+    }
+    assert_eq!(data(), before);
+    assert_eq!(fixture.accepted("another"), Vec::<String>::new());
+    assert!(!fixture.accepted("key-0").contains(&"private".to_owned()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_without_the_label_is_never_used() {
+    let named = json!({"secretName": "rides-credentials"});
+    for (field, value) in [
+        // The name of the cluster alone selects this Secret.
+        ("auth", json!({"mode": "Generated"})),
+        (
+            "auth",
+            json!({"mode": "Secret", "secretName": "rides-credentials"}),
+        ),
+        ("tls", named.clone()),
+        ("clientTls", named),
+        (
+            "pod",
+            json!({"imagePullSecrets": [{"name": "rides-credentials"}]}),
+        ),
+        (
+            "backup",
+            json!({"location": {"url": "s3://b", "secretName": "rides-credentials"}}),
+        ),
+    ] {
+        let fixture = Fixture::start();
+        fixture.put(&kinds::SECRET, "rides-credentials", secret_with_keys());
+        let mut spec = json!({"nodes": 1, "auth": {"mode": "None"}});
+        spec[field] = value;
+        fixture.apply("rides", &spec);
+        sleep(Duration::from_secs(20)).await;
+        let conditions = fixture.status("rides").conditions;
+        let mut messages = conditions.iter().map(|condition| &condition.message);
+        let is_reported = messages.any(|message| message.contains(ALLOW_USE));
+        assert!(is_reported, "{spec}: {conditions:?}");
+        for (secret, entry) in [
+            ("rides-access-config", "access.json"),
+            ("rides-backup-config", "backup.json"),
+        ] {
+            let copy = fixture.entry(secret, entry).unwrap_or_default();
+            assert!(!copy.contains("private"), "{spec}");
+        }
+        let sets = fixture.server.store().list(&kinds::SET, Some(NAMESPACE));
+        let mut sets = sets.iter().map(|(_, set)| set.to_string());
+        assert!(!sets.any(|set| set.contains("rides-credentials")), "{spec}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_starts_once_its_secret_has_the_label() {
+    let fixture = Fixture::start();
+    let mut secret = secret_with_keys();
+    fixture.put(&kinds::SECRET, "keys", secret.clone());
+    let auth = json!({"mode": "Secret", "secretName": "keys"});
+    fixture.apply("rides", &json!({"nodes": 1, "auth": auth}));
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(fixture.entry("rides-1", "node.json"), None);
+    secret["metadata"]["labels"][ALLOW_USE] = "true".into();
+    fixture.put(&kinds::SECRET, "keys", secret);
+    sleep(Duration::from_secs(70)).await;
+    assert_eq!(fixture.accepted("private"), ["private"]);
+    assert!(fixture.entry("rides-1", "node.json").is_some());
+}
