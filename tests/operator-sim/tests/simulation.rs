@@ -48,7 +48,8 @@ fn simulation_of_the_operator_keeps_all_invariants() {
 
 #[test]
 fn simulation_of_the_operator_is_deterministic() {
-    for seed in [3, 8] {
+    // Seed 3 has peer regions, seed 4 has backups, and seed 8 has neither.
+    for seed in [3, 4, 8] {
         let [first, again] = [run_seed(seed), run_seed(seed)];
         assert_eq!(
             (first.digest, first.counts),

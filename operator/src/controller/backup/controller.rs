@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::report::{self, Report};
+use super::start_order::{Key, StartOrder};
 use crate::admin_client::ObserveNodes;
 use crate::admin_client::backups::Backups;
 use crate::controller::finalizer;
@@ -113,11 +114,11 @@ struct Reconciler<S> {
     last: Option<(Option<i64>, bool, Instant)>,
 }
 
-type Reconcilers<S> = HashMap<(String, String), Arc<Mutex<Reconciler<S>>>>;
+type Reconcilers<S> = HashMap<Key, Arc<Mutex<Reconciler<S>>>>;
 
 struct Shared<S, D> {
     context: Arc<Context<D>>,
-    /// By namespace and name.
+    start_order: StartOrder,
     reconcilers: std::sync::Mutex<Reconcilers<S>>,
 }
 
@@ -133,6 +134,7 @@ impl<S, D> Shared<S, D> {
 pub async fn run<K: Reconciled, D: NodeClient>(queue: Controller<K>, context: Arc<Context<D>>) {
     let shared = Arc::new(Shared {
         context,
+        start_order: StartOrder::default(),
         reconcilers: std::sync::Mutex::default(),
     });
     let queue = queue.with_config(Config::default().concurrency(CONCURRENCY));
@@ -156,10 +158,11 @@ async fn reconcile<K: Reconciled, D: NodeClient>(
     shared: Arc<Shared<K::Status, D>>,
 ) -> Result<Action, Error> {
     let context = &*shared.context;
+    let key = (object.namespace().unwrap_or_default(), object.name_any());
+    shared.start_order.wait(key.clone()).await;
     for listed in &context.listed {
         listed.wait().await;
     }
-    let key = (object.namespace().unwrap_or_default(), object.name_any());
     let reconciler = Arc::clone(shared.reconcilers().entry(key).or_default());
     let mut reconciler = reconciler.lock().await;
     if reconciler.uid != object.uid() {

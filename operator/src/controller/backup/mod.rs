@@ -10,6 +10,7 @@
 //! before it has recorded the start repeats the same request, which starts nothing.
 //!
 //! - `controller`: the loop that all three kinds share.
+//! - `start_order`: the order in which that loop starts reconciles.
 //! - `context`: the shared state, and the connection to a cluster.
 //! - `report`: the conditions.
 //! - `on_demand`, `schedule`, `restore`: one kind each.
@@ -20,6 +21,7 @@ mod on_demand;
 mod report;
 mod restore;
 mod schedule;
+mod start_order;
 
 pub use context::Context;
 pub use controller::run;

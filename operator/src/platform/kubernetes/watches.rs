@@ -15,22 +15,23 @@ use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Api, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
+use tokio_util::sync::CancellationToken;
 
 /// Signals that a watch has completed its initial list. A `Store` can also be awaited, but it wakes
-/// only the most recent waiter.
+/// only the most recent waiter. A `watch` channel wakes its waiters in a random order, which the
+/// simulator could not replay.
 #[derive(Clone, Debug, Default)]
-pub struct Synced(Arc<tokio::sync::watch::Sender<bool>>);
+pub struct Synced(CancellationToken);
 
 impl Synced {
     /// Wakes all waiters, and lets later ones return at once.
     pub fn notify(&self) {
-        self.0.send_replace(true);
+        self.0.cancel();
     }
 
     /// Waits until [`Self::notify`] has been called.
     pub async fn wait(&self) {
-        // This cannot fail, because `self` keeps the sender alive.
-        let _ = self.0.subscribe().wait_for(|is_synced| *is_synced).await;
+        self.0.cancelled().await;
     }
 }
 

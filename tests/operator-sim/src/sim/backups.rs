@@ -27,8 +27,7 @@ const DISPOSABLE: &str = "disposable";
 /// The number of actions of the administrator.
 const ACTIONS: u32 = 10;
 
-/// Whether the run with this seed has backups. Such a run may not replay exactly, because `kube`
-/// polls the concurrent reconciles of one kind in the order of a randomly seeded hash map.
+/// Whether the run with this seed has backups.
 pub const fn are_in_run(seed: u64) -> bool {
     seed % 8 == 4
 }

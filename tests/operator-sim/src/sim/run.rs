@@ -9,6 +9,7 @@ use kv_operator::crd::condition::{ConditionType, find, holds};
 use kv_operator::metrics::Metrics;
 use serde_json::json;
 use tokio::task::JoinHandle;
+use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
 use super::interceptor::OperatorInterceptor;
@@ -100,7 +101,7 @@ impl Run {
             now: clock::now,
         };
         let metrics = Metrics::default();
-        let task = tokio::spawn(async move {
+        let operator = async move {
             let readiness = Readiness::default();
             if has_lease {
                 // An operator that loses the lease exits and is restarted, as in its pod.
@@ -110,8 +111,10 @@ impl Run {
                 controller::run_controllers(&options, &client, &metrics, &readiness, &environment)
                     .await;
             }
-        });
-        (operator_id, task)
+        };
+        // `kube` collects finished reconciles in a random order. A forced yield between two of them
+        // would let that order affect the run.
+        (operator_id, tokio::spawn(unconstrained(operator)))
     }
 
     /// Starts an operator that reconciles concurrently with the leader.
