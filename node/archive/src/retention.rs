@@ -22,7 +22,7 @@ use crate::{Error, Host, Result, archives, catalog};
 
 /// Retention runs this often per day.
 const PASSES_PER_DAY: u64 = 24;
-/// How long objects that nobody could read stay, in ms. Workers may still be uploading some.
+/// How long objects that no restore can use are kept, in ms. Workers may still be uploading some.
 const UNUSED_MS: u64 = 60_000;
 /// How long the wall clock must have shown a time before retention relies on it, in ms.
 const TRUST_MS: u64 = 3_600_000;

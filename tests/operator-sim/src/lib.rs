@@ -4,8 +4,8 @@
 //! ```text
 //! controller::lead, run_controllers (production code) ──► kube::Client ──► api::Server (model)
 //!                    │                                          ▲
-//!                    │ DataPlane                                │ StatefulSets, kubelet, volumes, GC
-//!                    ▼                                          │
+//!                    │ DataPlane                                │ StatefulSets, kubelet,
+//!                    ▼                                          │ volumes, GC
 //!             sim::nodes (model of the nodes) ◄──── processes ──┴── sim::world
 //! ```
 //!

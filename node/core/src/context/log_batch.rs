@@ -1,7 +1,7 @@
 //! The Raft log writes of one step.
 //!
 //! ```text
-//!   push ─► ... ─► finish ─► Output::Append n ─► Input::Appended n ─► the groups that waited for it
+//!   push ─► ... ─► finish ─► Output::Append n ─► Input::Appended n ─► the waiting groups
 //! ```
 //!
 //! Invariant: writes reach the disk in the order in which they were pushed, in one append per step.

@@ -22,7 +22,7 @@ pub type Item = HashMap<String, AttributeValue>;
 
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of waiters on their own accelerated clock, on which they poll every 20 seconds.
-const WAITERS_PATIENCE: Duration = Duration::from_secs(3600);
+const WAITER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 fn variable(name: &str) -> String {
     std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"))
@@ -90,7 +90,7 @@ fn hurried_client() -> Client {
 /// Waits until a table is active.
 pub async fn exists(name: &str) -> TableDescription {
     let waiter = hurried_client().wait_until_table_exists().table_name(name);
-    let last = waiter.wait(WAITERS_PATIENCE).await.expect("it comes");
+    let last = waiter.wait(WAITER_TIMEOUT).await.expect("it comes");
     let answer = last.into_result().expect("described");
     answer.table.expect("a table")
 }
@@ -99,7 +99,7 @@ pub async fn exists(name: &str) -> TableDescription {
 pub async fn is_gone(name: &str) {
     let client = hurried_client();
     let waiter = client.wait_until_table_not_exists().table_name(name);
-    waiter.wait(WAITERS_PATIENCE).await.expect("it goes");
+    waiter.wait(WAITER_TIMEOUT).await.expect("it goes");
 }
 
 /// Creates a table with the string key p and the numeric range key r, waits for it, and returns its

@@ -5,7 +5,7 @@ use kv_core::api::capacity::LimitKind;
 use kv_core::wire::capacity::{CapacityRequest, CapacityResponse};
 
 use super::cluster::{Decision, SERVICE_US};
-use super::{CALM_US, Case, Plan, RUN_US, SECOND};
+use super::{Case, OVERLOAD_END_US, Plan, RUN_US, SECOND};
 
 /// From this time on, any burst is used up and every node has reported its demand, in µs.
 const SETTLED_US: u64 = 20 * SECOND;
@@ -14,10 +14,10 @@ pub fn check(plan: &Plan, history: &[Decision]) -> Result<(), String> {
     usage_is_bounded(plan, history)?;
     match plan.case {
         Case::Skew | Case::LateGrants => nothing_is_throttled(history),
-        Case::Calming => {
+        Case::OverloadEnds => {
             // A node reports its demand of the last second, so its share ends within three.
-            let calm = history.partition_point(|d| d.at_us < CALM_US + 3 * SECOND);
-            nothing_is_throttled(&history[calm..])
+            let settled = history.partition_point(|d| d.at_us < OVERLOAD_END_US + 3 * SECOND);
+            nothing_is_throttled(&history[settled..])
         }
         Case::CutOff => rate_is_reached(plan, history, SETTLED_US, RUN_US),
         Case::NoLeader => {

@@ -12,7 +12,7 @@ use kv_core::time::TICK_US;
 use kv_core::wire::capacity::{CapacityRequest, CapacityResponse};
 
 use super::checks::GrantAudit;
-use super::{CALM_US, Case, Plan, RUN_US, SECOND};
+use super::{Case, OVERLOAD_END_US, Plan, RUN_US, SECOND};
 use crate::clock::Clock;
 use crate::network::Network;
 use crate::random::Random;
@@ -167,7 +167,7 @@ impl<'p> Cluster<'p> {
                 let pause_us = self.random.between(interval_us / 2, interval_us * 3 / 2);
                 push(queue, at_us + pause_us, Event::Arrival);
                 let node = self.pick_node(at_us);
-                if self.plan.case == Case::Calming && node == 0 && at_us >= CALM_US {
+                if self.plan.case == Case::OverloadEnds && node == 0 && at_us >= OVERLOAD_END_US {
                     return None;
                 }
                 let demand = Demand {

@@ -19,8 +19,8 @@ use super::{Counts, Options, Outcome};
 
 const SECOND: u64 = 1_000_000;
 const RUN_US: u64 = 120 * SECOND;
-/// When the overload of [`Case::Calming`] ends, in µs.
-const CALM_US: u64 = 10 * SECOND;
+/// When the overload of [`Case::OverloadEnds`] ends, in µs.
+const OVERLOAD_END_US: u64 = 10 * SECOND;
 
 /// What a run tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ enum Case {
     /// The only user of a table has used up its burst, and is cut off from a leader that stays.
     CutOff,
     /// One node is overloaded and then idle. Another has demand at half of the rate.
-    Calming,
+    OverloadEnds,
 }
 
 const CASES: [Case; 9] = [
@@ -54,7 +54,7 @@ const CASES: [Case; 9] = [
     Case::NoLeader,
     Case::LateGrants,
     Case::CutOff,
-    Case::Calming,
+    Case::OverloadEnds,
 ];
 
 /// The parameters of a run.
@@ -89,7 +89,7 @@ impl Plan {
         let weights: Vec<f64> = (0..nodes).map(|_| random.between(1, 5) as f64).collect();
         let sum: f64 = weights.iter().sum();
         let rate = random.between(100, 400);
-        let calm = Plan {
+        let baseline = Plan {
             case,
             kind: LimitKind::TableLimit,
             rate,
@@ -114,7 +114,7 @@ impl Plan {
             },
             gaps: [30, 60, 90].map(gap).to_vec(),
             restarts: vec![random.between(20 * SECOND, 100 * SECOND)],
-            ..calm.clone()
+            ..baseline.clone()
         };
         match case {
             Case::Overload => faulty,
@@ -126,21 +126,21 @@ impl Plan {
             },
             Case::Skew => Plan {
                 requests: rate * 4 / 5,
-                ..calm
+                ..baseline
             },
             Case::Scans => Plan {
                 requests: 40,
                 cost_max: 256,
-                ..calm
+                ..baseline
             },
             Case::Scarcity => Plan {
                 rate: 5,
                 requests: 100,
-                ..calm
+                ..baseline
             },
             Case::NoLeader => Plan {
                 gaps: vec![(30 * SECOND, 90 * SECOND)],
-                ..calm
+                ..baseline
             },
             Case::LateGrants => Plan {
                 kind: LimitKind::Provisioned,
@@ -153,13 +153,13 @@ impl Plan {
                 weights: vec![1.0],
                 requests: 400,
                 cut_off: Some((30 * SECOND, 90 * SECOND)),
-                ..calm
+                ..baseline
             },
-            Case::Calming => Plan {
+            Case::OverloadEnds => Plan {
                 rate: 100,
                 weights: vec![0.975, 0.025],
                 requests: 2000,
-                ..calm
+                ..baseline
             },
         }
     }

@@ -173,7 +173,7 @@ pub(super) struct Fairness {
     limit: u32,
     /// The number of consecutive windows with and without overload.
     overloaded_windows: u32,
-    calm_windows: u32,
+    normal_windows: u32,
     /// The window in progress: the largest delay of a tick, and the results of the tables so far.
     delay_us: u64,
     peak: u32,
@@ -185,7 +185,7 @@ impl Default for Fairness {
         Fairness {
             limit: UNLIMITED,
             overloaded_windows: 0,
-            calm_windows: 0,
+            normal_windows: 0,
             delay_us: u64::MAX,
             peak: 0,
             is_overloaded: false,
@@ -220,11 +220,11 @@ impl Fairness {
     pub fn adjust(&mut self, has_neighbours: bool, reactors: u32) -> u32 {
         let (peak, is_overloaded) = (self.peak, self.is_overloaded);
         (self.delay_us, self.peak, self.is_overloaded) = (u64::MAX, 0, false);
-        (self.overloaded_windows, self.calm_windows) = match is_overloaded {
+        (self.overloaded_windows, self.normal_windows) = match is_overloaded {
             true => (self.overloaded_windows.saturating_add(1), 0),
-            false => (0, self.calm_windows.saturating_add(1)),
+            false => (0, self.normal_windows.saturating_add(1)),
         };
-        let is_unused = self.calm_windows >= END_WINDOWS && self.limit / 2 > peak;
+        let is_unused = self.normal_windows >= END_WINDOWS && self.limit / 2 > peak;
         let is_early = self.limit == UNLIMITED && self.overloaded_windows < START_WINDOWS;
         self.limit = if !has_neighbours || is_unused || is_early {
             UNLIMITED
