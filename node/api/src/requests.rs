@@ -431,6 +431,23 @@ pub struct Rows {
     pub consistency: i32,
 }
 
+impl Rows {
+    /// Returns a strongly consistent request for only the state of a partition's change log. Its
+    /// range is empty.
+    #[must_use]
+    pub fn change_log_state(group: u64) -> Rows {
+        Rows {
+            group,
+            source: RowSource::ChangeLog as i32,
+            start: Bytes::from_static(b"\0"),
+            end: Bytes::from_static(b"\0"),
+            max_bytes: 1,
+            consistency: Consistency::Strong as i32,
+            ..Default::default()
+        }
+    }
+}
+
 /// Selects items whose TTL attribute is greater than `after_s` and less than `before_s`. Times are
 /// in seconds since the Unix epoch.
 #[derive(Clone, PartialEq, Message)]

@@ -34,25 +34,21 @@ pub(crate) async fn close(
 
 /// Advances an open archive. The metadata leader's node runs this.
 pub(crate) async fn step(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<Delay> {
-    let Some(table) = state.tables.get(&archive.table) else {
-        let message = "the deleted table was dropped before its last changes were uploaded";
-        return close(
+    let interrupt = |message: &str| {
+        close(
             host,
             archive.id,
             ArchiveState::Interrupted,
             message.to_owned(),
         )
-        .await;
+    };
+    let Some(table) = state.tables.get(&archive.table) else {
+        let message = "the deleted table was dropped before its last changes were uploaded";
+        return interrupt(message).await;
     };
     if host.has_left(&archive.location) {
         let message = "the backup location has changed";
-        return close(
-            host,
-            archive.id,
-            ArchiveState::Interrupted,
-            message.to_owned(),
-        )
-        .await;
+        return interrupt(message).await;
     }
     if archive.ends > 0 && archive.resolved >= archive.ends {
         return close(host, archive.id, ArchiveState::TableDeleted, String::new()).await;

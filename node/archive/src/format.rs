@@ -488,14 +488,9 @@ mod tests {
         for (tombstone, item) in [(false, Some(&b"payload"[..])), (true, None)] {
             let mut record = Vec::new();
             Record {
-                clock: 5,
-                origin: 0,
                 tombstone,
-                intent: false,
-                siblings: false,
-                expiry_s: None,
                 vector: &vector.encode(),
-                payload: b"payload",
+                ..Record::new(5, b"payload")
             }
             .encode_into(&mut record);
             let saved = Version::of_record(&row, &record.into()).unwrap().unwrap();

@@ -58,17 +58,7 @@ impl<'a> Loader<'a> {
     /// Fails if an earlier item could not be stored.
     pub async fn add(&mut self, key: &[u8], item: &[u8]) -> Result<()> {
         let mut record = Vec::new();
-        let header = Record {
-            clock: LOADED_VERSION,
-            origin: 0,
-            tombstone: false,
-            intent: false,
-            siblings: false,
-            expiry_s: None,
-            vector: &[],
-            payload: item,
-        };
-        header.encode_into(&mut record);
+        Record::new(LOADED_VERSION, item).encode_into(&mut record);
         self.bytes += ENTRY_BYTES + key.len() + record.len();
         self.buffered.push(Entry {
             row: row_of(self.table, key),

@@ -4,8 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kv_core::api::change_log::Consumer;
 use kv_core::api::{
-    ArchiveRequest, ChangeLogState, Consistency, Operation, RequestClass, Response, RowSource,
-    Rows, RowsResponse,
+    ArchiveRequest, ChangeLogState, Operation, RequestClass, Response, Rows, RowsResponse,
 };
 use kv_core::meta::backup::PartitionOffset;
 use kv_core::meta::state::table_end;
@@ -149,15 +148,7 @@ async fn state_of(
 ) -> Result<(u64, ChangeLogState)> {
     let operation = match request {
         Some(request) => Operation::Archive(ArchiveRequest { group, ..request }),
-        None => Operation::Rows(Rows {
-            group,
-            source: RowSource::ChangeLog as i32,
-            start: Bytes::from_static(b"\0"),
-            end: Bytes::from_static(b"\0"),
-            max_bytes: 1,
-            consistency: Consistency::Strong as i32,
-            ..Default::default()
-        }),
+        None => Operation::Rows(Rows::change_log_state(group)),
     };
     Ok((group, ask(host, operation).await?.1))
 }

@@ -190,17 +190,7 @@ impl Memory {
 
 fn record(version: u64, item: &[u8]) -> Bytes {
     let mut row = Vec::new();
-    let record = Record {
-        clock: version,
-        origin: 0,
-        tombstone: false,
-        intent: false,
-        siblings: false,
-        expiry_s: None,
-        vector: &[],
-        payload: item,
-    };
-    record.encode_into(&mut row);
+    Record::new(version, item).encode_into(&mut row);
     row.into()
 }
 

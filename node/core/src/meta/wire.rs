@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::records::{AutoScaling, Index, KeyAttribute, Stream, TtlSettings};
+use super::records::{AutoScaling, Index, KeyAttribute, Stream, TRANSACTIONS_ACCOUNT, TtlSettings};
 use crate::api::capacity::Direction;
 use crate::ids::RequestId;
 use crate::tables::TableSettingsChange;
@@ -146,6 +146,39 @@ pub struct CreateTable {
     pub settings: Option<TableSettingsChange>,
     #[prost(message, optional, tag = "41")]
     pub ttl: Option<TtlSettings>,
+}
+
+impl CreateTable {
+    /// Returns the request for an internal table with one partition, whose items expire at the time
+    /// in the attribute `expires`. The partition key and the sort key have the type `key_kind`.
+    pub(crate) fn expiring_internal(
+        name: &str,
+        [hash, range]: [&str; 2],
+        key_kind: &str,
+        expires: &str,
+        created_ms: u64,
+    ) -> CreateTable {
+        let key = |name: &str| KeyAttribute {
+            name: name.to_owned(),
+            kind: key_kind.to_owned(),
+        };
+        CreateTable {
+            table: TableName {
+                account: TRANSACTIONS_ACCOUNT.to_owned(),
+                name: name.to_owned(),
+            },
+            hash: key(hash),
+            range: Some(key(range)),
+            created_ms,
+            partitions: 1,
+            ttl: Some(TtlSettings {
+                attribute: expires.to_owned(),
+                enabled: true,
+                changed_ms: created_ms,
+            }),
+            ..Default::default()
+        }
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

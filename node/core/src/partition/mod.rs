@@ -194,16 +194,7 @@ pub struct Partition {
 
 /// Encodes a row's record: a header with the HLC timestamp, followed by the item.
 pub(crate) fn encode_record(timestamp: HlcTimestamp, item: &[u8]) -> Bytes {
-    let record = record::Record {
-        clock: timestamp.0,
-        origin: 0,
-        tombstone: false,
-        intent: false,
-        siblings: false,
-        expiry_s: None,
-        vector: &[],
-        payload: item,
-    };
+    let record = record::Record::new(timestamp.0, item);
     let mut out = Vec::with_capacity(item.len() + 16);
     record.encode_into(&mut out);
     out.into()
@@ -212,14 +203,8 @@ pub(crate) fn encode_record(timestamp: HlcTimestamp, item: &[u8]) -> Bytes {
 /// Encodes a tombstone, the record of a deleted row.
 pub(crate) fn encode_tombstone(timestamp: HlcTimestamp) -> Bytes {
     let record = record::Record {
-        clock: timestamp.0,
-        origin: 0,
         tombstone: true,
-        intent: false,
-        siblings: false,
-        expiry_s: None,
-        vector: &[],
-        payload: &[],
+        ..record::Record::new(timestamp.0, &[])
     };
     let mut out = Vec::new();
     record.encode_into(&mut out);

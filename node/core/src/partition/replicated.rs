@@ -64,14 +64,9 @@ fn expiry_record(clock: u64, vector: &VersionVector, expired: Version) -> Bytes 
 fn encode(clock: u64, vector: &VersionVector, tombstone: bool, payload: &[u8]) -> Bytes {
     let mut out = Vec::new();
     Record {
-        clock,
-        origin: 0,
         tombstone,
-        intent: false,
-        siblings: false,
-        expiry_s: None,
         vector: &vector.encode(),
-        payload,
+        ..Record::new(clock, payload)
     }
     .encode_into(&mut out);
     out.into()

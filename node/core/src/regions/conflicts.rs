@@ -20,9 +20,9 @@ use crate::context::Context;
 use crate::context::io::Request;
 use crate::gateway::Requester;
 use crate::meta::MetaState;
-use crate::meta::records::{KeyAttribute, TRANSACTIONS_ACCOUNT, Table, TableState, TtlSettings};
+use crate::meta::records::{TRANSACTIONS_ACCOUNT, Table, TableState};
 pub use crate::meta::regions::CONFLICTS_TABLE as TABLE;
-use crate::meta::wire::{CreateTable, TableName};
+use crate::meta::wire::CreateTable;
 use crate::partition::replicated::Findings;
 use crate::time::HlcTimestamp;
 
@@ -41,26 +41,7 @@ const PAGE_BYTES: u64 = 1 << 20;
 
 /// Returns the request that creates the table.
 pub(super) fn create_table(created_ms: u64) -> CreateTable {
-    let key = |name: &str| KeyAttribute {
-        name: name.to_owned(),
-        kind: "S".to_owned(),
-    };
-    CreateTable {
-        table: TableName {
-            account: TRANSACTIONS_ACCOUNT.to_owned(),
-            name: TABLE.to_owned(),
-        },
-        hash: key(TABLE_KEY),
-        range: Some(key(SORT_KEY)),
-        created_ms,
-        partitions: 1,
-        ttl: Some(TtlSettings {
-            attribute: EXPIRES.to_owned(),
-            enabled: true,
-            changed_ms: created_ms,
-        }),
-        ..Default::default()
-    }
+    CreateTable::expiring_internal(TABLE, [TABLE_KEY, SORT_KEY], "S", EXPIRES, created_ms)
 }
 
 fn active_table(state: &MetaState) -> Option<&Table> {

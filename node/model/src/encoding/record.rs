@@ -44,6 +44,21 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
+    /// Returns a local version of an item, without flags, an expiry or a version vector.
+    #[must_use]
+    pub const fn new(clock: u64, payload: &'a [u8]) -> Self {
+        Self {
+            clock,
+            origin: 0,
+            tombstone: false,
+            intent: false,
+            siblings: false,
+            expiry_s: None,
+            vector: &[],
+            payload,
+        }
+    }
+
     /// Parses a header. The remaining bytes become the payload and are not validated.
     ///
     /// # Errors

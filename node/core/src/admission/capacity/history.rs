@@ -22,8 +22,7 @@ use super::ledger::ClosedMinute;
 use crate::api::capacity::Direction;
 use crate::api::{Action, Consistency, Expression, Page, Write};
 pub use crate::meta::records::TRANSACTIONS_ACCOUNT as ACCOUNT;
-use crate::meta::records::{KeyAttribute, TtlSettings};
-use crate::meta::wire::{CreateTable, TableName};
+use crate::meta::wire::CreateTable;
 use crate::wire::capacity::UnitUsage;
 
 /// The name of the table. No client request can name it.
@@ -47,26 +46,9 @@ pub struct MinuteRecord {
 
 /// Returns the request that creates the table.
 pub fn create_table(uuid: String, created_ms: u64) -> CreateTable {
-    let binary = |name: &str| KeyAttribute {
-        name: name.to_owned(),
-        kind: "B".to_owned(),
-    };
     CreateTable {
-        table: TableName {
-            account: ACCOUNT.to_owned(),
-            name: TABLE.to_owned(),
-        },
         uuid,
-        hash: binary(KEYSPACE),
-        range: Some(binary(HOUR)),
-        created_ms,
-        partitions: 1,
-        ttl: Some(TtlSettings {
-            attribute: EXPIRES.to_owned(),
-            enabled: true,
-            changed_ms: created_ms,
-        }),
-        ..Default::default()
+        ..CreateTable::expiring_internal(TABLE, [KEYSPACE, HOUR], "B", EXPIRES, created_ms)
     }
 }
 

@@ -3,9 +3,7 @@
 use bytes::Bytes;
 
 use crate::admission::Charge;
-use crate::api::{
-    ChangeLogState, Consistency, Error, Operation, Response, RowSource, Rows, RowsResponse,
-};
+use crate::api::{ChangeLogState, Error, Operation, Response, Rows, RowsResponse};
 use crate::changefeed::ChangefeedWorker;
 use crate::changefeed::changes::GC_PAUSE_US;
 use crate::changefeed::consumer::{Job, Plan, RequestOutcome};
@@ -67,20 +65,11 @@ impl ChangefeedWorker {
             },
             _memory: Charge::default(),
         });
-        let nothing = Rows {
-            group: parent,
-            source: RowSource::ChangeLog as i32,
-            start: Bytes::from_static(b"\0"),
-            end: Bytes::from_static(b"\0"),
-            max_bytes: 1,
-            consistency: Consistency::Strong as i32,
-            ..Default::default()
-        };
         self.send_operations(
             cx,
             id,
             0,
-            vec![Operation::Rows(nothing)],
+            vec![Operation::Rows(Rows::change_log_state(parent))],
             now + WRITE_TIMEOUT_US,
         );
     }

@@ -25,7 +25,7 @@ use kv_api::Database;
 use kv_api::change_log::{Consumer, log_position};
 use kv_api::tables::{Stream, Table};
 use kv_api::time::HlcTimestamp;
-use kv_api::{Caller, ChangeLogState, Consistency, RowSource, Rows};
+use kv_api::{Caller, ChangeLogState, Rows};
 use tokio::task::JoinSet;
 
 use super::Context;
@@ -213,16 +213,7 @@ pub(super) async fn log_of(
     group: u64,
     deadline: Instant,
 ) -> Result<ChangeLogState, Error> {
-    let rows = Rows {
-        group,
-        source: RowSource::ChangeLog as i32,
-        // The range is empty, because only the log state is needed.
-        start: Bytes::from_static(b"\0"),
-        end: Bytes::from_static(b"\0"),
-        max_bytes: 1,
-        consistency: Consistency::Strong as i32,
-        ..Default::default()
-    };
+    let rows = Rows::change_log_state(group);
     let read = database.rows(caller, rows, deadline).await?;
     Ok(read.log.unwrap_or_default())
 }
