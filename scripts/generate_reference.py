@@ -168,6 +168,7 @@ ABSENT_AT_START = (
     ("ringkv_region_conflicts", "region_conflicts", "counter", "peer"),
     ("ringkv_region_divergent_items", "region_divergent_items", "counter", "peer"),
     ("ringkv_region_lag_seconds", "region_lag", "gauge", "peer"),
+    ("ringkv_region_matched_items", "region_matched_items", "counter", "peer"),
     ("ringkv_region_received_rows", "region_received_rows", "counter", "peer"),
     ("ringkv_region_removal_ratio", "region_removal", "gauge", "peer"),
     ("ringkv_region_up", "region_up", "gauge", "peer"),

@@ -418,6 +418,7 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
         alone(with_peers("{name: west, endpoint: a, secretName: s}")),
         alone(with_peers("{name: west, clusterRef: {name: ../c}}")),
         alone(in_region("{name: east, removePeerAfter: 59s}")),
+        alone(in_region("{name: east, compareInterval: 59s}")),
         (base(), Some(in_region("{name: east}"))),
         alone(KvClusterSpec {
             rebalance: Some(Rebalance {

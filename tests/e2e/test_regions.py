@@ -264,6 +264,27 @@ def test_survivors_share_the_last_writes_of_a_lost_region(tmp_path):
     assert set(lost.items(TABLE)) == {"last", "too late"}
 
 
+def test_comparison_finds_equal_regions_equal(tmp_path):
+    world = World(tmp_path, nodes=1)
+    east, west = global_table(world)
+    for number in range(20):
+        put((east, west)[number % 2], f"item-{number}")
+    delete(east, "item-0")
+    items = wait_until_identical(world, TABLE)
+    assert len(items) == 19
+
+    def matched(region, peer):
+        return sum(region.metric("ringkv_region_matched_items_total", peer.name))
+
+    assert matched(east, west) == matched(west, east) == 0
+    for region in east, west:
+        region.configure(regions={"compareInterval": "1m"})
+    # The region that receives a digest counts its items.
+    for region, peer in (east, west), (west, east):
+        eventually(f"{region.name} has matched all items", lambda region=region, peer=peer: matched(region, peer) >= len(items), 180, every=1)
+    assert finish([east, west], []) == items
+
+
 def test_silent_region_is_removed_automatically(tmp_path):
     world = World(tmp_path, nodes=1)
     east, west = global_table(world)

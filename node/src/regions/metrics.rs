@@ -32,6 +32,7 @@ pub struct Metrics {
     received_rows: Counters,
     conflicts: Counters,
     divergent_items: Counters,
+    matched_items: Counters,
     pub(super) failed_handshakes: Counter,
 }
 
@@ -87,7 +88,7 @@ impl Metrics {
         );
         registry.register_with_unit(
             "region_removal",
-            "Progress towards the automatic removal of a silent peer region, which happens at 1, on the metadata leader",
+            "Progress towards the automatic removal of a peer region, which happens at 1, on the metadata leader",
             Unit::Other("ratio".to_owned()),
             self.removal.clone(),
         );
@@ -111,6 +112,11 @@ impl Metrics {
             "region_divergent_items",
             "Items that the periodic comparison with a peer region found to differ, and repaired",
             self.divergent_items.clone(),
+        );
+        registry.register(
+            "region_matched_items",
+            "Items that the periodic comparison with a peer region found to be equal",
+            self.matched_items.clone(),
         );
         registry.register(
             "region_failed_handshakes",
@@ -162,8 +168,13 @@ impl Metrics {
         ]
     }
 
-    fn counters(&self) -> [&Counters; 3] {
-        [&self.received_rows, &self.conflicts, &self.divergent_items]
+    fn counters(&self) -> [&Counters; 4] {
+        [
+            &self.received_rows,
+            &self.conflicts,
+            &self.divergent_items,
+            &self.matched_items,
+        ]
     }
 
     fn set_status(&self, status: Option<&RegionStatus>, peers: &[String]) {
@@ -189,11 +200,12 @@ impl Metrics {
             .inspect(|reactor| reactor.region_counts().clone())
             .await;
         for peer in peers {
-            let mut totals = [0; 3];
+            let mut totals = [0; 4];
             for counts in reactors.iter().filter_map(|counts| counts.get(peer)) {
                 totals[0] += counts.rows_received;
                 totals[1] += counts.conflicts;
                 totals[2] += counts.divergent_items;
+                totals[3] += counts.matched_items;
             }
             for (family, total) in self.counters().into_iter().zip(totals) {
                 // The total is too low if a stalled reactor did not respond.

@@ -31,6 +31,12 @@ pub struct Regions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub remove_peer_after: Option<String>,
+    /// Time from the end of one comparison of this region's items with a peer to the start of the
+    /// next, such as `12h`. A comparison reads all global tables in both regions, and repairs
+    /// differences. Minimum: 1m. Default: 24h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub compare_interval: Option<String>,
     /// Other regions, at most 8. Each must also list this region. A change restarts no nodes.
     /// Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -211,6 +217,19 @@ pub(super) const REMOVE_PEER_AFTER: Rule = Rule {
         let regions = spec.regions.as_ref();
         let after = regions.and_then(|regions| regions.remove_peer_after.as_deref());
         after.is_none_or(is_certificate_duration)
+    }),
+};
+
+pub(super) const COMPARE_INTERVAL: Rule = Rule {
+    field: "regions",
+    cel: "!has(self.regions) || !has(self.regions.compareInterval) || \
+          self.regions.compareInterval.matches('^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$')",
+    message: "compareInterval must be a duration of at least 1m, such as 12h",
+    got: None,
+    check: Check::Spec(|spec| {
+        let regions = spec.regions.as_ref();
+        let interval = regions.and_then(|regions| regions.compare_interval.as_deref());
+        interval.is_none_or(is_certificate_duration)
     }),
 };
 

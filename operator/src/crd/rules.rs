@@ -475,6 +475,7 @@ pub const RULES: &[Rule] = &[
     regions::ENDPOINT,
     regions::REFERENCES,
     regions::REMOVE_PEER_AFTER,
+    regions::COMPARE_INTERVAL,
     regions::IMMUTABLE_NAME,
     Rule {
         field: "rebalance",

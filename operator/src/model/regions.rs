@@ -9,6 +9,8 @@ use crate::crd::{KvCluster, Service, duration};
 
 /// The default of `spec.regions.removePeerAfter`: one week.
 const REMOVE_PEER_AFTER_DEFAULT: Duration = Duration::from_hours(168);
+/// The default of `spec.regions.compareInterval`.
+const COMPARE_INTERVAL_DEFAULT: Duration = Duration::from_hours(24);
 
 /// The region of a cluster and its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub struct Regions {
     pub service: Service,
     /// How long a peer may be silent before it is removed from all tables.
     pub remove_peer_after: Duration,
+    /// The time between comparisons of the items with each peer.
+    pub compare_interval: Duration,
     /// The peers by region name.
     pub peers: BTreeMap<String, PeerSource>,
 }
@@ -69,10 +73,12 @@ impl Regions {
             Some((peer.name, source))
         });
         let after = regions.remove_peer_after.as_deref().and_then(duration);
+        let interval = regions.compare_interval.as_deref().and_then(duration);
         Some(Self {
             name: regions.name,
             service: regions.service.unwrap_or_default(),
             remove_peer_after: after.unwrap_or(REMOVE_PEER_AFTER_DEFAULT),
+            compare_interval: interval.unwrap_or(COMPARE_INTERVAL_DEFAULT),
             peers: peers.collect(),
         })
     }
@@ -127,6 +133,7 @@ mod tests {
     fn a_peer_must_name_this_region_and_this_cluster() {
         let east = Regions::of(&cluster("a", "{name: east}")).expect("regions");
         assert_eq!(east.remove_peer_after.as_secs(), 7 * 86_400);
+        assert_eq!(east.compare_interval.as_secs(), 86_400);
         let own = ClusterName {
             namespace: "a".into(),
             name: "rides".into(),

@@ -113,6 +113,7 @@ fn settings(
         name: regions.name.clone(),
         peers: peers.into_values().cloned().collect(),
         remove_peer_after_ms: regions.remove_peer_after.as_secs().saturating_mul(1_000),
+        compare_interval_ms: regions.compare_interval.as_secs().saturating_mul(1_000),
     };
     (settings, problems)
 }
@@ -181,6 +182,7 @@ mod tests {
             name: "east".into(),
             service: crate::crd::Service::default(),
             remove_peer_after: Duration::from_secs(60),
+            compare_interval: Duration::from_secs(90),
             peers: { resolved.keys() }
                 .map(|name| (name.clone(), source.clone()))
                 .collect(),
@@ -198,6 +200,7 @@ mod tests {
         };
         let (mut wanted, mut problems) = settings(&regions, &resolved, &known, "own");
         assert_eq!(wanted.remove_peer_after_ms, 60_000);
+        assert_eq!(wanted.compare_interval_ms, 90_000);
         assert_eq!(wanted.peers.remove(0), peer("north", "n"));
         let reason = problems.remove("west").map(|problem| problem.reason);
         assert!(problems.is_empty(), "{problems:?}");

@@ -15,6 +15,7 @@ pub struct Regions {
     /// The name of the own region, once it is configured.
     pub name: Option<String>,
     pub remove_peer_after_ms: u64,
+    pub compare_interval_ms: u64,
     pub peers: BTreeMap<String, Region>,
     /// The peers that do not respond.
     pub down: BTreeSet<String>,
@@ -57,6 +58,7 @@ impl Regions {
         self.peers = peers.collect();
         self.name = Some(settings.name);
         self.remove_peer_after_ms = settings.remove_peer_after_ms;
+        self.compare_interval_ms = settings.compare_interval_ms;
         Ok(())
     }
 
@@ -99,6 +101,7 @@ impl Regions {
                 name,
                 peers: self.peers.iter().map(config).collect(),
                 remove_peer_after_ms: self.remove_peer_after_ms,
+                compare_interval_ms: self.compare_interval_ms,
             }),
             peers: self.peers.keys().map(status).collect(),
         }

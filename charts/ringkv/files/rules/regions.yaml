@@ -35,10 +35,10 @@ groups:
     annotations:
       summary: Region {{ $labels.peer }} will be removed from the global tables of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }}
       description: >-
-        Its outage has used {{ $value | humanizePercentage }} of `spec.regions.removePeerAfter`, or
-        of the disk space for tombstones. After the removal, the region keeps its data, but its
-        unsent writes reach no other region. Bring it back, or raise that setting and the size of
-        the volumes.
+        It is unreachable or writes no rows, and has used {{ $value | humanizePercentage }} of
+        `spec.regions.removePeerAfter` or of the disk space for tombstones. After the removal, the
+        region keeps its data, but its unsent writes reach no other region. Repair it, or raise that
+        setting and the size of the volumes.
       condition: Degraded RegionUnreachable
       runbook_url: docs/runbooks/alerts.md#ringkvregionremovalapproaching
   - alert: RingkvRegionHorizonStalled

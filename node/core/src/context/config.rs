@@ -100,7 +100,7 @@ pub struct RegionTuning {
     /// The silence of a peer after which the others exchange its last writes, in µs. It is also the
     /// minimum duration of a suspension.
     pub silence_us: u64,
-    /// The interval between comparisons of a partition with each peer, in ms.
+    /// The default interval between comparisons of a partition with each peer, in ms.
     pub compare_interval_ms: u64,
     /// The size of a batch, in bytes.
     pub page_bytes: u64,

@@ -4,7 +4,7 @@
 //!   Job       Reads                              Sends
 //!   Feed      changes after the checkpoint       the local writes among them
 //!   Scan      rows, once after an event          rows above the horizon, or all to a new replica
-//!   Compare   rows, once a day                   their digest, and the rows if it differs
+//!   Compare   rows, periodically                 their digest, and the rows if it differs
 //!   Purge     rows, after the horizon advances   removals of tombstones, to its own partition
 //! ```
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 
 use super::plan::{Facts, Verdict, next_update};
+use super::removal::{Health, Removal};
 use super::summary::{PeerLoad, Reports, Summary};
 use super::validate::is_valid_state;
 use super::wire::{
@@ -39,12 +40,6 @@ const COMMAND_TIMEOUT_US: u64 = 900_000;
 const ROUND_MAX_US: u64 = 2_000_000;
 /// A peer counts as down after its heartbeats have failed for this long, in µs.
 const DOWN_US: u64 = 3_000_000;
-/// A peer is removed for its tombstones only after its ratio has been at least one half for this
-/// many times `RegionTuning::silence_us`, so that the alert comes first.
-const WARNING_SILENCES: u64 = 30;
-/// The same for a removal after `removePeerAfter`, which may be short or may have been lowered.
-/// It is shorter, because each new leader starts the wait again.
-const OVERDUE_WARNING_SILENCES: u64 = 3;
 /// The silence is stored whenever it has grown by this much, in ms.
 const SILENCE_STEP_MS: u64 = 60_000;
 
@@ -115,10 +110,7 @@ struct Contact {
     silent_us: u64,
     /// The part of the silence that this leader has seen while the peer shared a table.
     shared_silent_us: u64,
-    /// The tombstone ratio from before the silence, which the peer has not caused.
-    earlier_tombstones: f64,
-    /// Since when the removal ratio has been at least one half, in monotonic µs.
-    warned_at_us: Option<u64>,
+    removal: Removal,
     clock_offset_ms: i64,
     /// A suspended peer is not resumed before this time, in monotonic µs.
     resume_at_us: u64,
@@ -169,7 +161,8 @@ impl Leader {
     pub fn round(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
         let (state, now_us) = (cx.view.state.clone(), cx.now.mono_us);
         let elapsed_us = now_us - self.round_at_us.replace(now_us).unwrap_or(now_us);
-        self.summary = self.reports.summarize(&state);
+        let silence_us = cx.config.tuning.regions.silence_us;
+        self.summary = self.reports.summarize(&state, now_us, silence_us);
         let peers = self.peers(&state);
         (self.contacts).retain(|region, _| peers.iter().any(|peer| peer.name == *region));
         let mut verdicts = BTreeMap::new();
@@ -339,10 +332,9 @@ impl Leader {
                 lag_ms: behind.map(|(g, _)| age_ms(g)).fold(load.lag_ms, u64::max),
                 backlog_bytes: load.backlog_bytes,
                 clock_offset_ms: contact.clock_offset_ms,
-                removal_ratio: match links().next() {
-                    Some(_) => contact.removal_ratio(state, load).0,
-                    None => 0.0,
-                },
+                removal_ratio: contact
+                    .removal
+                    .ratio(contact.health(state, &peer.name), load),
             }
         });
         let globals = state
@@ -431,24 +423,14 @@ impl Contact {
         }
     }
 
-    /// Returns how close the peer is to its automatic removal, and for which reason.
-    fn removal_ratio(&self, state: &MetaState, load: &PeerLoad) -> (f64, Reason) {
-        let silence = (self.silent_us / 1000) as f64 / state.regions.silence_max_ms() as f64;
-        let tombstones = load.tombstone_ratio - self.earlier_tombstones;
-        match self.state == PeerState::Down && tombstones > silence {
-            true => (tombstones, Reason::Size),
-            false => (silence, Reason::Unreachable),
+    fn health(&self, state: &MetaState, region: &str) -> Health {
+        Health {
+            is_up: self.state == PeerState::Up,
+            is_down: self.state == PeerState::Down,
+            silence_ratio: (self.silent_us / 1000) as f64 / state.regions.silence_max_ms() as f64,
+            is_silence_seen: self.shared_silent_us >= DOWN_US,
+            is_member: links_to(state, region).next().is_some(),
         }
-    }
-
-    /// Notes the removal ratio, and returns whether its alert has had the time to fire.
-    fn warn(&mut self, ratio: f64, is_overdue: bool, now_us: u64, silence_us: u64) -> bool {
-        self.warned_at_us = self.warned_at_us.or(Some(now_us)).filter(|_| ratio >= 0.5);
-        let silences = match is_overdue {
-            true => OVERDUE_WARNING_SILENCES,
-            false => WARNING_SILENCES,
-        };
-        (self.warned_at_us).is_some_and(|at| now_us >= at + silences * silence_us)
     }
 
     fn remove_if_lost(
@@ -458,18 +440,9 @@ impl Contact {
         region: &str,
         load: &PeerLoad,
     ) {
-        if self.state == PeerState::Up || load.tombstone_ratio < self.earlier_tombstones {
-            self.earlier_tombstones = load.tombstone_ratio;
-        }
-        let (ratio, reason) = self.removal_ratio(&cx.view.state, load);
-        // A peer without tables reports the ratio 0, so no alert fires for it.
-        let is_member = links_to(&cx.view.state, region).next().is_some();
-        let ratio = if is_member { ratio } else { 0.0 };
-        let is_overdue = self.silent_us / 1000 >= cx.view.state.regions.silence_max_ms();
-        let silence_us = cx.config.tuning.regions.silence_us;
-        let was_warned = self.warn(ratio, is_overdue, cx.now.mono_us, silence_us);
-        // The stored silence may be out of date, so this leader must see some of it too.
-        if ratio >= 1.0 && was_warned && self.shared_silent_us >= DOWN_US {
+        let health = self.health(&cx.view.state, region);
+        let (now_us, silence_us) = (cx.now.mono_us, cx.config.tuning.regions.silence_us);
+        if let Some(reason) = self.removal.decide(health, load, now_us, silence_us) {
             self.shared_silent_us = 0;
             emit(cx, Kind::RegionRemoved, reason, region, None);
             propose(cx, meta_client, RegionChange::RemovePeer(region.to_owned()));
@@ -498,26 +471,6 @@ impl Contact {
             is_silent: self.state == PeerState::Down && self.silent_us >= silence_us,
             must_suspend,
             may_resume: is_up && now_us >= self.resume_at_us,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_automatic_removal_waits_for_its_alert() {
-        for (is_overdue, wait_us) in [(true, OVERDUE_WARNING_SILENCES), (false, WARNING_SILENCES)] {
-            let mut contact = Contact::default();
-            let mut was_warned = |ratio, now_us| contact.warn(ratio, is_overdue, now_us, 1);
-            assert!(!was_warned(0.4, 0));
-            // The ratio jumps when the limit is lowered during an outage.
-            assert!(!was_warned(9.0, 100));
-            assert!(!was_warned(9.0, 99 + wait_us));
-            assert!(was_warned(9.0, 100 + wait_us));
-            assert!(!was_warned(0.4, 200));
-            assert!(!was_warned(9.0, 201));
         }
     }
 }

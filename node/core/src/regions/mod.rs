@@ -21,6 +21,7 @@
 //! | `receiver` | Writes the rows that peers send, and computes digests for their comparisons. |
 //! | `responder` | Responds to the requests of peers that concern the metadata. |
 //! | `leader`, `plan`, `summary` | The control loop of the metadata leader. |
+//! | `refusals`, `removal` | Detects peers that write no rows, and decides on removals. |
 //! | `validate` | Checks the rows, members and definitions that peers supply. |
 //! | `replicas` | Adds and removes replicas at a client's request. |
 //! | [`conflicts`] | The table of versions that lost a conflict. |
@@ -31,6 +32,8 @@ mod leader;
 mod plan;
 mod progress;
 mod receiver;
+mod refusals;
+mod removal;
 mod replicas;
 mod responder;
 mod sender;
@@ -189,7 +192,9 @@ impl Replicator {
 
     pub fn on_report(&mut self, cx: &Context, report: RegionReport) {
         if let Some(leader) = &mut self.leader {
-            leader.reports.record(&cx.view.state, report);
+            leader
+                .reports
+                .record(&cx.view.state, report, cx.now.mono_us);
         }
     }
 

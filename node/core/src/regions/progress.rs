@@ -59,7 +59,7 @@ impl Resolver {
                 continue;
             };
             let mut resolution = previous.remove(&group).unwrap_or_default();
-            reports.extend(resolution.report(partition, sender, cx.now.wall_ms));
+            reports.extend(resolution.report(partition, sender, cx.now.wall_ms, cx.now.mono_us));
             let update = update_of(&led, sender);
             // Without writes, only an empty update advances the partition's timestamp.
             let intervals = if led.global.has_peers() {
@@ -113,6 +113,7 @@ impl Resolution {
         partition: &Partition,
         sender: &Sender,
         wall_ms: u64,
+        now_us: u64,
     ) -> Option<PartitionReport> {
         let state = &partition.state;
         let regions = state.regions.as_ref()?;
@@ -147,6 +148,8 @@ impl Resolution {
         }
         self.mark = self.mark.or(current);
         let scanning = regions.peers.iter().filter(|p| p.scanned_to < state.end);
+        let members = regions.peers.iter().map(|peer| peer.link.member);
+        let refusing = members.filter(|member| sender.is_refused(state.group(), *member, now_us));
         let is_left_out = state.parent > 0 && active(Mutant::HorizonWithoutChild);
         Some(PartitionReport {
             group: state.group,
@@ -155,6 +158,7 @@ impl Resolution {
             resolved: if is_left_out { u64::MAX } else { self.resolved },
             tombstone_bytes: regions.tombstone_bytes,
             scanning: scanning.map(|peer| peer.link.member).collect(),
+            refusing: refusing.collect(),
             feeds,
         })
     }

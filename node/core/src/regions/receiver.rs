@@ -42,6 +42,8 @@ pub struct PeerCounts {
     pub conflicts: u64,
     /// Items that a comparison has repaired.
     pub divergent_items: u64,
+    /// Items in the ranges that a comparison has found to be equal.
+    pub matched_items: u64,
     pub rows_received: u64,
 }
 
@@ -63,6 +65,8 @@ struct Comparison {
     range: RangeDigest,
     end: Bytes,
     digest: Digest,
+    /// The number of items in the digest.
+    items: u64,
     reads: u32,
 }
 
@@ -94,8 +98,7 @@ impl Receiver {
         while let Some((&number, request)) = self.requests.first_key_value()
             && request.deadline_us <= cx.now.mono_us
         {
-            let failure = Failure::new("the peer could not process a batch in time");
-            self.finish(cx, number, Response::Failure(failure));
+            self.finish(cx, number, Response::Failure(Failure::refusal()));
         }
         for queue in &mut self.queues {
             queue.retain(|(number, _)| self.requests.contains_key(number));
@@ -192,6 +195,7 @@ impl Receiver {
                 range,
                 end,
                 digest: Digest::default(),
+                items: 0,
                 reads: 0,
             });
         }
@@ -223,6 +227,11 @@ impl Receiver {
                 self.queues[1].push_back((number, Operation::Rows(rows)));
             }
             None if start >= comparison.end && comparison.digest.0 == comparison.range.digest => {
+                let items = comparison.items;
+                if let Some(request) = self.requests.get(&number) {
+                    let counts = self.counts.entry(request.region.clone()).or_default();
+                    counts.matched_items += items;
+                }
                 self.finish(cx, number, Response::Done(0));
             }
             None => self.finish(cx, number, Response::Differs(true)),
@@ -237,6 +246,7 @@ impl Receiver {
         for (row, record) in items_of(&page.rows).unwrap_or_default() {
             if is_compared(&record, comparison.range.horizon) {
                 comparison.digest.add_item(&row.key, record.version());
+                comparison.items += 1;
             }
         }
         let next = page.last.as_deref().map_or(asked.end.clone(), successor);

@@ -295,7 +295,7 @@ mod tests {
         let regions = Regions {
             name: "east".into(),
             peers: vec![west],
-            remove_after_ms: 0,
+            ..Default::default()
         };
         apply(&mut state, RegionChange::Configure(regions).into());
         plan_creation(&state, table, "west", "uuid".into())

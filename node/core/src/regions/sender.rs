@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::jobs::{Cursor, Job, PURGES_MAX, Plan};
+use super::refusals::Streak;
 use super::wire::{Failure, Request, Response, TableAddress};
 use super::{RESPONSE_TIMEOUT_US, caller, memory_bytes_max, next_token, send};
 use crate::admission::background::Work;
@@ -77,6 +78,7 @@ pub(super) struct Task {
     not_before_us: u64,
     /// The number of failures since the last progress.
     failures: u32,
+    refusals: Streak,
     is_waiting: bool,
 }
 
@@ -180,17 +182,27 @@ impl Sender {
         self.tasks.get(&TaskId { group, job, member })
     }
 
+    /// Whether a member keeps refusing the rows of a partition's feed or scan.
+    pub fn is_refused(&self, group: GroupId, member: u64, now_us: u64) -> bool {
+        let tasks = [Job::Feed, Job::Scan].map(|job| self.task(group, job, member));
+        let mut tasks = tasks.into_iter().flatten();
+        tasks.any(|task| task.refusals.is_lasting(now_us))
+    }
+
     /// Replaces the tasks with the runs that are due, and starts those that can continue.
     pub fn tick(&mut self, cx: &mut Context) {
         let mut previous = std::mem::take(&mut self.tasks);
+        let mut tuning = cx.config.tuning.regions;
+        if cx.view.state.regions.compare_interval_ms > 0 {
+            tuning.compare_interval_ms = cx.view.state.regions.compare_interval_ms;
+        }
         for &group in &cx.tick_sets.with_consumers {
             let Some(led) = led(cx, group) else { continue };
-            let tuning = &cx.config.tuning.regions;
             let to_peers = led.global.peers().flat_map(|peer| {
                 [Job::Feed, Job::Scan, Job::Compare].map(|job| (job, peer.id, &peer.region[..]))
             });
             for (job, member, region) in to_peers.chain([(Job::Purge, 0, "")]) {
-                let Some((run, done)) = job.run(led.state, led.global, member, tuning) else {
+                let Some((run, done)) = job.run(led.state, led.global, member, &tuning) else {
                     continue;
                 };
                 let id = TaskId { group, job, member };
@@ -378,6 +390,13 @@ impl Sender {
             let token = send(cx, &task.region, repair);
             self.flights.insert(token, flight);
             return;
+        }
+        // The batches that were abandoned after a failure do not count again.
+        if let Some(task) = self.tasks.get_mut(&flight.task)
+            && task.batches.iter().any(|batch| batch.read == flight.read)
+        {
+            let is_refusal = result.as_ref().is_err_and(|failure| failure.is_refusal);
+            task.refusals.note(is_refusal, cx.now.mono_us);
         }
         self.land(cx, flight, matches!(result, Ok(Response::Done(_))));
     }

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::refusals::{Refusal, Refusals};
 use crate::meta::MetaState;
 use crate::meta::records::GroupRecord;
 use crate::meta::regions::{GlobalTable, PartitionReport, RegionReport};
 
 /// A peer is suspended when its backlog takes this share of a volume, in percent.
 const BACKLOG_PERCENT: u64 = 5;
-/// A silent peer is removed when the tombstones of its outage take this share, in percent.
+/// A peer is removed when the tombstones that it is charged for take this share, in percent.
 const TOMBSTONE_PERCENT: u64 = 10;
 
 /// The latest report of each partition and node.
@@ -18,6 +19,7 @@ pub(super) struct Reports {
     partitions: BTreeMap<u64, PartitionReport>,
     /// By node: the size of its volume in bytes, and whether it is low on space.
     volumes: BTreeMap<u64, (u64, bool)>,
+    refusals: Refusals,
 }
 
 /// What one peer costs this region.
@@ -29,10 +31,14 @@ pub(super) struct PeerLoad {
     pub backlog_ratio: f64,
     /// The same for the tombstones of the tables that the peer shares.
     pub tombstone_ratio: f64,
+    /// The same for only those tables whose rows the peer has recently refused.
+    pub refused_ratio: f64,
+    /// Whether the peer still refuses rows.
+    pub is_refusing: bool,
     /// Whether a node that retains changes for the peer is low on space.
     pub lacks_space: bool,
-    /// By node: the bytes of backlog and of tombstones.
-    nodes: BTreeMap<u64, (u64, u64)>,
+    /// By node: the bytes of backlog, of tombstones, and of the tombstones of refused tables.
+    pub nodes: BTreeMap<u64, (u64, u64, u64)>,
 }
 
 #[derive(Debug, Default)]
@@ -42,16 +48,20 @@ pub(super) struct Summary {
     /// The pairs of table and member whose scan may not be complete.
     pub scanning: BTreeSet<(u64, u64)>,
     pub peers: BTreeMap<String, PeerLoad>,
+    /// By table and member.
+    refusals: BTreeMap<(u64, u64), Refusal>,
 }
 
 impl Reports {
-    pub fn record(&mut self, state: &MetaState, report: RegionReport) {
+    pub fn record(&mut self, state: &MetaState, report: RegionReport, now_us: u64) {
         if state.nodes.contains_key(&report.node) {
             let volume = (report.volume_bytes, report.low_space);
             self.volumes.insert(report.node, volume);
         }
-        let partitions = report.partitions.into_iter();
-        for mut report in partitions.filter(|report| state.groups.contains_key(&report.group)) {
+        for mut report in report.partitions {
+            let Some(group) = state.groups.get(&report.group) else {
+                continue;
+            };
             // Reports can be reordered, and a deposed leader may still send some.
             let version = |report: &PartitionReport| (report.epoch, report.range_version);
             match self.partitions.get(&report.group) {
@@ -61,14 +71,20 @@ impl Reports {
                 }
                 _ => {}
             }
+            for member in &report.refusing {
+                self.refusals.record(group.table, *member, now_us);
+            }
             self.partitions.insert(report.group, report);
         }
     }
 
-    pub fn summarize(&mut self, state: &MetaState) -> Summary {
+    pub fn summarize(&mut self, state: &MetaState, now_us: u64, silence_us: u64) -> Summary {
         self.partitions
             .retain(|id, _| state.groups.contains_key(id));
-        let mut summary = Summary::default();
+        let mut summary = Summary {
+            refusals: self.refusals.recall(now_us, silence_us),
+            ..Default::default()
+        };
         for group in state.groups.values() {
             let table = state.tables.get(&group.table);
             let Some(global) = table.and_then(|table| table.live_global()) else {
@@ -91,7 +107,7 @@ impl Reports {
             }
         }
         for load in summary.peers.values_mut() {
-            for (node, (backlog, tombstones)) in &load.nodes {
+            for (node, (backlog, tombstones, refused)) in &load.nodes {
                 let (volume, low_space) = self.volumes.get(node).copied().unwrap_or_default();
                 load.lacks_space |= low_space && *backlog > 0;
                 let ratio = |bytes: u64, percent: u64| match volume {
@@ -101,6 +117,7 @@ impl Reports {
                 load.backlog_ratio = ratio(*backlog, BACKLOG_PERCENT).max(load.backlog_ratio);
                 load.tombstone_ratio =
                     ratio(*tombstones, TOMBSTONE_PERCENT).max(load.tombstone_ratio);
+                load.refused_ratio = ratio(*refused, TOMBSTONE_PERCENT).max(load.refused_ratio);
             }
         }
         summary
@@ -115,11 +132,53 @@ impl Summary {
             let feed = feed.copied().unwrap_or_default();
             load.lag_ms = load.lag_ms.max(feed.lag_ms);
             load.backlog_bytes += feed.backlog_bytes;
+            let refusal = self.refusals.get(&(group.table, peer.id)).copied();
+            load.is_refusing |= refusal == Some(Refusal::Current);
             for member in &group.members {
-                let (backlog, tombstones) = load.nodes.entry(member.node).or_default();
+                let (backlog, tombstones, refused) = load.nodes.entry(member.node).or_default();
                 *backlog += feed.backlog_bytes;
                 *tombstones += report.tombstone_bytes;
+                *refused += refusal.map_or(0, |_| report.tombstone_bytes);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::regions::TableMember;
+
+    #[test]
+    fn a_peer_is_charged_only_for_the_tables_whose_rows_it_refuses() {
+        let member = |id: u64, region: &str| TableMember {
+            id,
+            region: region.to_owned(),
+            ..Default::default()
+        };
+        let global = GlobalTable {
+            members: vec![member(0, "own"), member(1, "full"), member(2, "healthy")],
+            ..Default::default()
+        };
+        let mut summary = Summary::default();
+        summary.refusals.insert((7, 1), Refusal::Current);
+        for (table, tombstone_bytes) in [(7, 10), (8, 500)] {
+            let group = GroupRecord {
+                table,
+                members: vec![Default::default()],
+                ..Default::default()
+            };
+            let report = PartitionReport {
+                tombstone_bytes,
+                ..Default::default()
+            };
+            summary.add(&group, &global, &report);
+        }
+        let charge = |region: &str| {
+            let load = &summary.peers[region];
+            (load.nodes[&0], load.is_refusing)
+        };
+        assert_eq!(charge("full"), ((0, 510, 10), true));
+        assert_eq!(charge("healthy"), ((0, 510, 0), false));
     }
 }

@@ -178,6 +178,9 @@ pub struct Failure {
     pub rejection: i32,
     #[prost(string, tag = "2")]
     pub message: String,
+    /// Whether the receiver took a valid request, but its partitions did not process it in time.
+    #[prost(bool, tag = "3")]
+    pub is_refusal: bool,
 }
 
 impl Failure {
@@ -194,6 +197,14 @@ impl Failure {
         Failure {
             rejection: rejection as i32,
             message: message.chars().take(MESSAGE_CHARS_MAX).map(plain).collect(),
+            is_refusal: false,
+        }
+    }
+
+    pub(super) fn refusal() -> Failure {
+        Failure {
+            is_refusal: true,
+            ..Failure::new("the peer could not process a batch in time")
         }
     }
 
@@ -333,9 +344,10 @@ pub fn decode_request(payload: Bytes) -> Result<Request, Failure> {
 /// Fails like [`decode_request`], and returns the failure that the response reports.
 pub fn decode_response(payload: Bytes) -> Result<Response, Failure> {
     match decode::<ResponseBody>(payload)?.kind {
-        Some(Response::Failure(failure)) => {
-            Err(Failure::rejected(failure.rejection(), failure.message))
-        }
+        Some(Response::Failure(failure)) => Err(Failure {
+            is_refusal: failure.is_refusal,
+            ..Failure::rejected(failure.rejection(), failure.message)
+        }),
         Some(response) => Ok(response),
         None => Err(unsupported()),
     }
@@ -424,6 +436,14 @@ mod tests {
             status(FIELDS_MAX),
             Err(Failure::new("the message is too large"))
         );
+    }
+
+    #[test]
+    fn only_a_refusal_arrives_as_one() {
+        for (failure, is_refusal) in [(Failure::refusal(), true), (Failure::busy(), false)] {
+            let decoded = decode_response(encode_response(Response::Failure(failure)));
+            assert_eq!(decoded.unwrap_err().is_refusal, is_refusal);
+        }
     }
 
     #[test]

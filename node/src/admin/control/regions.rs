@@ -216,6 +216,7 @@ fn settings_of(regions: &Regions) -> RegionSettings {
         name: regions.name.clone(),
         peers: peers.collect(),
         remove_peer_after_ms: regions.remove_after_ms,
+        compare_interval_ms: regions.compare_interval_ms,
     }
 }
 
@@ -275,6 +276,7 @@ fn validate(settings: RegionSettings, cluster_id: &str) -> Result<Regions, Contr
         name: settings.name,
         peers,
         remove_after_ms: settings.remove_peer_after_ms,
+        compare_interval_ms: settings.compare_interval_ms,
     })
 }
 
@@ -327,6 +329,7 @@ mod tests {
             name: "east".into(),
             peers: vec![peer("north"), peer("west")],
             remove_peer_after_ms: 0,
+            compare_interval_ms: 60_000,
         };
         assert_eq!(settings_of(&validate(valid.clone(), "own").unwrap()), valid);
         type Damage = fn(&mut RegionPeer);

@@ -101,6 +101,7 @@ impl Globe {
                 name: NAMES[index].to_owned(),
                 peers: peers.collect(),
                 remove_after_ms: if is_impatient { REMOVE_AFTER_MS } else { 0 },
+                ..Default::default()
             };
             self.request(index, RegionChange::Configure(regions));
         }

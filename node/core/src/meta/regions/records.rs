@@ -26,6 +26,9 @@ pub struct Regions {
     /// A peer that is silent for this long is removed from all tables, in ms. 0 means 168 hours.
     #[prost(uint64, tag = "3")]
     pub remove_after_ms: u64,
+    /// The interval between comparisons with each peer, in ms. 0 means 24 hours.
+    #[prost(uint64, tag = "4")]
+    pub compare_interval_ms: u64,
 }
 
 /// Another region. The core uses only its name and its silence. The runtime needs the rest.

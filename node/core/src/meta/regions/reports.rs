@@ -37,6 +37,9 @@ pub struct PartitionReport {
     /// The members whose scan is not complete.
     #[prost(fixed64, repeated, tag = "7")]
     pub scanning: Vec<u64>,
+    /// The members that keep responding that they could not write the partition's rows.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub refusing: Vec<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]

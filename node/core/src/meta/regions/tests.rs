@@ -19,7 +19,7 @@ fn configuration(name: &str, peers: Vec<Peer>) -> RegionChange {
     RegionChange::Configure(Regions {
         name: name.into(),
         peers,
-        remove_after_ms: 0,
+        ..Default::default()
     })
 }
 
