@@ -233,10 +233,13 @@ async fn last_checkpoint(bucket: &dyn Bucket, directory: &str, first: u64) -> Re
             .map(|[at]| at);
         match found.max().filter(|last| *last > probe) {
             Some(last) if names.len() < LIST_NAMES => return Ok(last),
-            Some(last) => low = last,
-            None => high = probe,
+            Some(last) => {
+                low = last;
+                probe = low + (low - first).min(high.saturating_sub(low) / 2);
+            }
+            // `low` may be the result, which bisection would take dozens of listings to show.
+            None => (high, probe) = (probe, low),
         }
-        probe = low + (low - first).min(high.saturating_sub(low) / 2);
     }
     Ok(low)
 }
