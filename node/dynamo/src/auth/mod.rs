@@ -69,10 +69,12 @@ pub struct Verifier {
     default_account: String,
     default_region: String,
     isolate_keys: bool,
-    /// Each signing key comes with the key that it was derived from, because the secret of an
-    /// access key ID can change.
-    signing_keys: Mutex<HashMap<Scope, (Arc<Key>, [u8; 32])>>,
+    signing_keys: Mutex<HashMap<Scope, SigningKey>>,
 }
+
+/// A signing key with the key that it was derived from, because the secret of an access key ID can
+/// change.
+type SigningKey = (Arc<Key>, [u8; 32]);
 
 /// The inputs from which a signing key is derived.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
