@@ -162,7 +162,7 @@ impl Log {
         let class = Class {
             reason,
             key_id: record.key.map(|key| key.id.clone()),
-            // Anybody can send these, so they must not multiply their limit by the operations.
+            // These need no key, so the choice of operations must not multiply their limit.
             operation: (record.request.operation).filter(|_| reason != Reason::Unauthenticated),
         };
         let mut window = self.window.lock();

@@ -126,7 +126,7 @@ mod tests {
     use crate::config::User;
 
     #[test]
-    fn an_empty_configuration_accepts_nobody() {
+    fn an_empty_configuration_accepts_no_key() {
         let snapshot = Snapshot::parse(b"{}").expect("valid");
         assert!(snapshot.requires_keys && snapshot.keys.is_empty());
     }

@@ -59,7 +59,8 @@ pub struct KvClusterStatus {
     pub regions: Vec<PeerStatus>,
     /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
     /// and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady.
-    /// One with `spec.backup` also has BackupReady and RecoveryGap.
+    /// One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or
+    /// client TLS also has AccessReady.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -3,7 +3,7 @@
 //!
 //! Secrets are not watched. A `KvAccessKey` is, so its changes need no read and apply at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -85,9 +85,9 @@ impl Observer {
             self.access.read_at = Some(Instant::now());
         }
         let keys = self.declared_keys().iter();
-        let mut wanted: Vec<String> = keys.map(|key| key.secret_name.clone()).collect();
+        let mut wanted: BTreeSet<String> = keys.map(|key| key.secret_name.clone()).collect();
         if self.desired.access.issues_certificate() {
-            wanted.push(names::client_ca(&self.desired.name));
+            wanted.insert(names::client_ca(&self.desired.name));
         }
         let cached = &mut self.access.for_clients;
         cached.retain(|name, (at, _)| wanted.contains(name) && at.elapsed() < SECRET_CACHE_TTL);

@@ -1,7 +1,7 @@
 //! The access configuration of a local cluster, and the files that clients read.
 //!
-//! A Secret that the spec names is a file with its manifest. It needs no label, because whoever
-//! runs the operator can read it anyway. A Secret for clients is a shell script in `credentials/`.
+//! A Secret that the spec names is a file with its manifest. It needs no label, because the
+//! operator's user can read it anyway. A Secret for clients is a shell script in `credentials/`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -111,8 +111,8 @@ async fn keys_change_without_a_restart() {
     fixture.set_users(vec![User::admin("NEW", "another secret", ACCOUNT)]);
     assert_eq!(error_of("NEW").await, "InvalidSignatureException");
     // Revoking the last key must not disable authentication.
-    let nobody = Snapshot::new(&kv_access::Config::default());
-    fixture.access.replace(nobody.expect("valid"));
+    let without_keys = Snapshot::new(&kv_access::Config::default());
+    fixture.access.replace(without_keys.expect("valid"));
     assert_eq!(error_of("NEW").await, "UnrecognizedClientException");
 }
 
