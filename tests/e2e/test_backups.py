@@ -289,7 +289,16 @@ def test_damaged_objects_fail_a_restore_and_are_named(cluster, directory):
     def largest(pattern):
         return max(directory.glob(pattern), key=lambda path: path.stat().st_size)
 
-    of_backup = [largest(f"*/backups/*/*/*/{pattern}") for pattern in ("data/*/*", "data/*/*-index-*", "data/*/manifest", "checkpoints/*")]
+    def is_needed(path):
+        content = path.read_bytes()
+        path.unlink()
+        status, _, _ = run(binary("kv-node"), "backup", "verify", f"file://{directory}")
+        path.write_bytes(content)
+        return status != 0
+
+    # A backup can write several checkpoints before it finds the one that it needs.
+    (checkpoint,) = filter(is_needed, list(directory.glob("*/backups/*/*/*/checkpoints/*")))
+    of_backup = [largest(f"*/backups/*/*/*/data/*/{pattern}") for pattern in ("*", "*-index-*", "manifest")] + [checkpoint]
     cases = [(path, ("--backup", backup)) for path in of_backup] + [(largest("*/pitr/*/*/log/*/*"), ("--time", "latest"))]
     for path, source in cases:
         content = path.read_bytes()
