@@ -35,7 +35,7 @@ def environment(rides, name):
     """Waits for the file of a key, and returns its variables."""
     file = rides.dir / "credentials" / f"{name}.env"
     eventually(f"the file of {name}", file.exists)
-    return dict(word.split("=", 1) for word in shlex.split(file.read_text()) if word != "export")
+    return dict(word.split("=", 1) for word in shlex.split(file.read_text(), comments=True) if word != "export")
 
 
 def connect(variables, url=None):
@@ -158,7 +158,7 @@ def test_clients_have_a_grace_period_after_a_rotation_of_the_ca(tmp_path):
     declare(rides, {}, clientTls={})
     rides.start()
     environment(rides, "rides-credentials")
-    bundle, trusted = rides.dir / "credentials/ca.crt", rides.dir / "tls/ca.crt"
+    bundle, trusted = rides.dir / "credentials/client-ca.crt", rides.dir / "tls/ca.crt"
     old = bundle.read_text()
     declare(rides, {}, clientTls={}, tls={"rotatedAt": "now"})
     eventually("the nodes to drop the old CA", lambda: old not in trusted.read_text(), 120)

@@ -4,10 +4,11 @@
 //! rotation of the CA, the previous certificate is therefore served for a grace period, and clients
 //! are given both CAs.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::ledger::end_of;
 use crate::model::access::ClientTlsPolicy;
 use crate::model::tls::{Policy, is_due};
 use crate::platform::authorities::Authorities;
@@ -15,6 +16,11 @@ use crate::platform::pki::{self, Pair, Subject};
 
 /// How many seconds before the expiry of the previous CA its grace period ends at the latest.
 const CA_MARGIN_SECONDS: i64 = 60;
+
+/// Returns the end of a period, in Unix seconds.
+pub(super) fn end_of(start: i64, period: Duration) -> i64 {
+    start.saturating_add_unsigned(period.as_secs())
+}
 
 /// The cluster's CAs, and what they certify.
 #[derive(Clone, Debug)]

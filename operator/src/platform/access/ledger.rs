@@ -8,7 +8,7 @@ use kv_access::{Config, Role};
 use serde::{Deserialize, Serialize};
 
 use super::ACCOUNT;
-use super::certificate::{Issuer, Served};
+use super::certificate::{Issuer, Served, end_of};
 use super::secrets::{ClusterKey, Published, generate_pair, random_text};
 use crate::crd::access::AccessRole;
 use crate::model::Auth;
@@ -81,11 +81,6 @@ impl<T> Rotating<T> {
     fn all(&self) -> impl Iterator<Item = &T> {
         std::iter::once(&self.current).chain(self.previous.iter().map(|(key, _)| key))
     }
-}
-
-/// Returns the end of a period, in Unix seconds.
-pub(super) fn end_of(start: i64, period: Duration) -> i64 {
-    start.saturating_add_unsigned(period.as_secs())
 }
 
 /// What the Secrets that the spec names contain, or why they are unusable.

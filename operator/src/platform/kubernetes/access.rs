@@ -116,6 +116,10 @@ impl Observer {
             .filter(|it| is_owned_by(it, &self.desired.uid));
         let found = Stored::read(text(own, LEDGER_NAME), text(own, FILE_NAME));
         let seen = &mut self.access;
+        if found != seen.stored {
+            // Another operator may also have written the Secrets from which keys are recovered.
+            seen.for_clients.clear();
+        }
         seen.is_intact = found.is_some();
         seen.stored = found.or(seen.stored.take());
         seen.meta = secret.map(|secret| secret.metadata);

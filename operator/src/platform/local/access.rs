@@ -19,8 +19,10 @@ use crate::model::tls::Policy;
 use crate::model::{Auth, Cluster};
 use crate::platform::access::{self, ClusterKey, Inputs, Issuer, Next, Sources, Stored};
 
-const CA_FILE: &str = "ca.crt";
+const CA_FILE: &str = "client-ca.crt";
 const EXTENSION: &str = "env";
+/// The first line of a script, by which the operator tells its own files from others.
+const HEADER: &str = "# Written by kv-operator, which reverts any change.\n";
 
 /// The desired access settings of one cluster.
 #[derive(Clone, Debug)]
@@ -43,7 +45,11 @@ pub fn credentials_name(cluster: &str) -> String {
 /// Returns the files that the operator has written for clients.
 pub(super) fn client_files(dir: &Dir) -> Result<Vec<PathBuf>, Error> {
     let mut files = entries(&dir.credentials())?;
-    files.retain(|file| file.ends_with(CA_FILE) || file.extension() == Some(EXTENSION.as_ref()));
+    let is_script = |file: &Path| {
+        let text = read_file(file).ok().flatten();
+        text.is_some_and(|text| text.starts_with(HEADER))
+    };
+    files.retain(|file| file.ends_with(CA_FILE) || is_script(file));
     Ok(files)
 }
 
@@ -192,7 +198,9 @@ impl Access {
             let export = |(name, value): (String, String)| {
                 format!("export {name}='{}'\n", value.replace('\'', r"'\''"))
             };
-            variables.into_iter().map(export).collect::<String>()
+            let mut text = HEADER.to_owned();
+            text.extend(variables.into_iter().map(export));
+            text
         };
         let own = ledger.cluster_key_from(&self.credentials);
         let own = own.map(|key| (&self.credentials, &key.pair));

@@ -8,7 +8,7 @@
 //! DIR/operator.log     the operator's output; its older part is in operator.log.1
 //! DIR/access.json      the access keys and the client certificate, which all nodes read; the
 //!                      operator derives it from access-ledger.json
-//! DIR/credentials/     the files for clients: <name>.env for each key, and ca.crt
+//! DIR/credentials/     the files for clients: <name>.env for each key, and client-ca.crt
 //! DIR/backup.json      the backup configuration, which all nodes read
 //! DIR/retired/<id>/    the files of removed nodes and of reinitialized clusters, by cluster ID
 //! DIR/secrets/         the Secrets that the user provides, each as <name>.yaml
@@ -504,7 +504,7 @@ mod tests {
             "tls/operator.crt.new",
             "access.json",
             "access-ledger.json",
-            "credentials/app.env",
+            "credentials/client-ca.crt",
             &format!("retired/{id}/rides-2/node.json"),
             "operations.json",
             "cluster.json",
@@ -513,6 +513,7 @@ mod tests {
         ];
         let others = [
             "keep.txt",
+            "credentials/mine.env",
             "nodes/rides-1.tar",
             "nodes/walks-1/notes",
             "retired/notes",
