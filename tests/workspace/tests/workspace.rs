@@ -258,6 +258,7 @@ fn documents_name_files_that_exist() {
         "docs/reference/formats.md",
         "tests/README.md",
         "CONTRIBUTING.md",
+        "docs/architecture/access.md",
         "docs/architecture/admission.md",
         "docs/architecture/dynamodb-api.md",
         "docs/architecture/indexes-and-streams.md",

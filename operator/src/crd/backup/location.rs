@@ -32,7 +32,7 @@ pub struct BackupSettings {
     pub max_backlog: Option<String>,
     /// Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and
     /// import tables from. The nodes reach them with the endpoint and the credentials of
-    /// `location`. An `Admin` key can read all data under them, so they must not contain the backups.
+    /// `location`. `Admin` keys can read all data under them, so they must not contain the backups.
     /// `{account}` in a prefix stands for the client's account ID, which separates accounts. At
     /// most 20 entries. Default: none, which disables export and import.
     #[serde(default, skip_serializing_if = "Option::is_none")]
