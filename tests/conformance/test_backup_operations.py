@@ -4,6 +4,7 @@ import base64
 import gzip
 import hashlib
 import json
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 import duckdb
@@ -12,7 +13,7 @@ import pytest
 from harness import backups
 from harness.backups import error_of, in_order, scan
 from harness.binaries import binary, run
-from harness.client import RawClient, create_table
+from harness.client import ApiError, RawClient, create_table
 from harness.dev import Dev
 from harness.wait import eventually
 
@@ -145,6 +146,40 @@ def test_backups_are_listed_in_pages_and_only_for_their_account(server, client):
     assert error_of(other.restore_table_from_backup, BackupArn=arns[0], TargetTableName="stolen")[0] == "BackupNotFoundException"
 
 
+def test_backup_can_be_deleted_before_its_request_has_returned(dev):
+    node = dev()
+    create_table(node.client(), "rides")
+    creator, deleter = RawClient(node.address), RawClient(node.address)
+
+    def is_deleted_early():
+        with ThreadPoolExecutor(1) as pool:
+            created = pool.submit(creator.call, "CreateBackup", TableName="rides", BackupName="short")
+            while not created.done():
+                for backup in deleter.call("ListBackups")["BackupSummaries"]:
+                    deleter.call("DeleteBackup", BackupArn=backup["BackupArn"])
+        return created.exception()
+
+    error = eventually("a deletion overtakes its backup's request", is_deleted_early)
+    assert isinstance(error, ApiError) and "deleted as it began" in str(error), error
+    creator.close()
+    deleter.close()
+
+
+def test_an_arn_is_not_accepted_as_a_new_name(client):
+    table_arn = create_table(client, "rides")["TableArn"]
+    arn, name = backups.back_up(client, "rides"), f"{table_arn}-2"
+    index = {"IndexName": name, "KeySchema": keys("id"), "Projection": ALL}
+    for call, request in [
+        (client.create_backup, {"TableName": table_arn, "BackupName": name}),
+        (client.restore_table_from_backup, {"BackupArn": arn, "TargetTableName": name}),
+        (client.restore_table_to_point_in_time, {"SourceTableName": "rides", "TargetTableName": name, "UseLatestRestorableTime": True}),
+        (client.import_table, backups.import_request(name, "lake", "none/")),
+        (client.create_table, {"TableName": "indexed", "BillingMode": "PAY_PER_REQUEST", "GlobalSecondaryIndexes": [index], **backups.ID_KEY}),
+    ]:
+        assert error_of(call, **request)[0] == "ValidationException", request
+    assert client.list_tables()["TableNames"] == ["rides"]
+
+
 def test_policy_of_a_table_also_protects_its_backups(client):
     table_arn = create_table(client, "secret")["TableArn"]
     arn = backups.back_up(client, "secret")
@@ -256,6 +291,17 @@ def test_imports_of_bad_files(client, put_object):
     rest = client.list_imports(PageSize=3, NextToken=first["NextToken"])
     tables = [one["TableArn"].rpartition("/")[2] for one in first["ImportSummaryList"] + rest["ImportSummaryList"]]
     assert tables == ["absent", "cut", "none", "some"] and "NextToken" not in rest
+
+
+def test_transfers_that_can_never_succeed_fail(client, put_object):
+    create_table(client, "rides")
+    backups.protect(client, "rides")
+    put_object("odd", "control\x01character", b"{}\n")
+    started = client.import_table(**backups.import_request("odd", "odd", "control"))
+    # No file system accepts such a long name.
+    for failed in (backups.export(client, "rides", "long", S3Prefix="x" * 300), backups.wait_for_import(client, started)):
+        assert failed.get("FailureCode") == "BucketUnavailable", failed
+    assert client.list_tables()["TableNames"] == ["rides"]
 
 
 def test_backups_survive_a_restart_and_are_verified_without_a_node(dev, tmp_path):

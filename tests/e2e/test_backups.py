@@ -367,6 +367,22 @@ def test_outage_never_blocks_writes_and_a_long_one_leaves_a_reported_gap(root, c
         assert len(scan(client, name, ProjectionExpression="id")) == expected
 
 
+def test_writes_of_one_interval_may_exceed_the_backlog_limit(root, cluster, directory):
+    rides = cluster(nodes=1)
+    # The backlog may reach about 20 MiB.
+    rides.mount_disks(2048)
+    client = start(rides, {"url": f"file://{directory}"}, maxBacklog="1%", interval="5m")
+    create_table(client, BULK)
+    backups.enable_recovery(client, BULK)
+    eventually("the first scan is verified", lambda: list(directory.glob("*/pitr/*/*/scans/*")))
+    for n in range(1, 7):
+        fill(rides.urls()[0], BULK, 8, seed=n)
+        # Less than a quarter of the limit may wait for the interval.
+        least = (8 * n - 6) << 20
+        eventually("the changes are uploaded", lambda least=least: sum(path.stat().st_size for path in directory.glob("*/pitr/*/*/log/*/*") if "#" not in path.name) > least)
+    assert metric(rides, "gaps_total") == 0
+
+
 def test_outage_does_not_fill_a_nearly_full_disk(root, cluster, directory):
     rides = cluster(nodes=1)
     rides.mount_disks(2048)

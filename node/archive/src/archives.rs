@@ -105,7 +105,7 @@ async fn write_checkpoint(
         },
     };
     let name = format::checkpoint_name(&archive.directory, checkpoint.resolved);
-    format::put(
+    format::put_message(
         &*host.bucket(&archive.location)?,
         &name,
         &checkpoint.encode_to_vec(),

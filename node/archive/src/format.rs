@@ -324,17 +324,33 @@ pub(crate) async fn get(bucket: &dyn Bucket, name: &str) -> Result<Bytes> {
     unseal(name, &bucket.get(name).await?)
 }
 
+/// Stores a message, unless [`get_message`] would reject it.
+pub(crate) async fn put_message(bucket: &dyn Bucket, name: &str, content: &[u8]) -> Result<()> {
+    if has_too_many_fields(content) {
+        return Err(Error::Failed {
+            code: "InvalidObject",
+            message: format!(
+                "cannot write object {name}, because it would be too large to read: back up fewer tables at a time"
+            ),
+        });
+    }
+    put(bucket, name, content).await
+}
+
 pub(crate) async fn get_message<M: Message + Default>(
     bucket: &dyn Bucket,
     name: &str,
 ) -> Result<M> {
     let content = get(bucket, name).await?;
-    if count_fields(&content, 0) > FIELDS_MAX || count_fields(&content, DEPTH_MAX) > 3 * FIELDS_MAX
-    {
+    if has_too_many_fields(&content) {
         return Err(Error::corrupt(name, "it has too many fields"));
     }
     // Decoding from a slice copies the fields, which would otherwise keep the whole object alive.
     M::decode(&content[..]).map_err(|error| Error::corrupt(name, error))
+}
+
+fn has_too_many_fields(message: &[u8]) -> bool {
+    count_fields(message, 0) > FIELDS_MAX || count_fields(message, DEPTH_MAX) > 3 * FIELDS_MAX
 }
 
 /// Returns an upper bound on the strings and messages in a message and in `depth` levels below it.
@@ -456,6 +472,10 @@ mod tests {
                 .now_or_never()
                 .unwrap();
             assert_eq!(index.is_ok(), is_valid);
+            // What cannot be read is not written either.
+            let content = b"\x0a\0".repeat(chunks);
+            let stored = put_message(&bucket, "m", &content).now_or_never().unwrap();
+            assert_eq!(stored.is_ok(), is_valid);
         }
     }
 

@@ -135,6 +135,8 @@ pub struct Settings {
     pub sort_bytes: usize,
     /// The interval between the progress reports of a task, in ms.
     pub report_ms: u64,
+    /// How long an export or an import retries errors of a bucket without any progress, in ms.
+    pub transfer_retry_ms: u64,
     /// The number of tasks that a node runs at once. Each takes up to 40 MiB of memory.
     pub tasks_max: usize,
     /// The maximum number of tasks for one table. Its partitions are divided among them.
@@ -153,6 +155,7 @@ impl Default for Settings {
             object_bytes: 2 << 20,
             sort_bytes: 12 << 20,
             report_ms: 3_000,
+            transfer_retry_ms: 3_600_000,
             tasks_max: 2,
             tasks_per_table: TASKS_PER_TABLE_MAX,
         }
@@ -167,6 +170,8 @@ pub struct Conditions {
     /// The limit on the sum of the backlogs, in bytes. It must shrink with the free space, so that
     /// it is reached before the node rejects writes.
     pub backlog_bytes_max: u64,
+    /// The backlogs may reach their limit before the interval ends, so uploads must not wait.
+    pub is_backlog_high: bool,
     /// An estimate of the bytes of items that the whole cluster can still store, if there is one.
     pub free_bytes: Option<u64>,
     /// The share of time that background work may use now, from 1 to 100.

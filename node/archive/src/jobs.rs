@@ -185,7 +185,8 @@ async fn publish(
             ..job.clone()
         };
         let name = format::backup_name(&state.cluster.cluster_id, &job.uid);
-        format::put(&*bucket, &name, &manifest.encode_to_vec()).await?;
+        // Only a recovery in another cluster reads this object, so no verification covers it.
+        format::put_message(&*bucket, &name, &manifest.encode_to_vec()).await?;
     } else if job.kind() == JobKind::Scan {
         let marker = ScanMarker {
             begins: job.time,

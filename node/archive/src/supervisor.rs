@@ -28,6 +28,8 @@ use crate::{Error, Host, Result, archives, jobs, load, retention, scan, upload};
 const BACK_OFF_MAX: Delay = Delay::from_secs(10);
 /// An error is shown to users once an activity has failed this often in a row.
 const FAILURES_SHOWN: u32 = 3;
+/// The interval between the checks for a high backlog, in µs.
+const BACKLOG_CHECK_US: u64 = 1_000_000;
 
 /// The failures of a node's workers. Elections and splits do not count.
 #[derive(Debug, Default)]
@@ -219,6 +221,8 @@ async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<De
         Activity::OpenArchive { table } => archives::open(host, state, table).await,
         Activity::Archive(id) => archives::step(host, state, archive(id)?).await,
         Activity::Expire(id) => retention::expire(host, state, archive(id)?, trusted_ms).await,
+        // A job that has just failed has no tasks left, and would look ready to be published.
+        Activity::Job(id) if !job(id)?.is_running() => Err(gone()),
         Activity::Job(id) => jobs::step(host, state, job(id)?).await,
         Activity::Purge(id) => retention::purge(host, state, job(id)?, trusted_ms).await,
         Activity::Upload { archive: id, group } => upload::step(host, archive(id)?, group).await,
@@ -238,13 +242,15 @@ async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<De
     }
 }
 
-/// Counts an error, and records it in the metadata if users need to know.
+/// Counts an error, and records it in the metadata if users need to know. `is_last_attempt` is set
+/// for an export or an import that has been failing for too long.
 async fn handle_error(
     host: &dyn Host,
     stats: &Stats,
     activity: Activity,
     error: Error,
     failures: u32,
+    is_last_attempt: bool,
 ) {
     let message = error.to_string();
     match &error {
@@ -262,7 +268,10 @@ async fn handle_error(
     let is_shown =
         job.is_some_and(|j| !j.error.is_empty()) || archive.is_some_and(|a| !a.error.is_empty());
     let code = error.code().to_owned();
-    let command = match error.is_permanent() {
+    // A progress report during the attempt has cleared the job's error.
+    let gives_up =
+        is_last_attempt && is_shown && matches!(error, Error::Bucket(_) | Error::NoLocation);
+    let command = match error.is_permanent() || gives_up {
         true if job.is_some() => BackupCommand::Fail(Failure { id, code, message }),
         true => BackupCommand::CloseArchive(CloseArchive {
             archive: id,
@@ -294,6 +303,11 @@ struct Supervisor {
     stats: Arc<Stats>,
     slots: BTreeMap<Activity, Slot>,
     clock: retention::TrustedClock,
+    /// Since when each export or import has shown an error, in monotonic µs. A client chooses its
+    /// bucket and cannot cancel an export, so these jobs must not retry forever.
+    failing_since_us: BTreeMap<u64, u64>,
+    /// When the backlog was last checked, in monotonic µs.
+    backlog_checked_us: u64,
     /// The revision and the metadata leader from which the activities were derived.
     derived_from: (u64, Option<NodeId>),
     /// Gets a message whenever a step ends.
@@ -314,6 +328,37 @@ impl Supervisor {
             let slot = self.slots.entry(activity).or_default();
             if std::mem::replace(&mut slot.trigger, trigger) != trigger {
                 slot.due_us = 0;
+            }
+        }
+        let before = std::mem::take(&mut self.failing_since_us);
+        for job in view.state.jobs.values() {
+            let is_transfer = matches!(job.kind(), JobKind::Export | JobKind::Import);
+            if is_transfer && job.is_running() && !job.error.is_empty() {
+                let since_us = before.get(&job.id).copied();
+                let since_us = since_us.unwrap_or_else(|| self.host.now().mono_us);
+                self.failing_since_us.insert(job.id, since_us);
+            }
+        }
+    }
+
+    /// Makes uploads due while the backlog is high. Otherwise the writes of one interval could
+    /// exceed its limit, and leave a gap although the bucket works.
+    fn hasten_uploads(&mut self, now_us: u64) {
+        if now_us < self.backlog_checked_us + BACKLOG_CHECK_US {
+            return;
+        }
+        self.backlog_checked_us = now_us;
+        let conditions = self.host.conditions();
+        if !conditions.is_backlog_high {
+            return;
+        }
+        for (activity, slot) in &mut self.slots {
+            if let Activity::Upload { archive, .. } = activity
+                && slot.step.is_none()
+                && slot.failures == 0
+                && conditions.backlogs.get(archive).is_some_and(|b| *b > 0)
+            {
+                slot.due_us = slot.due_us.min(now_us);
             }
         }
     }
@@ -337,7 +382,8 @@ impl Supervisor {
     }
 
     fn start_steps(&mut self, now_us: u64) {
-        let tasks_max = self.host.settings().tasks_max;
+        let settings = self.host.settings();
+        let (tasks_max, retry_us) = (settings.tasks_max, settings.transfer_retry_ms * 1000);
         let trusted_ms = self.clock.read(&*self.host);
         let mut running: BTreeMap<u8, usize> = BTreeMap::new();
         let mut due = Vec::new();
@@ -361,10 +407,16 @@ impl Supervisor {
             }
             *running += 1;
             let (host, stats, failures) = (self.host.clone(), self.stats.clone(), slot.failures);
+            let since_us = activity
+                .subject()
+                .and_then(|id| self.failing_since_us.get(&id).copied());
+            let is_last = since_us.is_some_and(|since_us| now_us >= since_us + retry_us);
             let work = async move {
                 match step(&*host, activity, trusted_ms).await {
                     Ok(delay) => return Some(delay),
-                    Err(error) => handle_error(&*host, &stats, activity, error, failures).await,
+                    Err(error) => {
+                        handle_error(&*host, &stats, activity, error, failures, is_last).await;
+                    }
                 }
                 None
             };
@@ -385,6 +437,8 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         stats,
         slots: BTreeMap::new(),
         clock: Default::default(),
+        failing_since_us: BTreeMap::new(),
+        backlog_checked_us: 0,
         derived_from: (0, None),
         ended,
     };
@@ -394,6 +448,7 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         supervisor.follow_metadata();
         let now_us = host.now().mono_us;
         supervisor.collect_steps(now_us);
+        supervisor.hasten_uploads(now_us);
         supervisor.start_steps(now_us);
         tick = match select(tick, ends.next()).await {
             Either::Left(_) if supervisor.slots.is_empty() => {

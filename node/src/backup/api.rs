@@ -258,7 +258,9 @@ impl Backups for Service {
                 .await;
             return Err(ApiError::Unavailable("a partition did not respond in time".into()).into());
         };
-        Ok(backup_of((&job, &job.tables[0])))
+        // The record of a deleted backup has no tables.
+        let deleted = || BackupError::InUse("the backup was deleted as it began".to_owned());
+        Ok(backup_of((&job, job.tables.first().ok_or_else(deleted)?)))
     }
 
     fn backups(&self, account: &str) -> Vec<Backup> {

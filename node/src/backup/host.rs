@@ -18,6 +18,8 @@ use super::{Service, export, import};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// No other cluster reads the backups of `kv-node dev`, so deleted ones are removed sooner.
 const BUILT_IN_GRACE_MS: u64 = 60_000;
+/// The buckets of `kv-node dev` are local directories, whose errors do not pass by themselves.
+const BUILT_IN_TRANSFER_RETRY_MS: u64 = 3_000;
 
 #[async_trait]
 impl Host for Service {
@@ -43,6 +45,7 @@ impl Host for Service {
         }
         if self.locations.is_built_in() {
             settings.grace_ms = BUILT_IN_GRACE_MS;
+            settings.transfer_retry_ms = BUILT_IN_TRANSFER_RETRY_MS;
         }
         settings
     }

@@ -20,6 +20,8 @@ const BACKLOG_PERCENT_DEFAULT: u32 = 10;
 
 /// A backlog of this size is kept even on a nearly full disk. Dropping it would not help.
 const BACKLOG_BYTES_MIN: u64 = 4 << 20;
+/// Changes are uploaded early once the backlog exceeds its limit divided by this.
+const EARLY_UPLOAD_DIVISOR: u64 = 4;
 
 /// Returns the limit on the node's backlog. It falls with the free space, so that an archive is
 /// abandoned before its backlog stops the writes of clients.
@@ -63,6 +65,8 @@ impl Service {
         for (archive, bytes) in found.into_iter().flat_map(|(backlogs, _)| backlogs) {
             *conditions.backlogs.entry(archive).or_default() += bytes;
         }
+        let total: u64 = conditions.backlogs.values().sum();
+        conditions.is_backlog_high = total > conditions.backlog_bytes_max / EARLY_UPLOAD_DIVISOR;
     }
 }
 

@@ -302,7 +302,7 @@ impl<'de> Visitor<'de> for Node<'_> {
     fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<ElementCount, E> {
         match self.member.shape {
             Shape::String => {
-                check_string(value, self.member.rules, self.report);
+                check_string(self.member.name, value, self.member.rules, self.report);
                 Ok(Some(0))
             }
             Shape::Boolean if parse_bool(value).is_some() => Ok(Some(0)),
@@ -410,7 +410,13 @@ fn check_number(value: i64, rules: &[Rule], report: &mut Report) {
     }
 }
 
-fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
+/// Whether a member accepts the ARN of a table in place of a name. The other names are stored as
+/// they are given, so the rules must apply to all of their text.
+fn accepts_arn(member: &str) -> bool {
+    !matches!(member, "IndexName" | "BackupName" | "TargetTableName")
+}
+
+fn check_string(member: &str, value: &str, rules: &[Rule], report: &mut Report) {
     if rules.is_empty() {
         return;
     }
@@ -419,9 +425,10 @@ fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
         // DynamoDB's newer validation layer checks nothing else about an empty name.
         return check_length(0, std::slice::from_ref(rule), report);
     }
-    let table = table_name_of(value);
+    let is_arn = value.starts_with("arn:") && accepts_arn(member);
+    let table = if is_arn { table_name_of(value) } else { value };
     let is_name = rules.iter().any(|rule| matches!(rule, Rule::Pattern));
-    if is_name && value.starts_with("arn:") && table.contains('/') {
+    if is_name && is_arn && table.contains('/') {
         // This is the ARN of an index, stream or backup, not of a table (ack-api-quirks,
         // DDB-TABLE-011, -442).
         return report.reject_early(format!(
@@ -473,10 +480,10 @@ fn check_string(value: &str, rules: &[Rule], report: &mut Report) {
     check_length(length, rules, report);
 }
 
-/// Returns whether a string satisfies all `rules`.
-pub(super) fn satisfies(value: &str, rules: &[Rule]) -> bool {
+/// Returns whether the string of the member with this name satisfies all `rules`.
+pub(super) fn satisfies(member: &str, value: &str, rules: &[Rule]) -> bool {
     let mut report = Report::default();
-    check_string(value, rules, &mut report);
+    check_string(member, value, rules, &mut report);
     report.violations.is_empty()
 }
 

@@ -115,10 +115,10 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Members<A> {
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
-        let Member { shape, rules, .. } = self.all[self.order];
+        let Member { name, shape, rules } = self.all[self.order];
         match shape {
             Shape::String => match self.map.next_value::<Text<'de>>()?.0 {
-                text if !rules.is_empty() && !satisfies(&text, rules) => Err(fallback()),
+                text if !rules.is_empty() && !satisfies(name, &text, rules) => Err(fallback()),
                 Cow::Borrowed(text) => {
                     seed.deserialize(Present(BorrowedStrDeserializer::new(text)))
                 }

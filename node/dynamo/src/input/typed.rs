@@ -208,7 +208,8 @@ impl Serializer for Node<'_> {
     }
 
     fn serialize_str(self, text: &str) -> Visited {
-        let is_valid = matches!(self.shape, Some(Shape::String)) && satisfies(text, self.rules);
+        let is_valid =
+            matches!(self.shape, Some(Shape::String)) && satisfies(self.name, text, self.rules);
         let bytes = memory::of_member(self.name, text);
         self.finish(is_valid, bytes)
     }

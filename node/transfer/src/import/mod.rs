@@ -12,8 +12,8 @@ use std::io::{self, BufRead, BufReader, Read};
 use kv_model::Item;
 use kv_model::schema::KeyAttribute;
 
-/// The maximum length of a line of DynamoDB JSON, or of a CSV row, in bytes. It leaves room for
-/// the escape sequences and type names of an item of 400 KiB.
+/// The maximum length of a line of DynamoDB JSON, or of a CSV row, in bytes. An item of 400 KiB
+/// fits unless it consists mostly of empty values or of numbers with large exponents.
 pub const RECORD_BYTES_MAX: usize = 3 << 20;
 /// zstd may keep a window of up to 32 MiB, which covers all levels up to `--ultra -20`.
 const ZSTD_WINDOW_LOG_MAX: u32 = 25;

@@ -47,6 +47,7 @@ const SETTINGS: Settings = Settings {
     object_bytes: 700,
     sort_bytes: 1_000,
     report_ms: 30,
+    transfer_retry_ms: 3_600_000,
     tasks_max: 2,
     tasks_per_table: 2,
 };

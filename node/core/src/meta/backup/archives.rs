@@ -25,6 +25,12 @@ use crate::time::HlcTimestamp;
 const ARCHIVES_MAX: usize = 30_000;
 /// The maximum number of open archives of one table. Each uploads the table's changes.
 const OPEN_MAX: usize = 16;
+/// The same for the backups of clients, which leave room for recovery and for the administrator.
+const CLIENT_OPEN_MAX: usize = 12;
+/// The number of archives for recovery from which it cannot be enabled, in all and for one table.
+/// Closed ones stay for weeks, and must leave room for a backup of all tables.
+const RECOVERY_ARCHIVES_MAX: usize = 20_000;
+const TABLE_RECOVERY_ARCHIVES_MAX: usize = 100;
 
 impl Table {
     /// Whether an archive may be opened. A replica that is joining lacks items, and one that is
@@ -66,7 +72,12 @@ impl Edit<'_> {
     }
 
     /// Opens `archive`. Its directory is completed with the table's UUID and the new ID.
-    fn open_archive(&mut self, mut archive: Archive, name: &str) -> Result<Archive> {
+    fn open_archive(
+        &mut self,
+        mut archive: Archive,
+        name: &str,
+        open_max: usize,
+    ) -> Result<Archive> {
         let Some(table) = self.state.tables.get(&archive.table) else {
             return reject(MetaRejection::NotFound, name);
         };
@@ -75,7 +86,7 @@ impl Edit<'_> {
                 format!("table {name} is being created or deleted: retry when it is active");
             return reject(MetaRejection::InUse, message);
         }
-        if table.archives().len() >= OPEN_MAX || self.state.archives.len() >= ARCHIVES_MAX {
+        if table.archives().len() >= open_max || self.state.archives.len() >= ARCHIVES_MAX {
             let message = format!("too many backups are running for table {name}: retry later");
             return reject(MetaRejection::Limit, message);
         }
@@ -105,7 +116,11 @@ impl Edit<'_> {
             opened_ms: at_ms,
             ..Default::default()
         };
-        self.open_archive(archive, &table.name)
+        let open_max = match job.from_client {
+            true => CLIENT_OPEN_MAX,
+            false => OPEN_MAX,
+        };
+        self.open_archive(archive, &table.name, open_max)
     }
 
     /// Removes the archive of a backup or a clone. The job's record keeps its directory.
@@ -125,6 +140,20 @@ impl Edit<'_> {
             .into_iter()
     }
 
+    fn check_room_for_recovery(&self, table: &Table) -> Result<()> {
+        let archives = self.state.archives.values();
+        let all = archives.filter(|archive| archive.is_continuous()).count();
+        let own = self.recovery_archives(table.id).len();
+        if all >= RECOVERY_ARCHIVES_MAX || own >= TABLE_RECOVERY_ARCHIVES_MAX {
+            let message = format!(
+                "cannot enable point-in-time recovery, because table {} has {own} recovery windows and the cluster has {all}: wait until earlier windows have expired",
+                table.name
+            );
+            return reject(MetaRejection::Limit, message);
+        }
+        Ok(())
+    }
+
     pub(super) fn set_recovery(&mut self, set: &SetRecovery, at_ms: u64) -> Result<u64> {
         let table = self.require_table(&set.table)?;
         if set.days > RECOVERY_DAYS_MAX {
@@ -139,6 +168,9 @@ impl Edit<'_> {
         }
         if table.recovery_days() == set.days {
             return Ok(table.id);
+        }
+        if table.recovery_days() == 0 {
+            self.check_room_for_recovery(&table)?;
         }
         self.edit_table_backup(table.id, |backup| {
             if backup.recovery_days == 0 {
@@ -185,7 +217,7 @@ impl Edit<'_> {
             ..Default::default()
         };
         let name = table.name.clone();
-        Ok(self.open_archive(archive, &name)?.id)
+        Ok(self.open_archive(archive, &name, OPEN_MAX)?.id)
     }
 
     /// Updates the archive of `table` after its scanning job has left the phase `from`.
@@ -337,6 +369,18 @@ impl Edit<'_> {
         }));
     }
 
+    /// Removes the backup of a deleted table that reads this archive.
+    fn unlist_deleted_table(&mut self, archive: u64) {
+        let is_listed = |job: &&Job| {
+            job.expires_ms > 0 && job.tables.iter().any(|table| table.archive == archive)
+        };
+        let backups = self.state.jobs.values().filter(is_listed);
+        let backups: Vec<u64> = backups.map(|job| job.id).collect();
+        for backup in backups {
+            self.unset(Key::job(backup));
+        }
+    }
+
     /// Prepares the archives of a table for its deletion, which removes the items without logging.
     pub(in crate::meta) fn before_table_deletion(&mut self, table: &Table) -> Result<()> {
         table.check_no_backup_runs()?;
@@ -356,18 +400,14 @@ impl Edit<'_> {
     pub(super) fn expire_archive(&mut self, expire: &ExpireArchive) -> Result<u64> {
         let id = expire.archive;
         let uses_it = |job: &&Job| job.tables.iter().any(|table| table.archive == id);
-        let users: Vec<&Job> = self.state.jobs.values().filter(uses_it).collect();
         // A scan reads no older object until it is verified, and may take longer than a day.
         let only_writes = |job: &Job| job.kind() == JobKind::Scan && job.phase() < Phase::Verifying;
-        let pins = |job: &&Job| job.is_running() && !only_writes(job);
-        if users.iter().any(pins) {
+        let pins = |job: &Job| job.is_running() && !only_writes(job);
+        if self.state.jobs.values().filter(uses_it).any(pins) {
             return reject(MetaRejection::Stale, "a running job reads the archive");
         }
         if expire.begins == 0 {
-            let backups = users.iter().filter(|job| job.expires_ms > 0);
-            for backup in backups.map(|job| job.id).collect::<Vec<_>>() {
-                self.unset(Key::job(backup));
-            }
+            self.unlist_deleted_table(id);
         }
         self.edit_archive(id, |archive| match expire.begins {
             0 if !archive.is_open() => archive.begins = 0,
@@ -380,6 +420,8 @@ impl Edit<'_> {
     pub(super) fn remove_archive(&mut self, id: u64) -> u64 {
         let archive = self.state.archives.get(&id);
         if archive.is_some_and(|archive| !archive.is_open() && archive.begins == 0) {
+            // A failed verification gives up the times of an archive without expiring them.
+            self.unlist_deleted_table(id);
             self.unset(Key::archive(id));
         }
         id

@@ -339,6 +339,64 @@ fn clients_leave_room_for_the_administrator() {
 }
 
 #[test]
+fn clients_cannot_take_all_open_archives_of_a_table() {
+    let (mut state, _) = with_table();
+    let mut start = job(&state, JobKind::Backup, "", 0);
+    let mut started = |from_client, numbers: std::ops::Range<u32>| {
+        let accepted = numbers.filter(|n| {
+            (start.job.uid, start.job.from_client) = (n.to_string(), from_client);
+            run(&mut state, BackupCommand::Start(start.clone())).rejection() == MetaRejection::None
+        });
+        accepted.count()
+    };
+    assert_eq!((started(true, 0..20), started(false, 20..40)), (12, 4));
+}
+
+#[test]
+fn enabling_recovery_again_and_again_is_bounded() {
+    let (mut state, _) = with_table();
+    let set = |days: u32| {
+        BackupCommand::SetRecovery(SetRecovery {
+            table: named(),
+            days,
+            location: "here".into(),
+        })
+    };
+    for _ in 0..100 {
+        accept(&mut state, set(7));
+        accept(&mut state, set(0));
+    }
+    assert_eq!(run(&mut state, set(7)).rejection(), MetaRejection::Limit);
+    let start = job(&state, JobKind::Backup, "b", 0);
+    accept(&mut state, BackupCommand::Start(start));
+}
+
+#[test]
+fn backup_of_a_deleted_table_goes_with_a_scan_that_fails_its_verification() {
+    let (mut state, table) = with_table();
+    let set = SetRecovery {
+        table: named(),
+        days: 1,
+        location: "here".into(),
+    };
+    accept(&mut state, BackupCommand::SetRecovery(set));
+    let archive = state.tables[&table].archives()[0].id;
+    let start = job(&state, JobKind::Scan, "scan", archive);
+    let id = accept(&mut state, BackupCommand::Start(start));
+    advance(&mut state, id, &SCAN[..3], 10);
+    apply(&mut state, Change::DeleteTable(named()));
+    close(&mut state, archive, ArchiveState::TableDeleted);
+    assert!(state.jobs.values().any(|job| job.expires_ms > 0));
+    let failure = Failure {
+        id,
+        ..Default::default()
+    };
+    accept(&mut state, BackupCommand::Fail(failure));
+    accept(&mut state, BackupCommand::RemoveArchive(archive));
+    assert!(state.jobs.is_empty() && state.archives.is_empty());
+}
+
+#[test]
 fn records_survive_a_snapshot() {
     let (mut state, _) = with_table();
     let start = job(&state, JobKind::Backup, "b", 0);

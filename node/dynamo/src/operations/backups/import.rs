@@ -163,6 +163,11 @@ impl Parameters<'_> {
             indexes::validate_for_new_table(None, global, vectors, &keys, &definitions, billing)?;
         table_checks::check_on_demand(self.on_demand_throughput, billing, None, true)?;
         let name = &*self.table_name;
+        if name.starts_with("arn:") {
+            return Err(Error::invalid(
+                "TableName in TableCreationParameters must be a name, not an ARN",
+            ));
+        }
         let settings = TableSettingsChange {
             encryption: encryption::for_new_table(self.encryption.as_ref(), context, name)?,
             indexes: indexes::settings_for_new(global.unwrap_or_default(), &indexes)?,
