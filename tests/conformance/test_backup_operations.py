@@ -267,6 +267,6 @@ def test_backups_survive_a_restart_and_are_verified_without_a_node(dev, tmp_path
     node.kill()
     verify = (binary("kv-node"), "backup", "verify", f"file://{data}/backups")
     status, out, err = run(*verify)
-    assert status == 0 and f"backup {arn.rpartition('/')[2]} " in out and "ok, 1 items" in out, out + err
+    assert status == 0 and f"backup {arn.rpartition('/')[2]} " in out and "ok, 1 item," in out, out + err
     assert run(*verify, "--backup-id", "unknown")[0] == 78
     assert backups.restore(dev(data_dir=data).client(), arn, "copy") == [plain("a")]

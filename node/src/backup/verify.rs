@@ -92,6 +92,7 @@ impl Tally {
         result: kv_archive::Result<Totals>,
     ) -> Result<(), (ExitStatus, String)> {
         let outcome = match result {
+            Ok(totals) if totals.items == 1 => format!("ok, 1 item, {} bytes", totals.bytes),
             Ok(totals) => format!("ok, {} items, {} bytes", totals.items, totals.bytes),
             Err(error) if error.is_permanent() => {
                 self.status = ExitStatus::Corrupt;

@@ -280,7 +280,8 @@ fn estimate_moves(
     }
     if known.without_quorum > 0 {
         preview.forbidden.push(format!(
-            "{} no quorum and cannot move; start the nodes that hold the replicas",
+            "{} no quorum and cannot move; start the nodes that hold the replicas, or try again \
+             if a table has just been created",
             plural(
                 known.without_quorum,
                 "Raft group (a partition or the cluster metadata) has",

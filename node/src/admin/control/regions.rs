@@ -102,7 +102,7 @@ impl NodeControl {
             |peer: &admin::RegionStatus| peer.name == name && peer.state == PeerState::Up.name();
         if !tables.is_empty() && !peers.iter().any(is_up) {
             return Err(ControlError::Rejected(format!(
-                "region {name} is not up, so its last writes cannot be delivered; wait for it to return, or force the removal"
+                "region {name} is not up, so its last writes cannot be delivered; wait for it to return, or pass --force if it is lost"
             )));
         }
         let (client, deadline) = (self.client()?, Instant::now() + DEADLINE);

@@ -211,7 +211,10 @@ fn table(rows: &[Estimate]) -> String {
     let cells = |row: &Estimate| {
         [
             row.table.clone(),
-            format!("{:.1} h", row.recorded_minutes as f64 / 60.0),
+            match row.recorded_minutes {
+                minutes @ 0..=59 => format!("{minutes} min"),
+                minutes => format!("{:.1} h", minutes as f64 / 60.0),
+            },
             row.class.to_owned(),
             format!("{:?}", row.mode),
             format!("{:.2}", row.capacity),

@@ -263,7 +263,8 @@ impl Operator {
                         self.terminal.print_line(&format!("{file} is valid again"));
                     }
                     if documents::split(&text).len() > self.count {
-                        let advice = "has a new cluster; restart kv-operator to run it";
+                        let advice = "has a new document; restart kv-operator if it is a \
+                                      KvCluster, or else remove it (other kinds need Kubernetes)";
                         self.terminal.print_line(&format!("{file} {advice}"));
                     }
                     self.last_reconcile = None;

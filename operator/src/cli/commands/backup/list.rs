@@ -100,6 +100,9 @@ pub fn backups(
     }
     if sections.is_empty() {
         sections.push("no backups and no recovery windows\n".to_owned());
+        if !shows_clusters {
+            sections.push("to list those of another cluster, pass --from URL\n".to_owned());
+        }
     }
     if listed.truncated {
         sections.push("only the newest entries are shown\n".to_owned());
