@@ -123,15 +123,15 @@ mod tests {
         use Reason::{AccessCurrent, AccessMisconfigured, AccessPending};
         let mut before = Vec::new();
         for (revision, reports, expected) in [
-            ("a", &[("a", "")][..], AccessPending),
-            ("a", &[("a", ""), ("a", "")], AccessCurrent),
-            ("a", &[("a", "")], AccessCurrent),
-            ("b", &[("b", "")], AccessPending),
-            ("b", &[("b", ""), ("a", "")], AccessPending),
-            ("b", &[("b", ""), ("a", "invalid")], AccessMisconfigured),
-            ("b", &[("b", ""), ("b", "")], AccessCurrent),
+            ("a", vec![("a", "")], AccessPending),
+            ("a", vec![("a", ""), ("a", "")], AccessCurrent),
+            ("a", vec![("a", "")], AccessCurrent),
+            ("b", vec![("b", "")], AccessPending),
+            ("b", vec![("b", ""), ("a", "")], AccessPending),
+            ("b", vec![("b", ""), ("a", "invalid")], AccessMisconfigured),
+            ("b", vec![("b", ""), ("b", "")], AccessCurrent),
         ] {
-            let found = ready(&inventory(revision), &view(reports), &before);
+            let found = ready(&inventory(revision), &view(&reports), &before);
             assert_eq!(found.reason, expected, "{revision} {reports:?}");
             before = vec![found.into_condition(&before, 1, Timestamp::UNIX_EPOCH)];
         }
