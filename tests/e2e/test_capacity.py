@@ -160,6 +160,15 @@ def test_a_failed_condition_costs_the_size_of_the_stored_item(dev):
     assert until_throttled(delete, attempts=5)["Error"]["Code"] == PROVISIONED
 
 
+def test_small_puts_are_not_priced_like_the_large_ones_before_them(dev):
+    client = dev("--enforce-capacity").client()
+    create(client, **units(1, 1))
+    client.put_item(TableName=TABLE, Item=item("large", 240))
+    # The burst has 60 units left.
+    puts = [{"PutRequest": {"Item": item(number)}} for number in range(25)]
+    assert client.batch_write_item(RequestItems={TABLE: puts})["UnprocessedItems"] == {}
+
+
 def test_an_index_throttles_its_table_and_on_demand_maxima_have_their_own_exception(dev):
     node = dev("--enforce-capacity")
     client = node.client()
@@ -341,3 +350,68 @@ def test_auto_scaling_raises_the_units_and_cost_compares_the_recorded_usage(clus
     rides.start()
     check_estimates()
     assert rides.client().list_tables()["TableNames"] == [TABLE]
+
+
+def start_with_one_replica(cluster, capacity):
+    """Returns a cluster in which a node that is killed stays down, and so do its partitions."""
+    rides = cluster(env={"RINGKV_THREADS": "2"})
+    rides.write(f"spec:\n  nodes: 3\n  replicationFactor: 1\n  drainSeconds: 0\n  capacity: {capacity}\n")
+    rides.start()
+    rides.wait_for_condition("Progressing", "False")
+    # These units give the table enough partitions for every node to have some.
+    create(rides.client(), **units(100_000, 100_000))
+    create_table(rides.client(), "other")
+    rides.kill_operator()
+    return rides
+
+
+def keys_by_availability(url):
+    """Returns keys that can be written, and keys that cannot."""
+
+    def is_available(key):
+        try:
+            return RawClient(url, seconds=3).put(TABLE, key, 0) == {}
+        except (ApiError, OSError):
+            return False
+
+    keys = [str(number) for number in range(60)]
+    with ThreadPoolExecutor(len(keys)) as pool:
+        available = list(itertools.compress(keys, pool.map(is_available, keys)))
+    return available, [key for key in keys if key not in available]
+
+
+@pytest.mark.part("capacity")
+def test_requests_to_a_lost_partition_do_not_throttle_the_other_partitions(cluster):
+    rides = start_with_one_replica(cluster, "{enforce: None}")
+    rides.kill_node(rides.names[2])
+    url = rides.url(rides.names[0])
+    available, lost = keys_by_availability(url)
+    assert available and lost
+    with ThreadPoolExecutor(201) as pool:
+        # A table is limited only while another one is in use.
+        pool.submit(RawClient(url).get, "other", "0")
+        stuck = [pool.submit(RawClient(url).put, TABLE, lost[0], 1) for _ in range(200)]
+        eventually("a limit", lambda: total(rides, "ringkv_capacity_table_concurrency_limit") > 0)
+        for key in available:
+            RawClient(url).put(TABLE, key, 1)
+        assert not any(request.done() for request in stuck)
+
+
+@pytest.mark.part("capacity")
+def test_without_a_metadata_quorum_traffic_continues_within_the_limit(cluster, log_result):
+    rides = start_with_one_replica(cluster, "{tableLimit: {readUnits: 50}}")
+    url = rides.url(rides.names[0])
+    for name in rides.names[1:]:
+        rides.kill_node(name)
+    available, _ = keys_by_availability(url)
+    client, admitted, began = RawClient(url), [], time.monotonic()
+    while time.monotonic() < began + 10:
+        try:
+            client.get(TABLE, available[0])
+            admitted.append(time.monotonic())
+        except ApiError as error:
+            assert error.name == "ThrottlingException"
+    gap = max(b - a for a, b in itertools.pairwise([began, *admitted, began + 10]))
+    log_result(f"{len(admitted)} reads in 10 s, and at most {gap:.2f} s between two")
+    # The node has a third of the rate, and a credit of 25 units.
+    assert gap < 1 and 140 <= len(admitted) <= 210

@@ -128,10 +128,12 @@ impl Metered {
         }
     }
 
+    /// Admits a request. For a transaction, `earlier` has the tables that have admitted it so far.
     async fn admit(
         &self,
         caller: &Caller,
         demand: Demand,
+        earlier: &mut [(Demand, Reservation<'_>)],
         deadline: Instant,
     ) -> Result<Admitted<'_>, Error> {
         if caller.class() != RequestClass::Foreground {
@@ -146,6 +148,9 @@ impl Metered {
         };
         self.wake_reactor(&mut reservation);
         if matches!(admission, Admission::Wait { .. }) {
+            for (_, admitted) in earlier {
+                admitted.pause();
+            }
             // Boxed, because the future of every request would otherwise be larger.
             admission = Box::pin(self.wait(&mut reservation, deadline)).await;
         }
@@ -211,7 +216,10 @@ impl Metered {
         // Tables are admitted in the order of their ids, so transactions never wait in a circle.
         let mut reservations: Vec<(Demand, Reservation<'_>)> = Vec::new();
         for demand in demands.into_values() {
-            let error = match self.admit(caller, demand, deadline).await {
+            let admitted = self
+                .admit(caller, demand, &mut reservations, deadline)
+                .await;
+            let error = match admitted {
                 Ok(reservation) => {
                     reservations.extend(reservation.map(|reservation| (demand, reservation)));
                     continue;
@@ -231,7 +239,7 @@ impl Metered {
             return Err(TransactError::Cancelled(items.iter().map(reason).collect()));
         }
         for (_, reservation) in &mut reservations {
-            reservation.restart_clock(self.now_us());
+            reservation.resume(self.now_us());
         }
         Ok(reservations)
     }
@@ -281,8 +289,11 @@ impl Metered {
         deadline: Instant,
     ) -> Result<WriteResponse, Error> {
         let units_min = write_units_min(&write);
-        let demand = single(write.table, Direction::Write, units_min);
-        let Some(reservation) = self.admit(caller, demand, deadline).await? else {
+        let mut demand = single(write.table, Direction::Write, units_min);
+        if matches!(write.action, Some(Action::Put(_))) {
+            demand.shape = Shape::Put;
+        }
+        let Some(reservation) = self.admit(caller, demand, &mut [], deadline).await? else {
             return self.0.write(caller, write, deadline).await;
         };
         let wants_item = write.return_on_failure;
@@ -333,7 +344,7 @@ impl Database for Metered {
     ) -> Result<GetResponse, Error> {
         let is_strong = get.consistency() == Consistency::Strong;
         let demand = single(get.table, Direction::Read, read_units(0, is_strong));
-        let reservation = self.admit(caller, demand, deadline).await?;
+        let reservation = self.admit(caller, demand, &mut [], deadline).await?;
         let result = self.0.get(caller, get, deadline).await;
         match (reservation, &result) {
             (None, _) => {}
@@ -359,7 +370,7 @@ impl Database for Metered {
             shape: if is_query { Shape::Query } else { Shape::Scan },
             ..single(page.table, Direction::Read, unit)
         };
-        let reservation = self.admit(caller, demand, deadline).await?;
+        let reservation = self.admit(caller, demand, &mut [], deadline).await?;
         let result = self.0.page(caller, page, deadline).await;
         match (reservation, &result) {
             (None, _) => {}

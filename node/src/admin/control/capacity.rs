@@ -152,7 +152,6 @@ async fn table_usage(
     table: &Table,
     days: u32,
 ) -> Result<TableUsage, ControlError> {
-    let deadline = Instant::now() + DEADLINE;
     let end = client.now_ms() / 60_000;
     let earliest = end.saturating_sub(u64::from(days) * 24 * 60);
     let indexes = table.indexes.iter();
@@ -160,11 +159,6 @@ async fn table_usage(
     let indexes = indexes.map(|i| (i.id, i.name.as_str(), [i.read_units, i.write_units]));
     let own = (table.id, "", [table.read_units, table.write_units]);
     let parts: Vec<_> = std::iter::once(own).chain(indexes).collect();
-    let mut histories = Vec::new();
-    for (keyspace, ..) in &parts {
-        let records = client.read_usage(*keyspace, earliest, deadline).await;
-        histories.push(records.map_err(unavailable)?);
-    }
     let first = earliest.max(table.created_ms / 60_000).min(end);
     let mut usage = TableUsage {
         table: table.name.clone(),
@@ -174,7 +168,11 @@ async fn table_usage(
         minutes: end - first,
         units: Vec::new(),
     };
-    for ((_, index, provisioned), records) in parts.into_iter().zip(histories) {
+    let deadline = Instant::now() + DEADLINE;
+    // A full history takes about 3 MiB, so only one is held at a time.
+    for (keyspace, index, provisioned) in parts {
+        let records = client.read_usage(keyspace, earliest, deadline).await;
+        let records = records.map_err(unavailable)?;
         for direction in Direction::ALL {
             let policy = table.auto_scaling.and_then(|s| s.policy(direction));
             let fixed = Some(provisioned[direction as usize]);

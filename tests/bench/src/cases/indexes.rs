@@ -21,9 +21,9 @@ use crate::report::Report;
 
 /// The number of items per run.
 const KEYS: u64 = 10_000;
-const BYTES: usize = 1000;
+pub(super) const BYTES: usize = 1000;
 /// The key attributes of the indexes.
-const INDEXES: [&str; 2] = ["x", "y"];
+pub(super) const INDEXES: [&str; 2] = ["x", "y"];
 /// The time that the indexes may take to catch up.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum CPU time, as a multiple of that of a put without indexes.
@@ -118,7 +118,7 @@ async fn wait_for_index(
     Ok(())
 }
 
-fn put(table: &str, key: u64) -> Bytes {
+pub(super) fn put(table: &str, key: u64) -> Bytes {
     let (name, value) = (key_name(key), value_of(key, BYTES));
     format!(r#"{{"TableName":"{table}","Item":{{"id":{{"S":"{name}"}},"x":{{"S":"x-{name}"}},"y":{{"S":"y-{name}"}},"v":{{"S":"{value}"}}}}}}"#).into()
 }
@@ -130,7 +130,7 @@ fn query(table: &str, index: &str, key: u64) -> Bytes {
 
 /// Returns a schema with the key `id` and one index per attribute in [`INDEXES`]. The indexes
 /// project all attributes.
-fn schema() -> String {
+pub(super) fn schema() -> String {
     let attributes =
         INDEXES.map(|name| format!(r#",{{"AttributeName":"{name}","AttributeType":"S"}}"#));
     let indexes = INDEXES.map(|name| {

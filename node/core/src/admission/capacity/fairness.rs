@@ -8,6 +8,9 @@
 //!
 //! The limit follows the latency by multiplicative decrease and gradual increase, like a TCP
 //! congestion window. There is no limit while only one table in the cluster has requests.
+//!
+//! Requests that get no response say nothing about the queues, because they may wait for a
+//! partition without a quorum. They must not keep the table's other partitions from being served.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -34,6 +37,11 @@ const SLOW_US: u64 = 15_000;
 const LATE_US: u64 = 10_000;
 /// The lowest limit, per reactor.
 const SLOTS_MIN: u32 = 16;
+/// The limit while the requests of a table get no response. It is a quarter of what a front end
+/// serves at once, so that other tables still find room there.
+const SLOTS_STALLED: u32 = 1024;
+/// A request that fails after this long, in µs, counts as one without a response.
+const NO_RESPONSE_US: u64 = 1_000_000;
 /// A request takes one more slot for each time that it costs this many units.
 const UNITS_PER_SLOT: f64 = 16.0;
 /// The overloaded windows in a row after which the limit starts. An election causes fewer.
@@ -49,6 +57,8 @@ pub(super) struct Window {
     /// By direction: the requests that have ended, and the slow ones among them.
     done: [u32; 2],
     slow: [u32; 2],
+    /// The sum of their slots times their latency, in µs.
+    slot_us: u64,
 }
 
 /// The requests of one table on one node.
@@ -125,7 +135,8 @@ impl TableQueue {
         Entry::Waiting(self.next_number)
     }
 
-    fn start(&mut self, slots: u32) {
+    /// Takes slots, even if that exceeds the limit.
+    pub fn start(&mut self, slots: u32) {
         self.used += slots;
         self.window.peak = self.window.peak.max(self.used);
     }
@@ -157,6 +168,9 @@ impl TableQueue {
 
     /// Records the latency of a request that has run, without the time in this queue.
     pub fn record(&mut self, direction: Direction, slots: u32, succeeded: bool, latency_us: u64) {
+        if !succeeded && latency_us >= NO_RESPONSE_US {
+            return;
+        }
         let fastest = &mut self.fastest_us[direction as usize][slots.ilog2().min(3) as usize];
         if succeeded {
             *fastest = Some(latency_us.min(fastest.unwrap_or(u64::MAX)));
@@ -164,6 +178,7 @@ impl TableQueue {
         let slow_us = SLOW_US.max(2 * fastest.unwrap_or(0));
         self.window.done[direction as usize] += 1;
         self.window.slow[direction as usize] += u32::from(latency_us > slow_us);
+        self.window.slot_us += u64::from(slots) * latency_us;
     }
 }
 
@@ -178,6 +193,7 @@ pub(super) struct Fairness {
     delay_us: u64,
     peak: u32,
     is_overloaded: bool,
+    is_stalled: bool,
 }
 
 impl Default for Fairness {
@@ -189,6 +205,7 @@ impl Default for Fairness {
             delay_us: u64::MAX,
             peak: 0,
             is_overloaded: false,
+            is_stalled: false,
         }
     }
 }
@@ -205,11 +222,15 @@ impl Fairness {
             peak: queue.used,
             ..Window::default()
         };
-        let Window { peak, done, slow } = std::mem::replace(&mut queue.window, fresh);
+        let window = std::mem::replace(&mut queue.window, fresh);
+        let (peak, done, slow) = (window.peak, window.done, window.slow);
         let floor = SLOTS_MIN * reactors;
-        // A table with few requests in progress is not the cause if they are slow.
-        let is_slow = done == [0, 0] || (0..2).any(|at| 2 * slow[at] > done[at]);
-        let is_queueing = peak >= floor && is_slow;
+        // A table with few requests in progress is not the cause if they are slow. The peak
+        // includes requests that get no response, and the average does not.
+        let has_many = peak >= floor && window.slot_us / WINDOW_US >= u64::from(floor / 4);
+        let is_slow = (0..2).any(|at| 2 * slow[at] > done[at]);
+        let is_queueing = has_many && is_slow;
+        self.is_stalled |= peak >= floor && done == [0, 0];
         // A local read runs without a pause, so it waits before it gets here and is never slow.
         queue.is_busy = done[0] + done[1] >= 8 * floor;
         self.is_overloaded |= is_queueing || queue.is_busy && self.delay_us > LATE_US;
@@ -219,19 +240,24 @@ impl Fairness {
     /// Ends a window, and returns the limit for the next one.
     pub fn adjust(&mut self, has_neighbours: bool, reactors: u32) -> u32 {
         let (peak, is_overloaded) = (self.peak, self.is_overloaded);
+        let is_stalled = std::mem::take(&mut self.is_stalled);
         (self.delay_us, self.peak, self.is_overloaded) = (u64::MAX, 0, false);
-        (self.overloaded_windows, self.normal_windows) = match is_overloaded {
+        (self.overloaded_windows, self.normal_windows) = match is_overloaded || is_stalled {
             true => (self.overloaded_windows.saturating_add(1), 0),
             false => (0, self.normal_windows.saturating_add(1)),
         };
         let is_unused = self.normal_windows >= END_WINDOWS && self.limit / 2 > peak;
         let is_early = self.limit == UNLIMITED && self.overloaded_windows < START_WINDOWS;
+        let floor = SLOTS_MIN * reactors;
+        let raised = self.limit.saturating_add(self.limit / 10 + 1);
         self.limit = if !has_neighbours || is_unused || is_early {
             UNLIMITED
         } else if is_overloaded {
-            (self.limit.min(peak) / 3 * 2).max(SLOTS_MIN * reactors)
+            (self.limit.min(peak) / 3 * 2).max(floor)
+        } else if is_stalled {
+            raised.min(SLOTS_STALLED.max(floor))
         } else {
-            self.limit.saturating_add(self.limit / 10 + 1)
+            raised
         };
         self.limit
     }

@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 use super::lease::{Lease, Supply};
 use super::limits::{Limit, equal_share, limits_of};
-use super::reservation::Demand;
+use super::reservation::{Demand, Shape};
 use crate::api::capacity::{Direction, Exceeded, LimitKind};
 use crate::meta::MetaState;
 use crate::meta::records::Table;
@@ -146,7 +146,11 @@ impl Meters {
             if meter.direction != demand.direction || !is_charged {
                 continue;
             }
-            let average = meter.average[demand.shape as usize] * f64::from(demand.items);
+            let mut average = meter.average[demand.shape.average_at()] * f64::from(demand.items);
+            // After one large item, a batch of small ones would otherwise be throttled.
+            if demand.shape == Shape::Put {
+                average = average.min(demand.units_min);
+            }
             let units = average.max(if is_addressed { demand.units_min } else { 0.0 });
             let leases = meter.leases(self.equal_share, now_us);
             leases.for_each(|lease| lease.offer(units));
@@ -258,7 +262,7 @@ impl Meters {
             ..UnitUsage::default()
         });
         if succeeded {
-            let average = &mut meter.average[demand.shape as usize];
+            let average = &mut meter.average[demand.shape.average_at()];
             *average += (consumed / f64::from(demand.items.max(1)) - *average) * COST_WEIGHT;
         }
         consumed

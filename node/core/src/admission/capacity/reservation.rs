@@ -23,8 +23,21 @@ const TOKEN_POLL_US: u64 = 1_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     Items,
+    /// A put, whose own size says more about its cost than the requests before it.
+    Put,
     Query,
     Scan,
+}
+
+impl Shape {
+    /// The position of the average cost that requests of this kind contribute to.
+    pub(super) fn average_at(self) -> usize {
+        match self {
+            Shape::Items | Shape::Put => 0,
+            Shape::Query => 1,
+            Shape::Scan => 2,
+        }
+    }
 }
 
 /// What is known about a request before it runs.
@@ -82,6 +95,8 @@ enum Stage {
     /// The estimate is charged, and the request has this number in its table's queue.
     Queued(u64),
     Running,
+    /// It is admitted, but has given up its slots while it waits for another table.
+    Paused,
     Ended,
 }
 
@@ -144,8 +159,23 @@ impl Reservation<'_> {
         });
     }
 
-    /// Records that an admitted request starts only now, because it has waited for other tables.
-    pub fn restart_clock(&mut self, now_us: u64) {
+    /// Gives up the slots of an admitted transaction that has to wait for another table, so that a
+    /// busy table does not hold up the requests of this one.
+    pub fn pause(&mut self) {
+        if self.progress.stage == Stage::Running {
+            self.progress.stage = Stage::Paused;
+            let (slots, limit) = (self.progress.slots, self.progress.quotas.slots());
+            self.table.lock().queue.leave(None, slots, limit);
+        }
+    }
+
+    /// Records that a transaction starts now, because all its tables have admitted it. If it was
+    /// paused, it takes its slots without waiting again.
+    pub fn resume(&mut self, now_us: u64) {
+        if self.progress.stage == Stage::Paused {
+            self.progress.stage = Stage::Running;
+            self.table.lock().queue.start(self.progress.slots);
+        }
         self.progress.since_us = now_us;
     }
 
@@ -202,6 +232,7 @@ impl<'q> Progress<'q> {
                 self.start(state, now_us)
             }
             Stage::Running => self.start(state, now_us),
+            Stage::Paused => Admission::Admitted { must_yield: false },
             Stage::Ended => Admission::Rejected(Rejected::Overload),
         };
         self.needs_reactor |= self.quotas.note_asks(self.table, state);
@@ -290,7 +321,7 @@ impl<'q> Progress<'q> {
                 queue.record(direction, self.slots, succeeded, latency_us);
                 queue.leave(None, self.slots, limit);
             }
-            Stage::NeedsTokens | Stage::Ended => {}
+            Stage::NeedsTokens | Stage::Paused | Stage::Ended => {}
         }
         for &(keyspace, estimate) in &self.charges {
             let meters = &mut state.meters;
@@ -311,7 +342,7 @@ impl<'q> Progress<'q> {
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         let part = match self.progress.stage {
-            Stage::Queued(_) => 0.0,
+            Stage::Queued(_) | Stage::Paused => 0.0,
             Stage::Running => 1.0,
             Stage::NeedsTokens | Stage::Ended => return,
         };

@@ -259,13 +259,66 @@ fn requests_that_are_always_slow_are_no_overload() {
 }
 
 #[test]
-fn requests_that_never_end_are_an_overload() {
+fn requests_without_a_response_are_bounded_but_leave_room_for_other_partitions() {
     let node = node(Enforcement::Off, 0);
     node.open(TABLE, Direction::Read, 0);
-    let open = |_| node.open(NEIGHBOUR, Direction::Write, 0);
-    let _stuck: Vec<_> = (0..100).map(open).collect();
-    (1..30).for_each(|tick| node.tick(tick * TICK_US));
-    assert_eq!(node.quotas.concurrency_limit(), Some(16));
+    let open = |_| node.open(NEIGHBOUR, Direction::Write, 0).0;
+    let mut stuck: Vec<_> = (0..100).map(open).collect();
+    for tick in 1..40 {
+        if tick >= 10 {
+            stuck.pop().unwrap().fail(Failure::Unknown, tick * TICK_US);
+        }
+        if tick == 36 {
+            // A single slow request does not make the others count as an overload.
+            open(0).fail(Failure::AtLeast(1.0), 50_000);
+        }
+        node.tick(tick * TICK_US);
+    }
+    assert_eq!(node.quotas.concurrency_limit(), Some(1024));
+    let (_, admission) = node.open(NEIGHBOUR, Direction::Read, 40 * TICK_US);
+    assert_eq!(admission, Admission::Admitted { must_yield: false });
+}
+
+#[test]
+fn a_transaction_holds_no_slots_while_it_waits_for_another_table() {
+    let node = node(Enforcement::Off, 0);
+    let now_us = overload(&node, true, 1_000);
+    let open = || node.open(TABLE, Direction::Write, now_us);
+    let mut transactions: Vec<_> = (0..16).map(|_| open().0).collect();
+    assert!(matches!(open().1, Admission::Wait { .. }));
+    transactions.iter_mut().for_each(|one| one.pause());
+    assert!(matches!(open().1, Admission::Admitted { .. }));
+    transactions.iter_mut().for_each(|one| one.resume(now_us));
+    assert!(matches!(open().1, Admission::Wait { .. }));
+    transactions[0].pause();
+    drop(transactions);
+    assert!(matches!(open().1, Admission::Admitted { .. }));
+}
+
+#[test]
+fn usage_from_a_long_outage_is_not_reported_as_a_peak() {
+    let node = node(Enforcement::Off, 0);
+    for second in 1..=60 {
+        let now_us = second * SECOND_US;
+        let demand = Demand {
+            keyspace: TABLE,
+            direction: Direction::Read,
+            shape: Shape::Items,
+            items: 1,
+            units_min: 1.0,
+        };
+        let (reservation, _) = node.quotas.reserve(&node.state, demand, now_us).unwrap();
+        reservation.finish(1.0, |_| 0.0, now_us);
+        node.quotas.tick(&node.state, 0, 1, now_us);
+        assert!(node.quotas.next_request(1, now_us).is_some());
+    }
+    node.tick(61 * SECOND_US);
+    let (reservation, _) = node.open(TABLE, Direction::Read, 61 * SECOND_US);
+    reservation.finish(1.0, |_| 0.0, 61 * SECOND_US);
+    node.quotas.tick(&node.state, 0, 1, 62 * SECOND_US);
+    let request = node.quotas.next_request(1, 62 * SECOND_US).unwrap();
+    let reported: f64 = request.usage.iter().map(|one| one.usage.consumed).sum();
+    assert_eq!(reported, 1.0);
 }
 
 #[test]
