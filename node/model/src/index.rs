@@ -68,6 +68,16 @@ pub struct Entry {
     pub item: Bytes,
 }
 
+/// An entry without its row key, which is expensive to compute. Two entries of one item in one
+/// index have the same row key exactly if they have the same `key`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EntryContent {
+    /// The values of the index's hash key and of its range key.
+    pub key: (Vec<AttributeValue>, Vec<AttributeValue>),
+    /// The projected attributes, as an encoded item.
+    pub item: Bytes,
+}
+
 /// The reason why an item is invalid for an index. Displays as DynamoDB's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -391,6 +401,22 @@ impl IndexSchema {
         base: &RowKey<'_>,
         encoded: &Bytes,
     ) -> Result<Option<Entry>, EncodingError> {
+        let Some(EntryContent { key, item }) = self.entry_content(table, encoded)? else {
+            return Ok(None);
+        };
+        let row = self.row(base, &key.0, &key.1);
+        Ok(row.map(|row| Entry { row, item }))
+    }
+
+    /// Like [`entry`](Self::entry), but does not compute the row key.
+    ///
+    /// # Errors
+    /// Fails if `encoded` is not a valid item.
+    pub fn entry_content(
+        &self,
+        table: &TableSchema,
+        encoded: &Bytes,
+    ) -> Result<Option<EntryContent>, EncodingError> {
         let (Some(hash), Some(range)) =
             (values(&self.hash, encoded)?, values(&self.range, encoded)?)
         else {
@@ -407,9 +433,6 @@ impl IndexSchema {
         if self.check_keys(encoded).is_err() {
             return Ok(None);
         }
-        let Some(row) = self.row(base, &hash, &range) else {
-            return Ok(None);
-        };
         let item = match vector {
             None => self.project(table, encoded)?,
             Some((vector, value)) => match vector.read(&value) {
@@ -417,7 +440,8 @@ impl IndexSchema {
                 Err(_) => return Ok(None),
             },
         };
-        Ok(Some(Entry { row, item }))
+        let key = (hash, range);
+        Ok(Some(EntryContent { key, item }))
     }
 
     /// Returns the size of an item's entry in bytes by DynamoDB's rules, or 0 if it has no entry.

@@ -496,7 +496,26 @@ impl Database for Metered {
         rows: Rows,
         deadline: Instant,
     ) -> Result<RowsResponse, Error> {
-        self.0.rows(caller, rows, deadline).await
+        let table = {
+            let view = self.0.mailboxes.view.load();
+            view.state.groups.get(&rows.group).map(|group| group.table)
+        };
+        // A request for only the state of a change log is cheap, and is sent to many partitions.
+        let Some(table) = table.filter(|_| rows.start < rows.end) else {
+            return self.0.rows(caller, rows, deadline).await;
+        };
+        let demand = Demand {
+            shape: Shape::Stream,
+            ..single(table, Direction::Read, 0.0)
+        };
+        let reservation = self.admit(caller, demand, &mut [], deadline).await?;
+        let result = self.0.rows(caller, rows, deadline).await;
+        match (reservation, &result) {
+            (None, _) => {}
+            (Some(reservation), Ok(_)) => reservation.finish(0.0, |_| 0.0, self.now_us()),
+            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
+        }
+        result
     }
 
     async fn wait_for_indexes(&self, table: u64, deadline: Instant) {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv_model::encoding::key::RowKey;
 use kv_model::encoding::{Error as EncodingError, item};
-use kv_model::index::{self, Entry, IndexSchema, Place};
+use kv_model::index::{self, Entry, EntryContent, IndexSchema, Place};
 use kv_model::schema::TableSchema;
 use kv_model::value::item_size;
 use kv_model::vector::{DIMENSION_BYTES, VectorSchema};
@@ -180,26 +180,32 @@ impl TableDefinition {
     /// Returns the capacity that a write consumes in each index that it changes.
     ///
     /// # Errors
-    /// Fails if the row key or an item cannot be decoded.
+    /// Fails if an item cannot be decoded.
     pub fn index_capacity(
         &self,
-        row: &[u8],
         old: Option<&Bytes>,
         new: Option<&Bytes>,
     ) -> Result<Vec<IndexCapacity>, EncodingError> {
         let mut uses = BTreeMap::new();
         for index in self.local.iter().chain(&self.global) {
-            let (before, after) = self.entries(index, row, old, new)?;
+            let content = |item: Option<&Bytes>| match item {
+                Some(item) => index.entry_content(&self.schema, item),
+                None => Ok(None),
+            };
+            let (before, after) = (content(old)?, content(new)?);
             let cost: fn(u64) -> u64 = match index.vector {
                 Some(_) => |size| size.max(VECTOR_WRITE_BYTES_MIN),
                 None => |size| size.div_ceil(WRITE_UNIT_BYTES).max(1),
             };
-            let (size_before, size_after) =
-                (size(&before)?.unwrap_or(0), size(&after)?.unwrap_or(0));
+            let bytes = |entry: &Option<EntryContent>| match entry {
+                Some(entry) => item::size(&entry.item),
+                None => Ok(0),
+            };
+            let (size_before, size_after) = (bytes(&before)? as u64, bytes(&after)? as u64);
             let cost = match (&before, &after) {
                 (None, None) => continue,
                 (Some(before), Some(after)) if before == after => continue,
-                (Some(before), Some(after)) if before.row != after.row => {
+                (Some(before), Some(after)) if before.key != after.key => {
                     cost(size_before) + cost(size_after)
                 }
                 // A vector index bills only the new entry.
@@ -284,9 +290,7 @@ mod tests {
     }
 
     fn bytes(old: Option<&Bytes>, new: Option<&Bytes>) -> Vec<(String, u64)> {
-        let uses = definition()
-            .index_capacity(&row(), old, new)
-            .expect("valid items");
+        let uses = definition().index_capacity(old, new).expect("valid items");
         assert!(uses.iter().all(|one| one.units == 0 && !one.local));
         uses.into_iter()
             .map(|one| (one.index, one.vector_bytes))
@@ -307,6 +311,42 @@ mod tests {
         assert_eq!(bytes(Some(&with_vector), Some(&large)).len(), 1);
         assert_eq!(bytes(Some(&with_vector), Some(&with_vector)), []);
         assert_eq!(bytes(Some(&with_vector), Some(&plain)), both(1024));
+    }
+
+    #[test]
+    fn bills_two_writes_only_if_the_index_key_changes() {
+        let key = |name: &str, kind: &str| KeyAttribute {
+            name: name.into(),
+            kind: kind.into(),
+        };
+        let definition = TableDefinition::of(Table {
+            id: 1,
+            hash: key("pk", "S"),
+            indexes: vec![Index {
+                name: "by-rank".into(),
+                id: 2,
+                hash: vec![key("rank", "N")],
+                projection: ProjectionKind::All as i32,
+                state: TableState::Active as i32,
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        let ranked = |rank: &str, note: &str| {
+            let mut ranked = item::decode(&item(None, note)).expect("valid item");
+            let rank = AttributeValue::N(rank.parse().expect("valid number"));
+            ranked.insert("rank".into(), rank);
+            item::encode(&ranked)
+        };
+        let units = |new: Bytes| {
+            let uses = definition.index_capacity(Some(&ranked("10", "a")), Some(&new));
+            let uses = uses.expect("valid items");
+            uses.iter().map(|one| one.units).sum::<u64>()
+        };
+        assert_eq!(units(ranked("10", "a")), 0);
+        assert_eq!(units(ranked("1.0e1", "b")), 1);
+        assert_eq!(units(ranked("11", "a")), 2);
+        assert_eq!(units(item(None, "a")), 1);
     }
 
     #[test]

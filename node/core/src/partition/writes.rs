@@ -400,7 +400,7 @@ impl Partition {
             .map_err(|error| error.to_string())?;
         let entries = definition.local_entries(&write.row, old, new, timestamp, counts);
         let counted = match write.return_index_capacity {
-            true => definition.index_capacity(&write.row, old, new),
+            true => definition.index_capacity(old, new),
             false => Ok(Vec::new()),
         };
         let unreadable = |error| format!("cannot decode item: {error}");

@@ -138,10 +138,16 @@ impl Lease {
         let credit = (self.limit.rate * CREDIT_SECONDS).max(CREDIT_MIN);
         let credit = credit.min(self.limit.capacity() * HELD_PART_MAX);
         let needed = if units > EPSILON { EPSILON } else { -EPSILON };
+        // After the pause, the bucket may have refilled, so requests wait for a prompt grant.
+        let expects_grant = now_us >= self.pause_until_us
+            && self
+                .asked_at_us
+                .is_none_or(|at_us| now_us < at_us + FALLBACK_AFTER_US);
         match (self.balance >= needed, self.is_scarce) {
             (true, _) => Supply::Available,
             (false, false) if on_credit && self.balance > -credit => Supply::Available,
             (false, false) => Supply::Unknown,
+            (false, true) if expects_grant => Supply::Unknown,
             (false, true) => Supply::Exhausted,
         }
     }

@@ -140,6 +140,9 @@ impl Meters {
     /// the global indexes, by what recent writes have cost there.
     pub fn offer(&mut self, demand: &Demand, now_us: u64) -> Charges {
         let mut charges = Charges::new();
+        if demand.shape == Shape::Stream {
+            return charges;
+        }
         for meter in &mut self.meters {
             let is_addressed = meter.keyspace == demand.keyspace;
             let is_charged = is_addressed || demand.direction == Direction::Write;

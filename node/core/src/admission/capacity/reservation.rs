@@ -27,13 +27,15 @@ pub enum Shape {
     Put,
     Query,
     Scan,
+    /// A read of the table's stream. It takes a slot, but uses no capacity.
+    Stream,
 }
 
 impl Shape {
     /// The position of the average cost that requests of this kind contribute to.
     pub(super) fn average_at(self) -> usize {
         match self {
-            Shape::Items | Shape::Put => 0,
+            Shape::Items | Shape::Put | Shape::Stream => 0,
             Shape::Query => 1,
             Shape::Scan => 2,
         }

@@ -203,6 +203,58 @@ fn a_batch_is_admitted_on_credit_if_the_grant_is_late() {
 }
 
 #[test]
+fn a_batch_waits_for_a_grant_if_the_bucket_was_empty_a_second_ago() {
+    let node = node(Enforcement::Limits, 100);
+    assert!(node.flood(NEIGHBOUR, Direction::Read, 200).1.is_some());
+    let demand = Demand {
+        keyspace: NEIGHBOUR,
+        direction: Direction::Read,
+        shape: Shape::Items,
+        items: 1,
+        units_min: 1.0,
+    };
+    // The node holds 50 tokens by now, and the bucket has the other 50.
+    let now_us = 2 * SECOND_US;
+    let reserve = |_| node.quotas.reserve(&node.state, demand, now_us).unwrap().0;
+    let mut batch: Vec<_> = (0..75).map(reserve).collect();
+    node.exchange(now_us);
+    let polled = batch.iter_mut().map(|r| r.poll(now_us, Waker::noop()));
+    let admitted = polled.filter(|admission| matches!(admission, Admission::Admitted { .. }));
+    assert_eq!(admitted.count(), 75);
+}
+
+#[test]
+fn a_stream_read_waits_in_the_queue_of_its_table_but_uses_no_capacity() {
+    let read = |keyspace: u64| Demand {
+        keyspace,
+        direction: Direction::Read,
+        shape: Shape::Stream,
+        items: 1,
+        units_min: 0.0,
+    };
+    let limited = node(Enforcement::All, 0);
+    assert!(limited.flood(TABLE, Direction::Read, 9000).1.is_some());
+    let (quotas, before) = (&limited.quotas, limited.quotas.readings(10));
+    let (reservation, admission) = quotas
+        .reserve(&limited.state, read(TABLE), SECOND_US)
+        .unwrap();
+    assert_eq!(admission, Admission::Admitted { must_yield: false });
+    reservation.finish(5.0, |_| 0.0, SECOND_US);
+    assert_eq!(quotas.readings(10), before);
+
+    let busy = node(Enforcement::Off, 0);
+    let now_us = overload(&busy, true, 1_000);
+    let open = |_| {
+        busy.quotas
+            .reserve(&busy.state, read(NEIGHBOUR), now_us)
+            .unwrap()
+    };
+    let reads: Vec<_> = (0..17).map(open).collect();
+    assert!(matches!(reads[15].1, Admission::Admitted { .. }));
+    assert!(matches!(reads[16].1, Admission::Wait { .. }));
+}
+
+#[test]
 fn a_failed_write_pays_for_the_work_that_it_may_have_done() {
     let consumed = |failure| {
         let node = node(Enforcement::Off, 0);
