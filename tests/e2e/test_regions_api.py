@@ -259,3 +259,15 @@ def test_peer_with_a_wrong_certificate_or_cluster_id_is_rejected(tmp_path):
         assert not east.replicas("rides") and not tables(west)
     world.pair()
     add_replica("rides", east, west)
+
+
+def test_attribute_names_of_more_than_255_bytes_are_replicated(world):
+    east, west = world
+    near, name = east.client(), "\U0001f600" * 255
+    create_table(near, "wide")
+    near.update_time_to_live(TableName="wide", TimeToLiveSpecification={"Enabled": True, "AttributeName": name})
+    add_replica("wide", east, west)
+    index = {"IndexName": "wide", "KeySchema": [{"AttributeName": name, "KeyType": "HASH"}], "Projection": {"ProjectionType": "ALL"}}
+    definitions = [{"AttributeName": name, "AttributeType": "N"}]
+    near.update_table(TableName="wide", AttributeDefinitions=definitions, GlobalSecondaryIndexUpdates=[{"Create": index}])
+    eventually("the index arrives", lambda: west.describe("wide").get("GlobalSecondaryIndexes"), 60, every=0.3)

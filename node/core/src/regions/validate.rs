@@ -16,11 +16,13 @@ use crate::time::HlcTimestamp;
 /// How far a version may be ahead of the local clock, in ms. The bound moves, so the versions that
 /// follow an accepted one are accepted too.
 const CLOCK_AHEAD_MAX_MS: u64 = 100 * 365 * 24 * 3600 * 1000;
-/// The maximum lengths of the names of tables, indexes and attributes, and of regions, in bytes.
-const NAME_BYTES_MAX: usize = 255;
+/// The maximum length of the names of tables, indexes and attributes. The API counts characters.
+const NAME_CHARS_MAX: usize = 255;
+/// The maximum length of the name of a region, in bytes.
 const REGION_BYTES_MAX: usize = 32;
-/// The maximum size of an index's definition, in bytes. It fits 100 projected attributes.
-const INDEX_BYTES_MAX: usize = 40 << 10;
+/// The maximum size of an index's definition, in bytes. It fits the 41 attribute names of the
+/// largest vector index, with four bytes per character.
+const INDEX_BYTES_MAX: usize = 48 << 10;
 /// The maximum number of attributes in an index's partition key, and in its sort key.
 const KEY_PARTS_MAX: usize = 4;
 
@@ -46,7 +48,7 @@ pub(super) fn is_valid_row(table: &Table, row: &[u8], record: &[u8], wall_ms: u6
 }
 
 fn is_name(name: &str) -> bool {
-    (1..=NAME_BYTES_MAX).contains(&name.len())
+    (1..=NAME_CHARS_MAX).contains(&name.chars().count())
 }
 
 fn is_key(key: &KeyAttribute) -> bool {
@@ -170,6 +172,24 @@ mod tests {
             replica_definition(&table, 1).unwrap().settings,
             Some(maxima)
         );
+    }
+
+    #[test]
+    fn the_longest_attribute_names_of_the_api_are_accepted() {
+        let is_valid = |chars: usize| {
+            let key = KeyAttribute {
+                name: "\u{1f600}".repeat(chars),
+                kind: "S".into(),
+            };
+            is_index(&Index {
+                name: "index".into(),
+                include: vec![key.name.clone(); 40],
+                hash: vec![key],
+                ..Default::default()
+            })
+        };
+        assert!(is_valid(NAME_CHARS_MAX));
+        assert!(!is_valid(NAME_CHARS_MAX + 1));
     }
 
     #[test]
