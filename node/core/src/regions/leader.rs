@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use super::plan::{Facts, Verdict, next_update};
 use super::removal::{Health, Removal};
-use super::summary::{PeerLoad, Reports, Summary};
+use super::summary::{HorizonAges, PeerLoad, Reports, Summary};
 use super::validate::is_valid_state;
 use super::wire::{
     Digest, Failure, Request, Response, Status, StatusRequest, TableAddress, TableQuery,
@@ -26,7 +26,6 @@ use crate::meta::regions::{
 };
 use crate::meta::wire::Change;
 use crate::meta_client::MetadataClient;
-use crate::time::HlcTimestamp;
 
 /// The maximum number of tables in one heartbeat.
 const HEARTBEAT_TABLES_MAX: usize = 512;
@@ -86,7 +85,7 @@ pub struct PeerStatus {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RegionStatus {
     pub peers: Vec<PeerStatus>,
-    /// The age of the oldest horizon among the tables that have one and have peers, in ms.
+    /// The age of the oldest horizon among the tables that have peers, in ms.
     pub horizon_age_ms: u64,
 }
 
@@ -120,6 +119,7 @@ struct Contact {
 pub(super) struct Leader {
     pub reports: Reports,
     summary: Summary,
+    horizon_ages: HorizonAges,
     contacts: BTreeMap<String, Contact>,
     /// By table and member: the latest status.
     statuses: BTreeMap<u64, BTreeMap<u64, TableStatus>>,
@@ -163,6 +163,8 @@ impl Leader {
         let elapsed_us = now_us - self.round_at_us.replace(now_us).unwrap_or(now_us);
         let silence_us = cx.config.tuning.regions.silence_us;
         self.summary = self.reports.summarize(&state, now_us, silence_us);
+        let globals = state.tables.values().filter_map(|t| t.live_global());
+        self.horizon_ages.note(globals, cx.now.wall_ms);
         let peers = self.peers(&state);
         (self.contacts).retain(|region, _| peers.iter().any(|peer| peer.name == *region));
         let mut verdicts = BTreeMap::new();
@@ -310,10 +312,7 @@ impl Leader {
 
     pub fn status(&self, cx: &Context) -> RegionStatus {
         let state = &cx.view.state;
-        let age_ms = |global: &GlobalTable| match global.horizon {
-            0 => 0,
-            horizon => (cx.now.wall_ms).saturating_sub(HlcTimestamp(horizon).wall_ms()),
-        };
+        let age_ms = |global: &GlobalTable| self.horizon_ages.age_ms(global, cx.now.wall_ms);
         let (no_contact, no_load) = (Contact::default(), PeerLoad::default());
         let peers = self.peers(state);
         let peers = peers.iter().map(|peer| {

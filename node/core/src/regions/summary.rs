@@ -7,6 +7,7 @@ use super::refusals::{Refusal, Refusals};
 use crate::meta::MetaState;
 use crate::meta::records::GroupRecord;
 use crate::meta::regions::{GlobalTable, PartitionReport, RegionReport};
+use crate::time::HlcTimestamp;
 
 /// A peer is suspended when its backlog takes this share of a volume, in percent.
 const BACKLOG_PERCENT: u64 = 5;
@@ -50,6 +51,33 @@ pub(super) struct Summary {
     pub peers: BTreeMap<String, PeerLoad>,
     /// By table and member.
     refusals: BTreeMap<(u64, u64), Refusal>,
+}
+
+/// Tells how long the horizons have stood still. A table has none until its first replica is
+/// complete, so its age then counts from the time at which this leader first saw it.
+#[derive(Debug, Default)]
+pub(super) struct HorizonAges {
+    /// By [`GlobalTable::id`], in ms since the Unix epoch.
+    first_seen_ms: BTreeMap<String, u64>,
+}
+
+impl HorizonAges {
+    /// Notes which of all global tables have no horizon yet.
+    pub fn note<'a>(&mut self, globals: impl Iterator<Item = &'a GlobalTable>, wall_ms: u64) {
+        let known = std::mem::take(&mut self.first_seen_ms);
+        for global in globals.filter(|global| global.horizon == 0) {
+            let since_ms = known.get(&global.id).copied().unwrap_or(wall_ms);
+            self.first_seen_ms.insert(global.id.clone(), since_ms);
+        }
+    }
+
+    pub fn age_ms(&self, global: &GlobalTable, wall_ms: u64) -> u64 {
+        let since_ms = match global.horizon {
+            0 => self.first_seen_ms.get(&global.id).copied(),
+            horizon => Some(HlcTimestamp(horizon).wall_ms()),
+        };
+        since_ms.map_or(0, |since_ms| wall_ms.saturating_sub(since_ms))
+    }
 }
 
 impl Reports {
@@ -148,6 +176,17 @@ impl Summary {
 mod tests {
     use super::*;
     use crate::meta::regions::TableMember;
+
+    #[test]
+    fn a_horizon_that_has_never_advanced_has_an_age() {
+        let (mut ages, mut global) = (HorizonAges::default(), GlobalTable::default());
+        for wall_ms in [1_000, 2_000] {
+            ages.note(std::iter::once(&global), wall_ms);
+        }
+        assert_eq!(ages.age_ms(&global, 9_000), 8_000);
+        global.horizon = HlcTimestamp::from_wall(7_000).0;
+        assert_eq!(ages.age_ms(&global, 9_000), 2_000);
+    }
 
     #[test]
     fn a_peer_is_charged_only_for_the_tables_whose_rows_it_refuses() {
