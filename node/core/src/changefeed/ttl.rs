@@ -16,6 +16,7 @@ use crate::api::{
 use crate::context::Context;
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
+use crate::time::TICK_US;
 
 /// The pause between pages of a TTL scan, in µs. There is no pause while many items have expired.
 const EXPIRE_PAGE_US: u64 = 100_000;
@@ -52,11 +53,12 @@ impl Job for Expire {
     fn next_read(&self, cx: &Context, partition: &Partition, at: &Bytes) -> Option<Rows> {
         let ttl = partition.definition()?.record.ttl.as_ref()?;
         let now_s = cx.now.wall_ms / 1000;
+        let uptime_s = cx.ticks * TICK_US / 1_000_000;
         Some(Rows {
             max_rows: EXPIRE_ROWS,
             expired: Some(TtlFilter {
                 attribute: ttl.attribute.clone(),
-                before_s: partition.state.expiry_bound_s(now_s),
+                before_s: partition.state.expiry_bound_s(now_s, uptime_s),
                 after_s: now_s.saturating_sub(EXPIRE_AGE_S),
             }),
             ..rows_from(partition, at.max(&partition.state.start).clone())

@@ -17,6 +17,9 @@ use crate::meta::regions::{GlobalTable, Link, MemberState};
 use crate::mutants::{Mutant, active};
 use crate::time::HlcTimestamp;
 
+/// The longest time for which an expired item waits for the horizon, in seconds.
+const EXPIRY_WAIT_MAX_S: u64 = 3600;
+
 /// The replication state of a partition. A split's child inherits it.
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionState {
@@ -158,11 +161,19 @@ impl ReplicaState {
     /// Returns the time before which items count as expired, in seconds. A global table waits for
     /// the horizon, so that an item whose TTL another region has extended in time does not vanish
     /// until the extension arrives.
-    pub fn expiry_bound_s(&self, now_s: u64) -> u64 {
+    ///
+    /// The wait is limited, or expired items would fill the disks while a peer is down. The limit
+    /// applies once the node has run for as long (`uptime_s`), so that a region that was down
+    /// itself can first catch up.
+    pub fn expiry_bound_s(&self, now_s: u64, uptime_s: u64) -> u64 {
         let Some(regions) = self.regions.as_ref().filter(|r| !r.peers.is_empty()) else {
             return now_s;
         };
-        now_s.min(HlcTimestamp(regions.horizon).wall_ms() / 1000)
+        let horizon_s = now_s.min(HlcTimestamp(regions.horizon).wall_ms() / 1000);
+        match uptime_s >= EXPIRY_WAIT_MAX_S {
+            true => horizon_s.max(now_s.saturating_sub(EXPIRY_WAIT_MAX_S)),
+            false => horizon_s,
+        }
     }
 
     /// Returns the replication state of a split's child, and leaves it half of the tombstones.
@@ -210,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn items_expire_only_up_to_the_horizon() {
+    fn expiry_waits_for_the_horizon_for_a_limited_time() {
         let state = |peers| ReplicaState {
             regions: Some(Box::new(RegionState {
                 horizon: HlcTimestamp::from_wall(5_000).0,
@@ -220,8 +231,12 @@ mod tests {
             ..Default::default()
         };
         let global = state(vec![PeerState::default()]);
-        assert_eq!(global.expiry_bound_s(1_000_000), 5);
-        assert_eq!(global.expiry_bound_s(3), 3);
-        assert_eq!(state(Vec::new()).expiry_bound_s(1_000_000), 1_000_000);
+        let wait_s = EXPIRY_WAIT_MAX_S;
+        assert_eq!(global.expiry_bound_s(3, wait_s), 3);
+        assert_eq!(global.expiry_bound_s(wait_s, wait_s), 5);
+        assert_eq!(global.expiry_bound_s(wait_s + 900, wait_s), 900);
+        // This region may be the one that was down.
+        assert_eq!(global.expiry_bound_s(wait_s + 900, wait_s - 1), 5);
+        assert_eq!(state(Vec::new()).expiry_bound_s(1_000_000, 0), 1_000_000);
     }
 }
