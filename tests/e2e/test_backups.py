@@ -78,7 +78,7 @@ def begin(rides, *arguments):
 
 
 def listed(rides, kind, id):
-    """Returns the entry of a backup or a restore in its list, or None while no node responds."""
+    """Returns the entry of a backup, a restore or a transfer in its list, or None while no node responds."""
     status, out, _ = try_command(rides, kind, "list", "-o", "json")
     if status != 0:
         return None
@@ -260,6 +260,8 @@ def test_disaster_recovery_into_a_cluster_of_another_size(cluster, s3, seed, tmp
 
     # The new cluster archives into the same location, beside the old one.
     backups.wait_until_restorable(client, "savings", backups.mark())
+    status, _, err = try_command(new, "restore", "start", "--backup", backup, *renamed("-backup"))
+    assert status != 0 and "--from-cluster" in err, err
     command(new, "restore", "start", "--backup", backup, *origin, *renamed("-backup"))
     ledger.check(client, "-backup", after=asked, before=second)
     logs = "".join(path.read_text() for name in new.names for path in new.node_dir(name).glob("log*"))
@@ -463,3 +465,27 @@ def test_export_and_import_through_s3_with_a_crash(cluster, s3, tmp_path):
         s3.client.delete_object(Bucket="exchange", Key=key)
     assert backups.import_table(client, "beside", "exchange", "rides")["ImportStatus"] == "COMPLETED"
     assert scan(client, "beside") == [{"id": {"S": "plain"}}]
+
+
+def test_transfers_that_cannot_connect_show_the_error_and_can_be_cancelled(cluster, directory):
+    # Nothing listens on port 1. Without an endpoint, the nodes would contact Amazon S3.
+    rides = cluster(env=KEY | {"AWS_ENDPOINT_URL": "https://127.0.0.1:1"})
+    client = start(rides, {"url": f"file://{directory}"}, transferUrls=["s3://exchange"])
+    table_arn = create_table(client, BULK)["TableArn"]
+    backups.protect(client, BULK)
+    exporting = client.export_table_to_point_in_time(TableArn=table_arn, S3Bucket="exchange")
+    importing = client.import_table(**backups.import_request("copy", "exchange", "rides"))
+    arns = {"Export": exporting["ExportDescription"]["ExportArn"], "Import": importing["ImportTableDescription"]["ImportArn"]}
+    for kind, arn in arns.items():
+        id = arn.rpartition("/")[2]
+        eventually(f"the error of {arn}", lambda id=id: (listed(rides, "transfer", id) or {}).get("error"), 30)
+        assert wait_for(rides, "transfer", id, "Running")["kind"] == kind
+        command(rides, "transfer", "cancel", id)
+        wait_for(rides, "transfer", id, "Cancelled")
+
+    exported = backups.wait_for_export(client, exporting)
+    assert (exported["ExportStatus"], exported["FailureCode"]) == ("FAILED", "Cancelled")
+    assert backups.wait_for_import(client, importing)["ImportStatus"] == "CANCELLED"
+    eventually("the import's table is gone", lambda: client.list_tables()["TableNames"] == [BULK])
+    status, _, err = try_command(rides, "transfer", "cancel", "unknown")
+    assert status != 0 and "does not exist" in err, err

@@ -137,7 +137,8 @@ pub struct Settings {
     pub report_ms: u64,
     /// How long an export or an import retries errors of a bucket without any progress, in ms.
     pub transfer_retry_ms: u64,
-    /// The number of tasks that a node runs at once. Each takes up to 40 MiB of memory.
+    /// The number of tasks that a node runs at once. Each takes up to 40 MiB of memory. While
+    /// clients' tasks hold all slots, one task of the administrator runs in addition.
     pub tasks_max: usize,
     /// The maximum number of tasks for one table. Its partitions are divided among them.
     pub tasks_per_table: usize,

@@ -16,7 +16,9 @@ use futures::future::{Either, RemoteHandle, select};
 use futures::{FutureExt as _, StreamExt as _};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
-use kv_core::meta::backup::{ArchiveState, BackupCommand, CloseArchive, Failure, JobKind, Phase};
+use kv_core::meta::backup::{
+    ArchiveState, BackupCommand, CloseArchive, Failure, Job, JobKind, Phase,
+};
 use kv_core::meta::records::{Node, NodeState};
 use kv_core::meta::wire::MetaRejection;
 use parking_lot::Mutex;
@@ -72,6 +74,7 @@ enum Activity {
         id: u64,
         job: u64,
         rank: u64,
+        from_client: bool,
     },
 }
 
@@ -90,6 +93,17 @@ impl Activity {
         }
     }
 
+    fn is_administrators_task(self) -> bool {
+        matches!(
+            self,
+            Activity::Task {
+                is_scan: false,
+                from_client: false,
+                ..
+            }
+        )
+    }
+
     /// Returns the job or the archive that the activity's errors belong to.
     fn subject(self) -> Option<u64> {
         match self {
@@ -97,6 +111,30 @@ impl Activity {
             Activity::Job(id) | Activity::Task { job: id, .. } => Some(id),
             _ => None,
         }
+    }
+}
+
+/// The slots that running steps hold.
+#[derive(Default)]
+struct Pools {
+    tasks_max: usize,
+    running: BTreeMap<u8, usize>,
+    has_administrators_task: bool,
+}
+
+impl Pools {
+    /// Tasks are not preempted, and a client's task may run for hours. One task of the
+    /// administrator may therefore start even if clients hold all slots.
+    fn has_room(&self, activity: Activity) -> bool {
+        let (pool, size) = activity.pool(self.tasks_max);
+        self.running.get(&pool).copied().unwrap_or(0) < size
+            || (activity.is_administrators_task() && !self.has_administrators_task)
+    }
+
+    fn add(&mut self, activity: Activity) {
+        let (pool, _) = activity.pool(self.tasks_max);
+        *self.running.entry(pool).or_default() += 1;
+        self.has_administrators_task |= activity.is_administrators_task();
     }
 }
 
@@ -157,6 +195,7 @@ fn activities(view: &View, me: NodeId) -> BTreeMap<Activity, u64> {
             id: task.id,
             job: job.id,
             rank: task.id - job.first_task,
+            from_client: job.from_client,
         };
         all.insert(activity, 0);
     }
@@ -242,6 +281,15 @@ async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<De
     }
 }
 
+/// Returns the number of failures in a row from which an error is shown. Nothing probes the bucket
+/// of an export or an import, and one attempt to reach it already includes many seconds of retries.
+fn failures_shown(job: Option<&Job>, error: &Error) -> u32 {
+    match error {
+        Error::Bucket(_) if job.is_some_and(Job::is_transfer) => 1,
+        _ => FAILURES_SHOWN,
+    }
+}
+
 /// Counts an error, and records it in the metadata if users need to know. `is_last_attempt` is set
 /// for an export or an import that has been failing for too long.
 async fn handle_error(
@@ -278,7 +326,7 @@ async fn handle_error(
             state: ArchiveState::Interrupted as i32,
             message,
         }),
-        false if is_shown || failures + 1 < FAILURES_SHOWN => return,
+        false if is_shown || failures + 1 < failures_shown(job, &error) => return,
         false => BackupCommand::Note(Failure { id, code, message }),
     };
     // If this fails, the step is repeated and finds the error again.
@@ -332,8 +380,7 @@ impl Supervisor {
         }
         let before = std::mem::take(&mut self.failing_since_us);
         for job in view.state.jobs.values() {
-            let is_transfer = matches!(job.kind(), JobKind::Export | JobKind::Import);
-            if is_transfer && job.is_running() && !job.error.is_empty() {
+            if job.is_transfer() && job.is_running() && !job.error.is_empty() {
                 let since_us = before.get(&job.id).copied();
                 let since_us = since_us.unwrap_or_else(|| self.host.now().mono_us);
                 self.failing_since_us.insert(job.id, since_us);
@@ -385,11 +432,14 @@ impl Supervisor {
         let settings = self.host.settings();
         let (tasks_max, retry_us) = (settings.tasks_max, settings.transfer_retry_ms * 1000);
         let trusted_ms = self.clock.read(&*self.host);
-        let mut running: BTreeMap<u8, usize> = BTreeMap::new();
+        let mut pools = Pools {
+            tasks_max,
+            ..Pools::default()
+        };
         let mut due = Vec::new();
         for (activity, slot) in &mut self.slots {
             if slot.step.is_some() {
-                *running.entry(activity.pool(tasks_max).0).or_default() += 1;
+                pools.add(*activity);
             } else if slot.due_us <= now_us {
                 due.push((*activity, slot));
             }
@@ -400,12 +450,10 @@ impl Supervisor {
             _ => slot.due_us,
         });
         for (activity, slot) in due {
-            let (pool, size) = activity.pool(tasks_max);
-            let running = running.entry(pool).or_default();
-            if *running >= size {
+            if !pools.has_room(activity) {
                 continue;
             }
-            *running += 1;
+            pools.add(activity);
             let (host, stats, failures) = (self.host.clone(), self.stats.clone(), slot.failures);
             let since_us = activity
                 .subject()
@@ -459,3 +507,6 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         };
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -208,6 +208,23 @@ impl<C: Control> Admin for Service<C> {
         ))
     }
 
+    async fn list_transfers(
+        &self,
+        _: Request<proto::ListTransfersRequest>,
+    ) -> Result<Response<proto::ListTransfersResponse>, Status> {
+        Ok(Response::new(self.backups().await?.list_transfers()))
+    }
+
+    async fn cancel_transfer(
+        &self,
+        request: Request<proto::CancelTransferRequest>,
+    ) -> Result<Response<proto::Transfer>, Status> {
+        let backups = self.backups().await?;
+        Ok(Response::new(
+            backups.cancel_transfer(&request.get_ref().id).await?,
+        ))
+    }
+
     async fn describe_node(
         &self,
         request: Request<DescribeNodeRequest>,

@@ -153,6 +153,11 @@ fn transfer_of<R: Message + Default>(state: &MetaState, job: &Job) -> Option<Tra
     let totals = state.job_progress(job, 0).totals;
     let failure = match job.state() {
         JobState::Failed => Some((job.error_code.clone(), job.error.clone())),
+        // DynamoDB has the status CANCELLED only for imports.
+        JobState::Cancelled if job.kind() == JobKind::Export => Some((
+            "Cancelled".to_owned(),
+            "The cluster's administrator cancelled the export.".to_owned(),
+        )),
         // As in DynamoDB, the import has failed, but its table stays with the valid items.
         JobState::Completed if totals.errors > 0 => Some((
             "ItemValidationError".to_owned(),

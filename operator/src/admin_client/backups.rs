@@ -5,10 +5,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kv_proto::admin::start_restore_request::Source;
 use kv_proto::admin::{
-    Backup, CancelRestoreRequest, CreateBackupRequest, DeleteBackupRequest, GetBackupRequest,
-    GetRestoreRequest, ListBackupsRequest, ListBackupsResponse, ListRestoresRequest, Location,
-    Origin, Restore, RestoreSettings, RestoreTable, StartRestoreRequest, TableName,
-    VerifyBackupRequest,
+    Backup, CancelRestoreRequest, CancelTransferRequest, CreateBackupRequest, DeleteBackupRequest,
+    GetBackupRequest, GetRestoreRequest, ListBackupsRequest, ListBackupsResponse,
+    ListRestoresRequest, ListTransfersRequest, Location, Origin, Restore, RestoreSettings,
+    RestoreTable, StartRestoreRequest, TableName, Transfer, VerifyBackupRequest,
 };
 
 use super::{AdminClients, Error};
@@ -135,6 +135,33 @@ impl AdminClients {
             client.list_restores(ListRestoresRequest {}).await
         });
         Ok(listed.await?.restores)
+    }
+
+    /// Lists the running and recent exports and imports, oldest first.
+    ///
+    /// # Errors
+    /// See [`Self::list_backups`].
+    pub async fn list_transfers(&mut self, addresses: &[String]) -> Result<Vec<Transfer>, Error> {
+        let listed = self.any_within(TIMEOUT, addresses, |mut client| async move {
+            client.list_transfers(ListTransfersRequest {}).await
+        });
+        Ok(listed.await?.transfers)
+    }
+
+    /// Cancels an export or an import, and returns its state.
+    ///
+    /// # Errors
+    /// No node responded, or the ID is unknown.
+    pub async fn cancel_transfer(
+        &mut self,
+        addresses: &[String],
+        id: &str,
+    ) -> Result<Transfer, Error> {
+        self.any_within(TIMEOUT, addresses, |mut client| {
+            let id = id.to_owned();
+            async move { client.cancel_transfer(CancelTransferRequest { id }).await }
+        })
+        .await
     }
 }
 

@@ -278,10 +278,15 @@ fn estimate_moves(
              nodes or lower spec.replicationFactor"
         ));
     }
-    if known.without_quorum > 0 {
+    // The count includes new groups that have not reported yet. A group that lost its quorum before
+    // the metadata leader was elected never reports either, but then a node is down.
+    let is_any_down = known
+        .nodes
+        .iter()
+        .any(|node| node.down_since_ms > 0 && node.replicas > 0);
+    if known.without_quorum > 0 && (known.has_all_reports || is_any_down) {
         preview.forbidden.push(format!(
-            "{} no quorum and cannot move; start the nodes that hold the replicas, or try again \
-             if a table has just been created",
+            "{} no quorum and cannot move; start the nodes that hold the replicas",
             plural(
                 known.without_quorum,
                 "Raft group (a partition or the cluster metadata) has",

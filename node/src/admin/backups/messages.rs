@@ -5,8 +5,9 @@ use kv_core::meta::MetaState;
 use kv_core::meta::backup::{Job, JobKind, JobState, Phase};
 use kv_core::meta::records::Table;
 use kv_proto::admin::{
-    ArchiveStatus, Backup, BackupState, ListBackupsResponse, ListRestoresResponse, RecoveryGap,
-    RecoveryWindow, Restore, RestoreState, RestoreTable, TableName, WorkProgress,
+    ArchiveStatus, Backup, BackupState, ListBackupsResponse, ListRestoresResponse,
+    ListTransfersResponse, RecoveryGap, RecoveryWindow, Restore, RestoreState, RestoreTable,
+    TableName, Transfer, TransferKind, TransferState, WorkProgress,
 };
 use prost::Message;
 
@@ -144,6 +145,47 @@ pub fn restores(state: &MetaState, now_ms: u64) -> ListRestoresResponse {
     let mut restores = jobs.map(|job| restore(state, job, now_ms)).collect();
     keep_last(&mut restores);
     ListRestoresResponse { restores }
+}
+
+/// Describes an export or an import.
+pub fn transfer(state: &MetaState, job: &Job, now_ms: u64) -> Transfer {
+    let kind = match job.kind() {
+        JobKind::Import => TransferKind::Import,
+        _ => TransferKind::Export,
+    };
+    let outcome = match job.state() {
+        JobState::Running => TransferState::Running,
+        JobState::Completed => TransferState::Completed,
+        JobState::Failed => TransferState::Failed,
+        JobState::Cancelled | JobState::Deleted => TransferState::Cancelled,
+    };
+    let totals = state.job_progress(job, now_ms).totals;
+    // Otherwise the totals are those of the source.
+    let is_counted = job.tasks > 0 || job.phase() > Phase::Loading;
+    let error = match outcome {
+        TransferState::Completed if totals.errors > 0 => {
+            format!("invalid records were skipped ({})", totals.errors)
+        }
+        _ => job.error.clone(),
+    };
+    Transfer {
+        id: job.uid.clone(),
+        kind: kind.into(),
+        state: outcome.into(),
+        table: job.tables.first().map(|one| table_name(&one.definition)),
+        started_ms: job.created_ms,
+        finished_ms: job.ended_ms,
+        items: if is_counted { totals.items } else { 0 },
+        progress: progress(state, job, now_ms),
+        error,
+    }
+}
+
+pub fn transfers(state: &MetaState, now_ms: u64) -> ListTransfersResponse {
+    let jobs = state.jobs.values().filter(|job| job.is_transfer());
+    let mut transfers: Vec<Transfer> = jobs.map(|job| transfer(state, job, now_ms)).collect();
+    keep_last(&mut transfers);
+    ListTransfersResponse { transfers }
 }
 
 /// Sorts the lists by time, and bounds their size.

@@ -22,7 +22,7 @@ use kv_core::tables::{ClassChange, EncryptionChange, PolicyChange, TableSettings
 use kv_proto::admin::start_restore_request::Source;
 use kv_proto::admin::{
     Backup, CreateBackupRequest, ListBackupsRequest, ListBackupsResponse, ListRestoresResponse,
-    Restore, RestoreSettings, StartRestoreRequest, TableName,
+    ListTransfersResponse, Restore, RestoreSettings, StartRestoreRequest, TableName, Transfer,
 };
 use tonic::Status;
 
@@ -52,6 +52,17 @@ fn status_of(error: Error) -> Status {
             _ => Status::failed_precondition(message),
         },
         _ => Status::failed_precondition(message),
+    }
+}
+
+/// Returns the error for a restore that names no other cluster, and a backup that this one lacks.
+fn not_own_backup(id: &str) -> Error {
+    Error::Failed {
+        code: "BackupNotFound",
+        message: format!(
+            "backup {id} does not exist in this cluster: if another cluster took it, pass \
+             --from-cluster ID or set spec.from; `backup list --from URL` shows the clusters' IDs"
+        ),
     }
 }
 
@@ -147,6 +158,12 @@ fn find_restore<'a>(view: &'a View, id: &str) -> Option<&'a Job> {
     kinds
         .filter_map(|kind| view.state.job_named(kind, id))
         .next()
+}
+
+fn find_transfer<'a>(view: &'a View, id: &str) -> Result<&'a Job, Status> {
+    let mut jobs = view.state.jobs.values();
+    jobs.find(|job| job.is_transfer() && job.uid == id)
+        .ok_or_else(|| Status::not_found(format!("export or import {id} does not exist")))
 }
 
 /// Serves one call.
@@ -279,7 +296,10 @@ impl Backups {
                 None => None,
             };
             let host = self.service.host();
-            plan::restore(host, &request.id, &source, origin.as_ref(), &tables).await
+            match plan::restore(host, &request.id, &source, origin.as_ref(), &tables).await {
+                Err(Error::BackupNotFound(id)) if origin.is_none() => Err(not_own_backup(&id)),
+                planned => planned,
+            }
         });
         let mut start = planned.await?;
         for (table, target) in start.job.tables.iter_mut().zip(&mut start.targets) {
@@ -312,5 +332,17 @@ impl Backups {
             self.command(BackupCommand::Cancel(job)).await?;
         }
         self.get_restore(id)
+    }
+
+    pub fn list_transfers(&self) -> ListTransfersResponse {
+        messages::transfers(&self.service.view().state, self.service.now().wall_ms)
+    }
+
+    pub async fn cancel_transfer(&self, id: &str) -> Result<Transfer, Status> {
+        let job = find_transfer(&self.service.view(), id)?.id;
+        self.command(BackupCommand::Cancel(job)).await?;
+        let (view, now_ms) = (self.service.view(), self.service.now().wall_ms);
+        let job = find_transfer(&view, id)?;
+        Ok(messages::transfer(&view.state, job, now_ms))
     }
 }

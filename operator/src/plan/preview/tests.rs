@@ -150,3 +150,19 @@ fn reports_changed_settings() {
     let expected = "spec.background.guaranteedSharePercent: default -> 50";
     assert_eq!(changed.settings, [expected]);
 }
+
+#[test]
+fn a_group_that_has_not_reported_yet_has_not_lost_its_quorum() {
+    let reports_loss = |has_all_reports: bool, down_since_ms: u64| {
+        let mut fixture = Fixture::of(BEFORE, "2026-11-27T12:00:00Z");
+        fixture.known.without_quorum = 1;
+        fixture.known.has_all_reports = has_all_reports;
+        fixture.known.nodes[0].replicas = 1;
+        fixture.known.nodes[0].down_since_ms = down_since_ms;
+        let forbidden = fixture.preview(BEFORE).forbidden;
+        forbidden.iter().any(|reason| reason.contains("no quorum"))
+    };
+    assert!(!reports_loss(false, 0));
+    assert!(reports_loss(true, 0));
+    assert!(reports_loss(false, 1));
+}

@@ -399,6 +399,11 @@ impl Job {
         self.state() == JobState::Running
     }
 
+    /// Whether the job is an export or an import.
+    pub fn is_transfer(&self) -> bool {
+        matches!(self.kind(), JobKind::Export | JobKind::Import)
+    }
+
     /// Whether the job begins with a scan of live tables.
     pub fn scans(&self) -> bool {
         matches!(

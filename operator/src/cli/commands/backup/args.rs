@@ -1,4 +1,4 @@
-//! The arguments of `backup` and `restore`.
+//! The arguments of `backup`, `restore` and `transfer`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -19,6 +19,9 @@ pub enum Command<P: Args> {
     /// Restore tables from a backup or to a point in time, or clone them.
     #[command(subcommand)]
     Restore(RestoreCommand<P>),
+    /// List and cancel the exports and imports that clients have started.
+    #[command(subcommand)]
+    Transfer(TransferCommand<P>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -79,6 +82,25 @@ pub enum RestoreCommand<P: Args> {
     /// Cancel a running restore and delete its unfinished tables.
     Cancel {
         /// ID of the restore.
+        id: String,
+        #[command(flatten)]
+        cluster: P,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TransferCommand<P: Args> {
+    /// List the running and recent exports and imports of all accounts.
+    List {
+        /// Output format.
+        #[arg(short, long, value_enum, default_value_t = Format::Table)]
+        output: Format,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Cancel a running export or import. The unfinished table of an import is deleted.
+    Cancel {
+        /// ID of the export or import, which is the last part of its ARN.
         id: String,
         #[command(flatten)]
         cluster: P,
@@ -180,6 +202,8 @@ pub enum Request {
     Restore { spec: KvRestoreSpec, waits: bool },
     ListRestores(Format),
     Cancel(String),
+    ListTransfers(Format),
+    CancelTransfer(String),
 }
 
 impl Request {
@@ -223,6 +247,12 @@ impl<P: Args> Command<P> {
                     (Request::ListRestores(output), cluster)
                 }
                 RestoreCommand::Cancel { id, cluster } => (Request::Cancel(id), cluster),
+            },
+            Self::Transfer(command) => match command {
+                TransferCommand::List { output, cluster } => {
+                    (Request::ListTransfers(output), cluster)
+                }
+                TransferCommand::Cancel { id, cluster } => (Request::CancelTransfer(id), cluster),
             },
         }
     }
@@ -323,6 +353,7 @@ mod tests {
             "backup list --from-secret s3",
             "backup create --account 111111111111",
             "backup delete",
+            "transfer cancel",
         ] {
             assert!(parse(line).is_err(), "{line}");
         }

@@ -1,4 +1,4 @@
-//! Formats the lists of backups, recovery windows and restores.
+//! Formats the lists of backups, recovery windows, restores, exports and imports.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use indicatif::HumanDuration;
 use kv_proto::admin::{
     Backup, BackupState, ListBackupsResponse, RecoveryWindow, Restore, RestoreState, TableName,
-    WorkProgress,
+    Transfer, TransferState, WorkProgress,
 };
 use serde_json::{Value, json};
 
@@ -250,11 +250,71 @@ pub fn restores(restores: &[Restore], format: Format) -> Result<String, Error> {
     Ok(columns(&rows))
 }
 
+fn transfer_value(transfer: &Transfer) -> Value {
+    json!({
+        "id": transfer.id,
+        "kind": format!("{:?}", transfer.kind()),
+        "state": format!("{:?}", transfer.state()),
+        "table": transfer.table.as_ref().map(table_value),
+        "startTime": time_value(transfer.started_ms),
+        "endTime": time_value(transfer.finished_ms),
+        "items": transfer.items,
+        "percentDone": transfer.progress.map(|progress| progress.percent_done),
+        "etaSeconds": transfer.progress.and_then(|progress| progress.seconds_left),
+        "error": transfer.error,
+    })
+}
+
+/// Formats exports and imports.
+pub fn transfers(transfers: &[Transfer], format: Format) -> Result<String, Error> {
+    if format != Format::Table {
+        let all: Vec<Value> = transfers.iter().map(transfer_value).collect();
+        return serialize(&json!({"transfers": all}), format);
+    }
+    if transfers.is_empty() {
+        return Ok("no exports and no imports\n".to_owned());
+    }
+    let mut rows =
+        vec![["TRANSFER", "KIND", "STARTED", "ITEMS", "TABLE", "STATE"].map(String::from)];
+    rows.extend(transfers.iter().map(|transfer| {
+        let progress = (transfer.state() == TransferState::Running).then_some(transfer.progress);
+        // The error may quote a client's data, which must not control the terminal.
+        let error = transfer.error.replace(char::is_control, " ");
+        [
+            transfer.id.clone(),
+            format!("{:?}", transfer.kind()),
+            time_text(transfer.started_ms),
+            transfer.items.to_string(),
+            transfer.table.as_ref().map(table_text).unwrap_or_default(),
+            state_text(transfer.state(), progress, &error),
+        ]
+    }));
+    Ok(columns(&rows))
+}
+
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::RecoveryGap;
+    use kv_proto::admin::{RecoveryGap, TransferKind};
 
     use super::*;
+
+    #[test]
+    fn a_running_transfer_shows_its_progress_and_its_error() {
+        let transfer = Transfer {
+            id: "t-1".into(),
+            kind: TransferKind::Export.into(),
+            state: TransferState::Running.into(),
+            progress: Some(WorkProgress {
+                percent_done: 40,
+                seconds_left: Some(120),
+            }),
+            error: "cannot\nconnect".into(),
+            ..Transfer::default()
+        };
+        let text = transfers(&[transfer], Format::Table).expect("formatted");
+        let expected = "Running (40% done, 2 minutes left): cannot connect";
+        assert!(text.contains("Export") && text.contains(expected), "{text}");
+    }
 
     #[test]
     fn printed_times_lie_within_the_recovery_window() {

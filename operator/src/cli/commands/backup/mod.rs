@@ -1,5 +1,5 @@
-//! `backup` and `restore`. The commands call the nodes directly, on both platforms, and create no
-//! custom resource. The work continues in the cluster if a command is interrupted.
+//! `backup`, `restore` and `transfer`. They call the nodes directly, on both platforms, and create
+//! no custom resource. The work continues in the cluster if a command is interrupted.
 //!
 //! - `args`: the command line.
 //! - `run`: sends a request and follows its progress.

@@ -1,8 +1,10 @@
-//! Sends the request of a `backup` or `restore` command, and follows its progress.
+//! Sends the request of a `backup`, `restore` or `transfer` command, and follows its progress.
 
 use std::time::Duration;
 
-use kv_proto::admin::{Backup, BackupState, Location, Restore, RestoreState, WorkProgress};
+use kv_proto::admin::{
+    Backup, BackupState, Location, Restore, RestoreState, TransferState, WorkProgress,
+};
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
@@ -94,6 +96,12 @@ pub async fn run(
                 _ => Ok(format!("cancelled restore {id}\n")),
             }
         }
+        Request::ListTransfers(format) => {
+            let listed = nodes.clients.list_transfers(&nodes.addresses).await;
+            let listed = listed.map_err(|error| failed("list the transfers", &error))?;
+            list::transfers(&listed, format)
+        }
+        Request::CancelTransfer(id) => nodes.cancel_transfer(&id).await,
     }
 }
 
@@ -203,6 +211,20 @@ impl Nodes<'_> {
     async fn restore(&mut self, action: &str, call: RestoreCall) -> Result<Restore, Error> {
         let result = self.clients.restore(&self.addresses, call).await;
         result.map_err(|error| failed(action, &error))
+    }
+
+    async fn cancel_transfer(&mut self, id: &str) -> Result<String, Error> {
+        let action = format!("cancel transfer {id}");
+        let result = self.clients.cancel_transfer(&self.addresses, id).await;
+        let transfer = result.map_err(|error| failed(&action, &error))?;
+        if transfer.state() == TransferState::Cancelled {
+            return Ok(format!("cancelled transfer {id}\n"));
+        }
+        Err(Error::Request {
+            action,
+            message: "it has already ended; see `transfer list`".to_owned(),
+            is_invalid: true,
+        })
     }
 
     async fn start_restore(
