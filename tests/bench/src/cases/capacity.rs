@@ -12,7 +12,6 @@ use kv_core::meta::MetaState;
 use kv_core::meta::records::{Index, KeyAttribute, ProjectionKind, Table, TableState};
 use kv_core::partition::TableDefinition;
 use kv_model::encoding::item;
-use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::value::{AttributeValue, Item};
 
 use super::local::Local;
@@ -232,11 +231,9 @@ fn index_capacity_us() -> anyhow::Result<f64> {
         item::encode(&whole)
     };
     let (old, new) = (encoded("a"), encoded("b"));
-    let hash = partition_key(&[Part::S("key")]);
-    let row = row_key(1, token(&hash), &hash, ITEM_INDEX, &[]);
     let began = Instant::now();
     for _ in 0..WRITES {
-        let costs = definition.index_capacity(black_box(&row), Some(&old), Some(&new))?;
+        let costs = definition.index_capacity(Some(&old), Some(black_box(&new)))?;
         ensure!(costs.len() == 2, "the write did not change both indexes");
     }
     Ok(began.elapsed().as_secs_f64() * 1e6 / f64::from(WRITES))
