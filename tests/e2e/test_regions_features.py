@@ -67,7 +67,7 @@ def test_a_deleted_replica_leaves_a_backup(world):
     add_replica("deleted", east, west)
     backups.protect(far, "deleted")
     far.put_item(TableName="deleted", Item=item("a"))
-    far.delete_table(TableName="deleted")
+    backups.delete_protected(far, "deleted")
 
     def listed():
         return far.list_backups(TableName="deleted", BackupType="SYSTEM")["BackupSummaries"]

@@ -105,6 +105,18 @@ def protect(client, table):
     wait_until_restorable(client, table, mark())
 
 
+def delete_protected(client, table):
+    """Deletes a table as soon as the first scan of its point-in-time recovery allows that."""
+
+    def is_deleted():
+        try:
+            return client.delete_table(TableName=table)
+        except client.exceptions.ResourceInUseException as error:
+            assert "is being backed up" in str(error), error
+
+    eventually(f"the first scan of {table} to end", is_deleted, SECONDS, every=0.1)
+
+
 def export(client, table, bucket, **options):
     """Returns the description of a finished export."""
     table_arn = client.describe_table(TableName=table)["Table"]["TableArn"]
