@@ -876,6 +876,10 @@ spec:
               regions:
                 description: 'Region of this cluster, and the regions with which it shares global tables. Adding this field restarts the nodes, one at a time, and it cannot be removed again. Default: unset, so all tables are regional.'
                 properties:
+                  compareInterval:
+                    description: 'Time from the end of one comparison of this region''s items with a peer to the start of the next, such as `12h`. A comparison reads all global tables in both regions, and repairs differences. Minimum: 1m. Default: 24h.'
+                    maxLength: 16
+                    type: string
                   name:
                     description: 'Name of this cluster''s region, such as `us-east-1`: a DNS label of at most 32 characters that starts with a letter. Required and immutable.'
                     maxLength: 32
@@ -1209,6 +1213,9 @@ spec:
             - fieldPath: .regions
               message: removePeerAfter must be a duration of at least 1m, such as 72h
               rule: '!has(self.regions) || !has(self.regions.removePeerAfter) || self.regions.removePeerAfter.matches(''^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$'')'
+            - fieldPath: .regions
+              message: compareInterval must be a duration of at least 1m, such as 12h
+              rule: '!has(self.regions) || !has(self.regions.compareInterval) || self.regions.compareInterval.matches(''^([6-9][0-9]s|[1-9][0-9]{2,5}s|[1-9][0-9]{0,5}[mh])$'')'
             - fieldPath: .regions
               message: name cannot be changed or removed; to stop replicating, remove the peers
               rule: '!has(oldSelf.regions) || (has(self.regions) && self.regions.name == oldSelf.regions.name)'

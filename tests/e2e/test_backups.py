@@ -78,7 +78,8 @@ def begin(rides, *arguments):
 
 
 def listed(rides, kind, id):
-    """Returns the entry of a backup, a restore or a transfer in its list, or None while no node responds."""
+    """Returns the entry of a backup, a restore or a transfer in its list, or None while no node
+    responds."""
     status, out, _ = try_command(rides, kind, "list", "-o", "json")
     if status != 0:
         return None

@@ -19,6 +19,9 @@ const INDEX: &str = "extra";
 const LAST_REMOVAL_US: u64 = LINKS_HEAL_US - 8 * SECOND;
 /// For how long a region that is removed by force reaches only one other region before, in µs.
 const ONE_SIDED_US: u64 = 2 * SECOND;
+/// A reactor tells concurrent changes of replicas apart by their tokens. These begin far above the
+/// tokens of the world's own requests.
+const FIRST_TOKEN: u64 = 1 << 48;
 
 #[derive(Debug, Default)]
 pub struct Admin {
@@ -65,11 +68,12 @@ impl Globe {
     }
 
     fn change_replicas(&mut self, index: usize, change: ReplicaChange) {
+        let uuid = self.uuid();
         let input = Input::ChangeReplicas {
-            token: 0,
+            token: FIRST_TOKEN + self.admin.uuids,
             table: bootstrap::table_name(TABLE),
             change,
-            uuid: self.uuid(),
+            uuid,
         };
         let region = &mut self.regions[index];
         if let Some(node) = region.pick_node(&mut self.random) {

@@ -156,6 +156,17 @@ impl Region {
         self.table()?.live_global()
     }
 
+    /// Adds the table's members to the trace if they differ from those in `before`.
+    fn trace_members(&mut self, before: &View) {
+        let table = before.state.table_named(ACCOUNT, TABLE);
+        let earlier = table.and_then(Table::live_global).map(|g| &g.members);
+        let members = self.global().map(|global| &global.members);
+        if members != earlier {
+            let text = format!("the members are {members:?}");
+            self.world.trace.note(self.world.at_us, &[], || text);
+        }
+    }
+
     /// Picks a node, and returns it if it is running.
     fn pick_node(&mut self, random: &mut Random) -> Option<u64> {
         let node = 1 + random.below(self.world.nodes.len() as u64);
@@ -259,6 +270,7 @@ impl Globe {
         if let Some(why) = &region.world.failure {
             return Err(format!("region {name}: {why}"));
         }
+        let before = region.view.clone();
         for node in &region.world.nodes {
             if node.view.revision() > region.view.revision() {
                 region.view = node.view.clone();
@@ -267,6 +279,7 @@ impl Globe {
                     .max(region.global().map_or(0, |g| g.resolved));
             }
         }
+        region.trace_members(&before);
         let port = region
             .world
             .port
