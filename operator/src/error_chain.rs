@@ -6,6 +6,14 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
+        // The client's own text for a rejected request is a debug dump of the whole response.
+        let boxed = cause.downcast_ref::<Box<kube::Error>>().map(Box::as_ref);
+        if let Some(kube::Error::Api(status)) = boxed.or(cause.downcast_ref()) {
+            if !text.contains(&status.message) {
+                text = format!("{text}: {}", status.message);
+            }
+            break;
+        }
         let cause_text = cause.to_string();
         if !text.ends_with(&cause_text) {
             text = format!("{text}: {cause_text}");
@@ -13,4 +21,23 @@ pub fn chain(error: &dyn std::error::Error) -> String {
         source = cause.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::platform::kubernetes::Error;
+
+    #[test]
+    fn shows_only_the_message_of_a_rejected_request() {
+        let status = serde_json::json!({"code": 422, "reason": "Invalid", "message": "bad label"});
+        let source = kube::Error::Api(serde_json::from_value(status).expect("a status"));
+        let error = Error::Api {
+            verb: "apply",
+            kind: "Service",
+            name: "rides".into(),
+            source: Box::new(source),
+        };
+        assert_eq!(chain(&error), "cannot apply Service rides: bad label");
+    }
 }

@@ -24,6 +24,8 @@ mutants! {
     CountsFailedBackups,
     /// Deletes the objects of a leaving node before it is drained.
     DeletesBeforeDrained,
+    /// Applies the plan of a paused cluster.
+    IgnoresPause,
     /// Restarts a node without the restart lock.
     SkipsRestartLock,
     /// Restarts nodes whose pods were created from an earlier operator's template.

@@ -5,6 +5,10 @@
 //!
 //! Kubernetes kills a pod whose probes time out, so a new connection never waits for old ones. When
 //! too many connections are open, the oldest is closed.
+//!
+//! [`bind`], in the module `listen`, opens the listeners of all programs.
+
+mod listen;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,6 +27,8 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+pub use listen::bind;
 
 const CONNECTIONS_MAX: usize = 128;
 /// The most connections that may hold a page of metrics, which can be several MiB.

@@ -33,7 +33,7 @@ use kv_frontend::Limits;
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address).await.map_err(|error| {
+    kv_probes::bind(address).await.map_err(|error| {
         Failure::new(
             ExitStatus::for_listen_error(&error),
             format!("cannot listen on {address}: {error}"),

@@ -101,3 +101,21 @@ async fn the_operator_cannot_access_items() {
         "{error:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_that_denies_everything_does_not_lock_the_operator_out() {
+    let server = Server::start(&[]).await;
+    let name = json!({"TableName": "hash"});
+    let arn = wait_active(&server, &name).await["TableArn"].clone();
+    let deny = json!({"Effect": "Deny", "Principal": "*", "Action": "dynamodb:*", "Resource": arn});
+    let policy = json!({"Version": "2012-10-17", "Statement": [deny]}).to_string();
+    let put =
+        json!({"ResourceArn": arn, "Policy": policy, "ConfirmRemoveSelfResourceAccess": true});
+    let (status, reply) = control_table(&server, ACCOUNT, "PutResourcePolicy", &put).await;
+    assert_eq!(status, 200, "{reply}");
+
+    wait_active(&server, &name).await;
+    let tag = json!({"ResourceArn": arn, "Tags": [{"Key": "team", "Value": "rides"}]});
+    let (status, reply) = control_table(&server, ACCOUNT, "TagResource", &tag).await;
+    assert_eq!(status, 200, "{reply}");
+}

@@ -108,6 +108,12 @@ impl Error {
         matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::NotFound)
     }
 
+    /// Whether the node does not know the call, because its version differs from the operator's.
+    #[must_use]
+    pub fn is_unimplemented(&self) -> bool {
+        matches!(self, Self::Call { status, .. } if status.code() == tonic::Code::Unimplemented)
+    }
+
     /// Returns the node's error message, or else a description of this error.
     #[must_use]
     pub fn reason(&self) -> String {
@@ -465,6 +471,7 @@ impl ObserveNodes for AdminClients {
         };
         self.use_certificates(&tls);
         let mut calls = JoinSet::new();
+        let mut view = ClusterView::default();
         let mut rest = targets.addresses.iter();
         loop {
             while calls.len() < IN_FLIGHT_MAX {
@@ -479,10 +486,14 @@ impl ObserveNodes for AdminClients {
                 break;
             };
             if let Ok(observe) = done {
+                if let Ok(Err(error)) = &observe.result
+                    && error.is_unimplemented()
+                {
+                    view.incompatible.insert(observe.id, error.to_string());
+                }
                 self.record(observe, &targets.cluster_id);
             }
         }
-        let mut view = ClusterView::default();
         for (&id, (_, response)) in &self.responses {
             view.nodes.insert(id, response.node.clone());
             view.cluster = newer(view.cluster.take(), response.cluster.clone());
@@ -616,17 +627,9 @@ async fn query(
         .into_inner();
     let (mut status, mut cluster) = (None, None);
     if identity.joined {
-        // A node that reports its identity counts as responding, even if the other calls fail.
-        status = client
-            .get_node_status(GetNodeStatusRequest {})
-            .await
-            .ok()
-            .map(tonic::Response::into_inner);
-        cluster = client
-            .get_cluster(GetClusterRequest {})
-            .await
-            .ok()
-            .map(tonic::Response::into_inner);
+        let response = client.get_node_status(GetNodeStatusRequest {}).await;
+        status = optional(response).map_err(failed)?;
+        cluster = optional(client.get_cluster(GetClusterRequest {}).await).map_err(failed)?;
     }
     Ok((
         client,
@@ -639,6 +642,17 @@ async fn query(
             cluster,
         },
     ))
+}
+
+/// A node that reports its identity counts as responding even if another call fails, unless that
+/// call can never succeed.
+fn optional<T>(
+    response: Result<tonic::Response<T>, tonic::Status>,
+) -> Result<Option<T>, tonic::Status> {
+    match response {
+        Err(status) if status.code() == tonic::Code::Unimplemented => Err(status),
+        response => Ok(response.ok().map(tonic::Response::into_inner)),
+    }
 }
 
 fn newer(

@@ -6,11 +6,13 @@
 //! - [`dial`]: direct and port-forwarded connections.
 //! - `regions`: the calls of the commands for regions and conflicts.
 //! - [`tables`]: DynamoDB table operations through the admin service.
+//! - `table_settings`: indexes and optional table settings in the JSON of those operations.
 
 pub mod backups;
 mod client;
 pub mod dial;
 mod regions;
+mod table_settings;
 pub mod tables;
 mod traits;
 

@@ -5,16 +5,18 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{AdminClients, client};
+use super::{AdminClients, client, table_settings};
+use crate::crd::table_settings_rules::OWNER_TAG;
 use crate::crd::{
     AutoScaling, BillingMode, KeyType, PointInTimeRecovery, ReplicaStatus, ScalingPolicy,
     TableBilling, TableKey, TableKeys,
 };
+use crate::model::table::ObservedSettings;
 use crate::plan::table::{Change, Declared, ObservedTable, State};
+use crate::plan::table_settings::Comparison;
 
-/// The tag that marks a table as created for a `KvTable`. Its value is the `KvTable`'s UID.
-pub const OWNER_TAG: &str = "ringkv.dev/kvtable";
 const NOT_FOUND: &str = "ResourceNotFoundException";
+const NO_POLICY: &str = "PolicyNotFoundException";
 const IN_USE: &str = "ResourceInUseException";
 /// The JSON member that holds the capacity units of a table or an index.
 const UNITS: &str = "ProvisionedThroughput";
@@ -122,7 +124,7 @@ struct Replica {
     replica_status: String,
 }
 
-/// A global secondary index. Only clients create these.
+/// The provisioned units of a global secondary index.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Index {
@@ -280,6 +282,7 @@ impl Table {
                 })
                 .collect(),
             recovery_days: 0,
+            settings: ObservedSettings::default(),
             id: self.table_id,
             arn: self.table_arn,
         }
@@ -318,23 +321,33 @@ impl Tables<'_> {
     /// No node responded, or the API returned an error.
     pub async fn observe(&mut self, declared: &Declared) -> Result<Option<ObservedTable>, Error> {
         let name = json!({"TableName": declared.name});
-        let described: Described = match self.call("DescribeTable", name.clone()).await {
+        let response: Value = match self.call("DescribeTable", name.clone()).await {
             Err(error) if error.is(NOT_FOUND) => return Ok(None),
             described => described?,
         };
+        let described = Described::deserialize(&response).map_err(|source| Error::Unreadable {
+            operation: "DescribeTable",
+            source,
+        })?;
         let mut found = described.table.found();
+        found.settings = table_settings::observed(&response["Table"]);
         let own = declared.region.as_ref();
         found.replicas.retain(|it| Some(&it.region) != own);
         if !matches!(found.state, State::Active | State::Updating) {
             return Ok(Some(found));
         }
         let arn = json!({"ResourceArn": found.arn});
-        let tagged = self.call("ListTagsOfResource", arn).await;
+        let tagged = self.call("ListTagsOfResource", arn.clone()).await;
         let tagged: Tagged = tagged.map_err(Error::not_found_as_transient)?;
-        let mut tags = tagged.tags.into_iter();
-        found.owner = tags
-            .find(|tag| tag.key == OWNER_TAG)
-            .map(|Tag { key: _, value }| value);
+        let tags = tagged.tags.into_iter();
+        found.settings.tags = tags.map(|Tag { key, value }| (key, value)).collect();
+        found.owner = found.settings.tags.remove(OWNER_TAG);
+        if Comparison::new(&declared.settings, &found.settings, &found.id).manages_policy() {
+            found.settings.policy_revision = match self.call("GetResourcePolicy", arn).await {
+                Err(error) if error.is(NO_POLICY) => None,
+                result => revision(&result.map_err(Error::not_found_as_transient)?),
+            };
+        }
         if declared.recovery_days.is_some() {
             // A cluster without a backup location may reject the call. Enabling recovery then
             // reports the reason, while the table stays ready.
@@ -367,13 +380,18 @@ impl Tables<'_> {
         )
     }
 
-    /// Changes a setting. If the table is busy with another update, the call succeeds and the next
-    /// reconcile retries.
+    /// Changes a setting of the table `found`. If the table is busy with another update, the call
+    /// succeeds and the next reconcile retries. Returns the revision of a policy that it wrote.
     ///
     /// # Errors
     /// No node responded, or the API returned an error.
-    pub async fn change(&mut self, name: &str, change: &Change) -> Result<(), Error> {
-        let (operation, mut body) = update_request(name, change);
+    pub async fn change(
+        &mut self,
+        name: &str,
+        found: &ObservedTable,
+        change: &Change,
+    ) -> Result<Option<String>, Error> {
+        let (operation, mut body) = update_request(name, found, change);
         if body.get(UNITS).is_some() {
             let result = self.call("DescribeTable", json!({"TableName": name}));
             let described: Described = result.await.map_err(Error::not_found_as_transient)?;
@@ -381,9 +399,12 @@ impl Tables<'_> {
         }
         // For a replica, this exception may mean that the other region has a table of that name.
         if body.get(REPLICAS).is_some() {
-            return self.call::<Value>(operation, body).await.map(|_| ());
+            return self.call::<Value>(operation, body).await.map(|_| None);
         }
-        ignore_exception(self.call(operation, body).await, IN_USE)
+        match self.call(operation, body).await {
+            Err(error) if error.is(IN_USE) => Ok(None),
+            result => Ok(revision(&result?)),
+        }
     }
 
     /// Replaces the auto scaling of a table, and returns whether it was different.
@@ -416,6 +437,10 @@ impl Tables<'_> {
     }
 }
 
+fn revision(response: &Value) -> Option<String> {
+    response["RevisionId"].as_str().map(str::to_owned)
+}
+
 fn ignore_exception(result: Result<Value, Error>, expected: &str) -> Result<(), Error> {
     match result {
         Err(error) if error.is(expected) => Ok(()),
@@ -440,7 +465,9 @@ fn create_request(declared: &Declared) -> Value {
         "DeletionProtectionEnabled": declared.deletion_protection.unwrap_or(false),
     });
     let billing = declared.billing.unwrap_or_default();
-    add_billing(&mut body, billing.applied_to(&TableBilling::default()));
+    let billing = billing.applied_to(&TableBilling::default());
+    add_billing(&mut body, billing);
+    table_settings::add_to_creation(&mut body, &declared.settings, billing);
     body
 }
 
@@ -472,7 +499,7 @@ fn add_index_units(body: &mut Value, indexes: &[Index]) {
     }
 }
 
-fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
+fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'static str, Value) {
     let expiry = |attribute: &str, is_on: bool| {
         json!({
             "TableName": name,
@@ -499,6 +526,7 @@ fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
             let body = json!({"TableName": name, "PointInTimeRecoverySpecification": recovery});
             ("UpdateContinuousBackups", body)
         }
+        Change::Setting(change) => table_settings::request(name, found, change),
         Change::Protection(is_on) => (
             "UpdateTable",
             json!({"TableName": name, "DeletionProtectionEnabled": is_on}),
@@ -520,7 +548,13 @@ fn read<T: DeserializeOwned>(
 ) -> Result<T, Error> {
     let unreadable = |source| Error::Unreadable { operation, source };
     if reply.status == 200 {
-        return serde_json::from_slice(&reply.body).map_err(unreadable);
+        // `TagResource` and `UntagResource` have no response body.
+        let body: &[u8] = if reply.body.is_empty() {
+            b"{}"
+        } else {
+            &reply.body
+        };
+        return serde_json::from_slice(body).map_err(unreadable);
     }
     let body: Value = serde_json::from_slice(&reply.body).map_err(unreadable)?;
     let text = |name: &str| body.get(name).and_then(Value::as_str);
@@ -634,6 +668,7 @@ mod tests {
             was_global: false,
             deletes_data: false,
             recovery_days: None,
+            settings: crate::model::table::DeclaredSettings::default(),
             owner: "uid-1".into(),
         };
         let body = create_request(&declared);
@@ -659,7 +694,8 @@ mod tests {
             write_units: Some(6),
             auto_scaling: None,
         };
-        let (_, mut body) = update_request("orders", &Change::Billing(billing));
+        let mut body = json!({});
+        add_billing(&mut body, billing);
         let index = |name: &str, units: i64| Index {
             index_name: name.into(),
             provisioned_throughput: Throughput {
@@ -675,5 +711,54 @@ mod tests {
             body["GlobalSecondaryIndexUpdates"],
             json!([{"Update": {"IndexName": "by_day", "ProvisionedThroughput": units}}])
         );
+    }
+
+    /// `DescribeTable` has the same members for these settings as `CreateTable`.
+    #[test]
+    fn reads_back_the_indexes_and_limits_that_it_writes() {
+        let key = |name: &str| json!({"name": name, "type": "Number"});
+        let spec = json!({
+            "clusterName": "rides",
+            "keys": {"partition": key("id"), "sort": key("at")},
+            "localIndexes": [{"name": "local", "sort": key("fare"), "projection": {"type": "KeysOnly"}}],
+            "globalIndexes": [{
+                "name": "global",
+                "keys": {"partition": key("city"), "additionalPartition": [key("day")], "sort": key("at")},
+                "projection": {"type": "Include", "attributes": ["b", "a"]},
+                "maxThroughput": {"readUnits": 7},
+            }],
+            "vectorIndexes": [{
+                "name": "vector", "attribute": "v", "dimensions": 3, "distance": "DotProduct",
+                "partition": key("city"), "filters": [key("z"), key("day")],
+            }],
+            "stream": "NewImage",
+            "tags": {"team": "a"},
+            "maxThroughput": {"writeUnits": 9},
+        });
+        let spec = serde_json::from_value(spec).expect("a spec");
+        let declared = Declared::of(&crate::crd::KvTable::new("orders", spec));
+        let body = create_request(&declared);
+        assert_eq!(
+            body["AttributeDefinitions"].as_array().map(Vec::len),
+            Some(6)
+        );
+        assert_eq!(body["Tags"][1], json!({"Key": "team", "Value": "a"}));
+        let index = &body["GlobalSecondaryIndexes"][0];
+        assert_eq!(
+            index["KeySchema"][1],
+            json!({"AttributeName": "day", "KeyType": "HASH"})
+        );
+        assert_eq!(
+            index["OnDemandThroughput"],
+            json!({"MaxReadRequestUnits": 7})
+        );
+        let found = table_settings::observed(&body);
+        let settings = declared.settings;
+        assert_eq!(
+            (Some(found.stream), Some(found.max)),
+            (settings.stream, settings.max)
+        );
+        let indexes: Vec<_> = found.indexes.into_iter().map(|(index, _)| index).collect();
+        assert_eq!(indexes, settings.indexes);
     }
 }

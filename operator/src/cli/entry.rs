@@ -71,8 +71,8 @@ struct Run {
         value_delimiter = ','
     )]
     node_pull_secrets: Vec<String>,
-    /// Address on which to serve metrics and health checks.
-    #[arg(long, default_value = "0.0.0.0:9090")]
+    /// Address on which to serve metrics and health checks. `[::]` covers IPv4 and IPv6.
+    #[arg(long, default_value = "[::]:9090")]
     listen: SocketAddr,
     /// Namespace of the Lease used for leader election.
     #[arg(

@@ -4,8 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tokio::net::TcpListener;
-
 use crate::metrics::Metrics;
 
 /// Whether the operator is ready: its caches have synced, or it is a standby.
@@ -34,7 +32,7 @@ pub async fn serve(
     metrics: Metrics,
     readiness: Readiness,
 ) -> std::io::Result<()> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = kv_probes::bind(address).await?;
     let pages = kv_probes::Pages {
         metrics: Box::new(move || Ok(metrics.text())),
         readiness: Box::new(move || match readiness.is_set() {

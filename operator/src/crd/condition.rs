@@ -11,7 +11,7 @@ pub const MESSAGE_CHARS_MAX: usize = 1024;
 /// The type of a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConditionType {
-    /// Every node is serving, and every partition known to the nodes has a leader.
+    /// Every partition known to the nodes has a quorum and a leader.
     Ready,
     /// A change is being applied to the cluster.
     Progressing,
@@ -34,16 +34,20 @@ pub enum ConditionType {
     BackupReady,
     /// A recovery window has times that cannot be restored.
     RecoveryGap,
-    /// A backup or a restore is in progress. It is present only while it is `True`.
+    /// The object has not reached its spec yet. It is present only while it is `True`.
     Reconciling,
-    /// A backup, a schedule or a restore needs an administrator. It is present only while it is
-    /// `True`.
+    /// The object needs an administrator to reach its spec. It is present only while it is `True`.
     Stalled,
+    /// The operator leaves the cluster unchanged. It is present only while it is `True`.
+    Paused,
+    /// All nodes are stopped on request. It is present only while `spec.hibernate` is true, and
+    /// takes the place of `Ready` once it is `True`.
+    Hibernated,
 }
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 10] = [
+    pub const OF_CLUSTERS: [Self; 12] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
@@ -54,6 +58,8 @@ impl ConditionType {
         Self::SplitsBlocked,
         Self::RegionsReady,
         Self::RestartPending,
+        Self::Paused,
+        Self::Hibernated,
     ];
 }
 
@@ -75,7 +81,9 @@ macro_rules! reasons {
 reasons! {
     /// Ready: all nodes have joined, and all partitions have leaders.
     Serving,
-    /// Ready: nodes are missing, starting or unresponsive.
+    /// Ready: some nodes are not up, but every partition has a quorum without them.
+    QuorumAvailable,
+    /// Ready: too many nodes are missing, starting or unresponsive.
     NodesNotUp,
     /// Ready: the cluster has not been bootstrapped yet.
     NotBootstrapped,
@@ -112,12 +120,20 @@ reasons! {
     ChangeNotSupported,
     /// Progressing: an administrator must resolve another condition first.
     Blocked,
+    /// Paused, Progressing and Ready (table): `spec.paused` of the `KvCluster` is true.
+    Paused,
+    /// Hibernated, Progressing and Ready: the nodes are being stopped for `spec.hibernate`.
+    Hibernating,
+    /// Hibernated and Ready (schedule): all nodes are stopped for `spec.hibernate`.
+    Hibernated,
     /// Degraded: nothing is wrong.
     AsExpected,
     /// Degraded: node processes have exited and are being restarted.
     NodesDown,
     /// Degraded: a node does not respond, and its process is running or in an unknown state.
     NodesUnresponsive,
+    /// Degraded: a node does not implement the admin calls that the operator needs.
+    NodesIncompatible,
     /// Degraded: a node cannot be started.
     CannotStart,
     /// Degraded: a node's disk is empty, although it should hold data.
@@ -206,6 +222,8 @@ reasons! {
     TableActive,
     /// Ready (table): the table is being created.
     TableCreating,
+    /// Reconciling (table): settings, indexes or replicas of the table are being changed.
+    TableUpdating,
     /// Ready (table): the table is being deleted.
     TableDeleting,
     /// Ready (table): the `KvCluster` does not exist or is being deleted.

@@ -6,7 +6,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt;
 
 use super::backup::{self, KvBackup, KvBackupSchedule, KvRestore};
-use super::{KvCluster, KvTable, rules, table_rules};
+use super::{
+    KvCluster, KvTable, bounds, kstatus, pod_rules, rules, table_rules, table_settings_rules,
+};
 
 /// The API group of every kind.
 pub const GROUP: &str = "ringkv.dev";
@@ -39,7 +41,8 @@ impl Definition {
 /// Returns the definitions of all kinds.
 #[must_use]
 pub fn definitions() -> [Definition; 5] {
-    let table_rules = table_rules::RULES.iter().map(rules::Rule::to_cel).collect();
+    let table_rules = table_rules::RULES.iter().chain(table_settings_rules::RULES);
+    let table_rules = table_rules.map(rules::Rule::to_cel).collect();
     [
         Definition {
             file_name: "ringkv.dev_kvclusters.yaml",
@@ -69,43 +72,27 @@ pub fn definitions() -> [Definition; 5] {
     ]
 }
 
-/// Adds the rules, and a default status that is behind every generation. Tools that follow kstatus,
-/// such as Flux, would otherwise take a new object without a status for a finished one.
+/// Like [`with_rules`], for rules that are not converted to CEL yet.
 fn with_kstatus<S>(
     crd: CustomResourceDefinition,
     name_rule: Option<ValidationRule>,
     rules: &[rules::Rule<S>],
 ) -> CustomResourceDefinition {
-    let mut crd = with_rules(
-        crd,
-        name_rule,
-        rules.iter().map(rules::Rule::to_cel).collect(),
-    );
-    let schemas = crd
-        .spec
-        .versions
-        .iter_mut()
-        .flat_map(|version| &mut version.schema);
-    for root in schemas.flat_map(|schema| &mut schema.open_api_v3_schema) {
-        if let Some(status) = root
-            .properties
-            .as_mut()
-            .and_then(|all| all.get_mut("status"))
-        {
-            status.default = Some(JSON(serde_json::json!({"observedGeneration": -1})));
-        }
-    }
-    crd
+    let rules = rules.iter().map(rules::Rule::to_cel).collect();
+    with_rules(crd, name_rule, rules)
 }
 
 /// Returns the definition of `KvCluster`, including [`rules::RULES`] as CEL.
 #[must_use]
 pub fn definition() -> CustomResourceDefinition {
     let rows = rules::RULES.iter().chain(backup::rules::CLUSTER);
+    let of_pods = pod_rules::rules();
+    let rows = rows.chain(pod_rules::CLUSTER).chain(&of_pods);
     let rows = rows.map(rules::Rule::to_cel).collect();
     with_rules(KvCluster::crd(), Some(rules::name_rule()), rows)
 }
 
+/// Adds the rules, the bounds, and the default status that [`kstatus`] needs.
 fn with_rules(
     mut crd: CustomResourceDefinition,
     name_rule: Option<ValidationRule>,
@@ -119,6 +106,14 @@ fn with_rules(
         if let Some(root) = schema {
             add_rules(root, name_rule.clone(), rules.clone());
             unwrap_descriptions(root);
+            let status = root
+                .properties
+                .as_mut()
+                .and_then(|all| all.get_mut("status"));
+            if let Some(status) = status {
+                let unobserved = serde_json::json!({"observedGeneration": kstatus::UNOBSERVED});
+                status.default = Some(JSON(unobserved));
+            }
         }
     }
     crd
@@ -137,6 +132,7 @@ fn add_rules(
     if let Some(spec) = spec {
         spec.x_kubernetes_validations = Some(rules);
         forbid_null(spec);
+        bounds::add(spec);
     }
 }
 
@@ -297,23 +293,36 @@ mod tests {
         );
     }
 
-    /// Built-in Kubernetes types and maps are exempt, because Kubernetes bounds them itself.
+    #[test]
+    fn a_new_object_has_a_status_that_is_behind_its_spec() {
+        for definition in definitions() {
+            let crd = serde_json::json!(definition.crd);
+            let root = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+            let default = &root["properties"]["status"]["default"];
+            assert_eq!(
+                default["observedGeneration"], -1,
+                "{}",
+                definition.file_name
+            );
+        }
+    }
+
+    /// `kubectl apply` stores a copy of an object in an annotation, whose limit is 256 KiB.
+    #[test]
+    fn definitions_fit_a_client_side_apply() {
+        for definition in definitions() {
+            let bytes = serde_json::json!(definition.crd).to_string().len();
+            assert!(bytes < 250 << 10, "{}: {bytes}", definition.file_name);
+        }
+    }
+
     #[test]
     fn spec_lists_and_strings_are_bounded() {
-        const BUILT_IN: [&str; 7] = [
-            "spec.resources",
-            "spec.nodeGroups.resources",
-            "spec.pod.affinity",
-            "spec.pod.tolerations.",
-            "spec.pod.labels",
-            "spec.pod.annotations",
-            "spec.pod.nodeSelector",
-        ];
         fn walk(path: &str, schema: &JSONSchemaProps, unbounded: &mut Vec<String>) {
             let is_unbounded = match schema.type_.as_deref() {
                 Some("array") => schema.max_items.is_none(),
                 Some("string") => schema.max_length.is_none() && schema.enum_.is_none(),
-                _ => schema.additional_properties.is_some(),
+                _ => schema.additional_properties.is_some() && schema.max_properties.is_none(),
             };
             if is_unbounded {
                 unbounded.push(path.to_owned());
@@ -337,10 +346,6 @@ mod tests {
                 &mut unbounded,
             );
         }
-        unbounded.retain(|path| {
-            !path.ends_with(".service.annotations")
-                && !BUILT_IN.iter().any(|built_in| path.starts_with(built_in))
-        });
         assert_eq!(unbounded, Vec::<String>::new());
     }
 

@@ -2,33 +2,45 @@
 //!
 //! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
+//! - [`table_settings`], [`table_settings_rules`]: the indexes and optional settings of a table.
 //! - `capacity`: the capacity settings of both.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
-//! - `definitions`: generates the CRDs.
+//! - `pod`, [`pod_rules`]: the extensions of pods, and the rules for what is copied into pods,
+//!   Services and volumes. `quantity`: the syntax of resource quantities.
+//! - [`kstatus`]: the conditions by which deployment tools wait for an object.
+//! - `definitions`: generates the CRDs. `bounds` limits their maps and Kubernetes types.
 //! - [`manifest`]: reads a YAML manifest, and reports the line and path of each error.
 
 pub mod backup;
+mod bounds;
 mod capacity;
 pub mod condition;
 mod definitions;
+pub mod kstatus;
 pub mod manifest;
+mod pod;
+pub mod pod_rules;
+mod quantity;
 pub mod regions;
 pub mod rules;
 mod spec;
 mod status;
 pub mod table;
 pub mod table_rules;
+pub mod table_settings;
+pub mod table_settings_rules;
 
 pub use capacity::{AutoScaling, Capacity, Enforce, ScalingPolicy, TableLimit};
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
+pub use pod::{Mount, PodVolume, Sidecar, SidecarPort};
 pub use regions::{ClusterRef, Peer, PeerStatus, Regions};
 pub use spec::{
-    Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, KvCluster, KvClusterSpec,
-    Maintenance, MaintenanceWindow, Monitoring, NodeGroup, Partitions, Pod, PullSecret,
-    REPLICATION_FACTOR_DEFAULT, Rebalance, Repair, Service, ServiceType, Storage, StoragePolicy,
-    Tls, Upgrade, duration, time_of_day,
+    Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, IpFamilyPolicy, KvCluster,
+    KvClusterSpec, Maintenance, MaintenanceWindow, Monitoring, NodeGroup, NodesService, Partitions,
+    Pod, PullSecret, REPLICATION_FACTOR_DEFAULT, Rebalance, Repair, Service, ServiceType, Storage,
+    StoragePolicy, Tls, Upgrade, duration, time_of_day,
 };
 pub use status::{
     Endpoint, IndexBuildStatus, KvClusterStatus, NodeState, NodeStatus, PlanStatus,

@@ -695,6 +695,7 @@ impl<S> Rule<S> {
 pub fn violations(new: &KvClusterSpec, old: Option<&KvClusterSpec>) -> Vec<Violation> {
     let mut all = broken(RULES, new, old);
     all.extend(broken(super::backup::rules::CLUSTER, new, old));
+    all.extend(super::pod_rules::violations(new));
     all
 }
 

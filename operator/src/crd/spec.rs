@@ -3,13 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Affinity, ResourceRequirements, Toleration};
+use k8s_openapi::api::core::v1::{
+    Affinity, EnvFromSource, EnvVar, PodSecurityContext, ResourceRequirements, SecurityContext,
+    Toleration, TopologySpreadConstraint,
+};
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::backup::BackupSettings;
 use super::capacity::Capacity;
+use super::condition::{self, ConditionType};
+use super::pod::{Mount, PodVolume, Sidecar};
 use super::regions::Regions;
 use super::status::KvClusterStatus;
 
@@ -34,7 +39,7 @@ pub const REPLICATION_FACTOR_DEFAULT: i32 = 3;
     ),
     derive = "PartialEq",
     doc = "A cluster of nodes that store DynamoDB-compatible tables, replicated across zones.",
-    printcolumn = r#"{"name":"Ready", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].status", "description":"Whether every node is serving and every partition has a leader"}"#,
+    printcolumn = r#"{"name":"Ready", "type":"string", "jsonPath":".status.conditions[?(@.type==\"Ready\")].status", "description":"Whether every partition has a quorum and a leader"}"#,
     printcolumn = r#"{"name":"Nodes", "type":"string", "jsonPath":".status.nodesReady", "description":"Serving nodes out of desired nodes"}"#,
     printcolumn = r#"{"name":"Version", "type":"integer", "jsonPath":".status.clusterVersion", "description":"Version of the data formats that nodes write"}"#,
     printcolumn = r#"{"name":"Zones", "type":"integer", "jsonPath":".status.zones", "description":"Number of zones that contain nodes"}"#,
@@ -146,7 +151,8 @@ pub struct KvClusterSpec {
     pub regions: Option<Regions>,
 
     /// CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes.
-    /// The local platform does not enforce these values. Default: no requests and no limits.
+    /// A memory limit must be at least 128Mi, and should be at least 512Mi. The local platform does
+    /// not enforce these values. Default: no requests and no limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resources: Option<ResourceRequirements>,
 
@@ -161,6 +167,10 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
 
+    /// Headless Service `<cluster>-nodes`, which gives each node a DNS name. Kubernetes only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes_service: Option<NodesService>,
+
     /// Additions to the pod template of the nodes. Kubernetes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod: Option<Pod>,
@@ -168,6 +178,17 @@ pub struct KvClusterSpec {
     /// Discovery of the nodes by monitoring systems. Kubernetes only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub monitoring: Option<Monitoring>,
+
+    /// Whether the operator leaves the cluster and its tables unchanged, and only reports the
+    /// status. The nodes keep serving, but failed nodes are not replaced, volumes do not grow and
+    /// certificates are not renewed. Backups and restores continue. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<bool>,
+
+    /// Whether all nodes are stopped. Their volumes are kept, and the cluster starts again with its
+    /// data when this is false. Peer regions see an outage. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hibernate: Option<bool>,
 }
 
 /// Discovery of the nodes by monitoring systems.
@@ -188,9 +209,43 @@ pub struct Service {
     /// Type of the Service: `ClusterIP`, `NodePort` or `LoadBalancer`. Default: ClusterIP.
     #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
     pub type_: Option<ServiceType>,
-    /// Annotations for the Service, for example to configure a load balancer. Default: none.
+    /// Annotations for the Service, for example to configure a load balancer. At most 64. Default:
+    /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub annotations: Option<BTreeMap<String, String>>,
+    /// Additional labels for the Service, at most 64. The operator's own labels take precedence.
+    /// Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// IP families of the Service: `SingleStack`, `PreferDualStack` or `RequireDualStack`. Default:
+    /// PreferDualStack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ip_family_policy: Option<IpFamilyPolicy>,
+}
+
+/// Settings of the headless Service.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NodesService {
+    /// Additional labels for the Service, at most 64. The operator's own labels take precedence.
+    /// Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// Annotations for the Service, at most 64. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<BTreeMap<String, String>>,
+}
+
+/// IP families of a Service.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+pub enum IpFamilyPolicy {
+    /// The primary family of the Kubernetes cluster.
+    SingleStack,
+    /// All families that the Kubernetes cluster has.
+    #[default]
+    PreferDualStack,
+    /// Both IPv4 and IPv6.
+    RequireDualStack,
 }
 
 /// Type of a Service.
@@ -207,7 +262,8 @@ pub enum ServiceType {
 }
 
 /// Additions to the pod template. Changing any field except `imagePullSecrets` restarts the nodes,
-/// one at a time.
+/// one at a time. Unless a field states another limit, a list or a map has at most 64 entries. All
+/// fields together may take 64 KiB.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Pod {
@@ -242,6 +298,40 @@ pub struct Pod {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub service_account_name: Option<String>,
+    /// Constraints that spread the pods. One without a `labelSelector` selects the pods that belong
+    /// together, such as the nodes of this cluster. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
+    /// Security context of each pod. It replaces the default, so `{}` lets an admission policy
+    /// assign the user. Default: user, group and `fsGroup` 65532, `runAsNonRoot`, and the seccomp
+    /// profile `RuntimeDefault`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security_context: Option<PodSecurityContext>,
+    /// Security context of the main container. It replaces the default, and must not add
+    /// privileges. Default: a read-only root file system, no capabilities and no privilege
+    /// escalation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container_security_context: Option<SecurityContext>,
+    /// Environment variables of the main container. Secrets need the opt-in label. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub env: Option<Vec<EnvVar>>,
+    /// ConfigMaps and Secrets whose entries become environment variables of the main container.
+    /// Secrets need the opt-in label. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub env_from: Option<Vec<EnvFromSource>>,
+    /// Additional volumes of each pod, at most 20. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 20))]
+    pub volumes: Option<Vec<PodVolume>>,
+    /// Volumes of `volumes` that the main container mounts, at most 20. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 20))]
+    pub volume_mounts: Option<Vec<Mount>>,
+    /// Additional containers of each pod, at most 10. They start before the main container and stop
+    /// after it. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 10))]
+    pub sidecars: Option<Vec<Sidecar>>,
 }
 
 /// Reference to a Secret with registry credentials.
@@ -473,6 +563,14 @@ pub struct Storage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub adopt: Option<String>,
+    /// Additional labels for each PersistentVolumeClaim, at most 64. Keys must not start with
+    /// `ringkv.dev/`. Kubernetes only. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub labels: Option<BTreeMap<String, String>>,
+    /// Additional annotations for each PersistentVolumeClaim, at most 64. Keys must not start with
+    /// `ringkv.dev/`. Kubernetes only. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub annotations: Option<BTreeMap<String, String>>,
 }
 
 /// Automatic volume growth. A volume that has grown never shrinks back to `size`.
@@ -595,6 +693,15 @@ pub enum AuthMode {
     None,
     /// Requests must be signed with access keys from a Secret.
     Secret,
+}
+
+impl KvCluster {
+    /// Whether the status reports that the nodes are stopped, or stopping, for `spec.hibernate`.
+    #[must_use]
+    pub fn hibernates(&self) -> bool {
+        let conditions = self.status.as_ref().map(|status| &status.conditions);
+        conditions.is_some_and(|all| condition::find(all, ConditionType::Hibernated).is_some())
+    }
 }
 
 impl KvClusterSpec {

@@ -41,7 +41,7 @@ pub struct KvClusterStatus {
     /// only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recommended_nodes: Option<u32>,
-    /// The change in progress. Omitted if there is none.
+    /// The change in progress, or whether the cluster is paused or hibernated. Omitted otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<PlanStatus>,
     /// Global indexes that are being built, at most 100. Omitted while there are none.
@@ -59,7 +59,8 @@ pub struct KvClusterStatus {
     pub regions: Vec<PeerStatus>,
     /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
     /// and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady.
-    /// One with `spec.backup` also has BackupReady and RecoveryGap.
+    /// One with `spec.backup` also has BackupReady and RecoveryGap. Reconciling, Stalled, Paused
+    /// and Hibernated are present only when they apply. A hibernated cluster has no Ready.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -1,14 +1,20 @@
 //! The spec and status of a `KvTable`. The doc comments become the output of `kubectl explain`.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::table_settings::{
+    Encryption, GlobalIndex, IndexStatus, LocalIndex, Managed, StreamView, TableClass, Throughput,
+    VectorIndex,
+};
 use super::{AutoScaling, IndexBuildStatus, ScalingPolicy};
 
-/// Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes,
-/// streams and tags.
+/// Desired state of a table. The operator leaves settings, indexes and tags unchanged that the
+/// `KvTable` has never declared.
 #[derive(CustomResource, Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[kube(
     group = "ringkv.dev",
@@ -46,6 +52,60 @@ pub struct KvTableSpec {
 
     /// Primary key of the table. Required and immutable.
     pub keys: TableKeys,
+
+    /// Local secondary indexes, at most 5. They require a sort key. Immutable. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 5))]
+    pub local_indexes: Option<Vec<LocalIndex>>,
+
+    /// Global secondary indexes, at most 20. An index that you add is built from the existing
+    /// items, and one that you remove is deleted. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 20))]
+    pub global_indexes: Option<Vec<GlobalIndex>>,
+
+    /// Vector indexes, at most 5. They are added and removed like global indexes, and cannot be
+    /// changed. Not with `billing.mode` Provisioned. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 5))]
+    pub vector_indexes: Option<Vec<VectorIndex>>,
+
+    /// Content of the records of the table's stream: `KeysOnly`, `NewImage`, `OldImage` or
+    /// `NewAndOldImages`. Changing it starts a new stream with a new ARN. `Disabled`, or removing
+    /// the field, ends the stream. Default: no stream; an adopted table keeps its stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream: Option<StreamView>,
+
+    /// Tags of the table, at most 49. A tag that you remove is deleted. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("maxProperties" = 49))]
+    pub tags: Option<BTreeMap<String, String>>,
+
+    /// Resource policy of the table, as JSON of at most 20480 characters. Removing the field
+    /// deletes the policy. Default: no policy; an adopted table keeps its policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 20480))]
+    pub resource_policy: Option<String>,
+
+    /// Limit of an on-demand table (`OnDemandThroughput` in the DynamoDB API). Removing the field
+    /// removes the limit. Default: no limit; an adopted table keeps its limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_throughput: Option<Throughput>,
+
+    /// Warm throughput, which determines the initial number of partitions. It is never lowered.
+    /// Default: that of the billing mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warm_throughput: Option<Throughput>,
+
+    /// Class that the table reports: `Standard` or `StandardInfrequentAccess`. It has no other
+    /// effect. Default: unset, which leaves the class unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table_class: Option<TableClass>,
+
+    /// KMS key that the table reports. It has no other effect: only the encryption of the volumes
+    /// protects stored data. Default: unset, which leaves the setting unchanged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Encryption>,
 
     /// Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an
     /// adopted table keeps its setting.
@@ -239,6 +299,16 @@ pub struct KvTableStatus {
     /// ARN of the table. Omitted if the table does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub table_arn: Option<String>,
+    /// ARN of the table's stream. Omitted while it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream_arn: Option<String>,
+    /// All local, global and vector indexes of the table. Omitted if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub indexes: Vec<IndexStatus>,
+    /// Indexes, tags and settings that the operator removes from the table when you remove them
+    /// from the spec. Omitted if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub managed: Option<Managed>,
     /// Whether the table was `Created` for this `KvTable` or `Adopted`. Omitted until that is
     /// known.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -257,7 +327,8 @@ pub struct KvTableStatus {
     /// again after it is deleted. Omitted if it had none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub global: Option<bool>,
-    /// Conditions of the table: Ready and Drifted.
+    /// Conditions of the table: Ready and Drifted. Reconciling and Stalled are present only when
+    /// they apply. Hibernated takes the place of Ready while the cluster hibernates.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -178,7 +178,9 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
 /// Returns the violations of `new`, including those of the change from `old`.
 #[must_use]
 pub fn violations(new: &KvTableSpec, old: Option<&KvTableSpec>) -> Vec<Violation> {
-    rules::broken(RULES, new, old)
+    let mut all = rules::broken(RULES, new, old);
+    all.extend(rules::broken(super::table_settings_rules::RULES, new, old));
+    all
 }
 
 const NAME_MESSAGE: &str = "must have at least 3 characters when it is used as the table name; use a longer name or set \
@@ -213,7 +215,7 @@ fn units(billing: &TableBilling) -> impl Iterator<Item = i64> {
     billing.read_units.into_iter().chain(billing.write_units)
 }
 
-fn is_attribute(name: &str) -> bool {
+pub(super) fn is_attribute(name: &str) -> bool {
     (1..=ATTRIBUTE_CHARS_MAX).contains(&name.chars().count())
 }
 

@@ -53,6 +53,10 @@ pub struct Cluster {
     pub regions: Option<Regions>,
     /// The maintenance windows. Without any, disruptive work may start at any time.
     pub windows: Vec<Window>,
+    /// Whether the operator may write nothing but the status.
+    pub is_paused: bool,
+    /// Whether all nodes must be stopped.
+    pub hibernates: bool,
     /// The settings for pods, volumes and Services.
     pub workload: Workload,
 }

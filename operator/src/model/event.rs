@@ -74,7 +74,7 @@ kinds! {
     DrainCancelled = "drain_cancelled",
     /// A node was marked as permanently failed.
     NodeMarkedFailed = "node_marked_failed",
-    /// An empty or removed node was told to stop.
+    /// A node was told to stop, because it is leaving or the cluster hibernates.
     NodeStopped = "node_stopped",
     /// A node was removed from the membership.
     NodeRemoved = "node_removed",

@@ -5,6 +5,7 @@
 //!   [`volume`] policy and maintenance [`windows`]. [`operations`] holds operation requests,
 //!   and [`regions`] the peer regions.
 //! - [`backup`]: the desired and the observed backup configuration.
+//! - [`table`]: the declared and the observed indexes and settings of a table.
 //! - Observed state: [`Inventory`] and [`Resources`] from the platform, and [`ClusterView`] from
 //!   the nodes.
 //! - Writes: [`Action`] and [`ResourceStep`], which a platform applies. [`event`] records them
@@ -19,6 +20,7 @@ pub mod operations;
 pub mod regions;
 mod resources;
 mod restart_settings;
+pub mod table;
 pub mod tls;
 pub mod validate;
 mod view;

@@ -18,6 +18,8 @@ pub struct Resources {
     pub credentials_need_repair: bool,
     /// Nodes whose `StatefulSet` was scaled to more than one pod.
     pub overscaled: BTreeSet<NodeId>,
+    /// Nodes whose `StatefulSet` asks for a pod, whether or not one runs.
+    pub scaled_up: BTreeSet<NodeId>,
     /// Nodes whose pod could not be created and for which another attempt is due.
     pub pod_retries_due: BTreeSet<NodeId>,
     /// The volume of each node, as it was before the nodes were asked for their disk usage.

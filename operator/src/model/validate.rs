@@ -84,6 +84,8 @@ pub fn validate(object: &KvCluster, defaults: Defaults) -> Result<Cluster, Error
         tls: Policy::of(spec),
         regions: Regions::of(object),
         windows: windows::windows(spec),
+        is_paused: spec.paused == Some(true),
+        hibernates: spec.hibernate == Some(true),
         workload: Workload::of(object),
     })
 }
@@ -237,8 +239,11 @@ mod tests {
                 tls,
                 regions,
                 windows,
+                is_paused,
+                hibernates,
                 workload,
             } = valid("nodes: 5", defaults);
+            assert!(!is_paused && !hibernates);
             assert_eq!(
                 (nodes, given, names_zones),
                 (5, zones.into_iter().map(String::from).collect(), false)

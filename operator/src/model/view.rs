@@ -31,6 +31,8 @@ pub struct ClusterView {
     pub progress: Option<GetProgressResponse>,
     /// The peer regions, if the spec has `regions` and a node reported them.
     pub regions: Option<GetRegionsResponse>,
+    /// The nodes that do not implement a call of the observation, with the error message.
+    pub incompatible: BTreeMap<NodeId, String>,
 }
 
 impl ClusterView {

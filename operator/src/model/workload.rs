@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Resource, ResourceExt};
 
 use super::volume::Growth;
-use crate::crd::{AuthMode, Bytes, KvCluster, Pod, Service};
+use crate::crd::{AuthMode, Bytes, KvCluster, NodesService, Pod, Service};
 
 /// The default of `spec.storage.size`.
 const SIZE_DEFAULT: &str = "10Gi";
@@ -44,6 +44,12 @@ pub struct Workload {
     pub pod: Pod,
     /// Settings of the client Service.
     pub service: Service,
+    /// Settings of the headless Service.
+    pub nodes_service: NodesService,
+    /// Additional labels of the volumes.
+    pub volume_labels: Option<BTreeMap<String, String>>,
+    /// Additional annotations of the volumes.
+    pub volume_annotations: Option<BTreeMap<String, String>>,
     /// Whether the headless Service has the annotations by which Prometheus discovers nodes.
     pub is_annotated: bool,
     /// The minimum size of each volume, as a Kubernetes quantity.
@@ -80,6 +86,9 @@ impl Workload {
             resources_default: spec.resources.clone(),
             pod: spec.pod.clone().unwrap_or_default(),
             service: spec.service.clone().unwrap_or_default(),
+            nodes_service: spec.nodes_service.clone().unwrap_or_default(),
+            volume_labels: storage.labels,
+            volume_annotations: storage.annotations,
             is_annotated: spec
                 .monitoring
                 .as_ref()

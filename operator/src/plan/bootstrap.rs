@@ -26,7 +26,8 @@ pub fn new_cluster(input: &PlanInput<'_>, cluster_id: &str, is_formed: bool, pla
     for member in &members {
         let node = nodes.get(&member.id);
         // A node that is prepared again starts once the change has been observed.
-        if node.is_some_and(|node| node.phase != Phase::Absent || due.contains(member)) {
+        let revision = revision(input, member);
+        if node.is_some_and(|node| !input.needs_start(node, &revision) || due.contains(member)) {
             continue;
         }
         if is_formed && node.is_none_or(|node| node.disk == Disk::Empty) {
@@ -34,7 +35,7 @@ pub fn new_cluster(input: &PlanInput<'_>, cluster_id: &str, is_formed: bool, pla
         } else if node.is_none_or(|node| node.disk != Disk::Unknown) {
             plan.steps.push(Step::Start {
                 id: member.id,
-                revision: revision(input, member),
+                revision,
             });
         }
     }
@@ -51,26 +52,20 @@ fn revision(input: &PlanInput<'_>, member: &DesiredMember) -> String {
 
 /// Starts the stopped nodes of an existing cluster. This must work without a metadata quorum.
 pub fn start_all(input: &PlanInput<'_>, plan: &mut Plan) {
-    for node in input
-        .inventory
-        .nodes
-        .values()
-        .filter(|node| node.phase == Phase::Absent)
-    {
+    for node in input.inventory.nodes.values() {
+        let group = input.cluster.group(&node.group);
+        let revision = group
+            .or(input.cluster.groups.first())
+            .map(|group| group.revision.clone())
+            .unwrap_or_default();
+        if !input.needs_start(node, &revision) {
+            continue;
+        }
         match node.disk {
-            Disk::Used => {
-                let group = input
-                    .cluster
-                    .group(&node.group)
-                    .or(input.cluster.groups.first());
-                let revision = group
-                    .map(|group| group.revision.clone())
-                    .unwrap_or_default();
-                plan.steps.push(Step::Start {
-                    id: node.id,
-                    revision,
-                });
-            }
+            Disk::Used => plan.steps.push(Step::Start {
+                id: node.id,
+                revision,
+            }),
             Disk::Empty if members::may_be_initial_member(input.inventory, node.id) => {
                 plan.identity_lost.push(node.id);
             }

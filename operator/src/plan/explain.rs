@@ -91,6 +91,9 @@ pub fn step(input: &PlanInput<'_>, plan: &Plan, step: &Step) -> Option<Event> {
             &why_drained(input, *id),
         ),
         Step::Drain { id, .. } => on(id, Kind::DrainStarted, "draining", &why_drained(input, *id)),
+        Step::Stop(id) if plan.hibernation.is_some() => {
+            on(id, Kind::NodeStopped, "stopping", "spec.hibernate is true")
+        }
         Step::Stop(id) => on(
             id,
             Kind::NodeStopped,

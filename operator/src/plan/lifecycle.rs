@@ -193,7 +193,13 @@ impl<'a> PlanContext<'a> {
             let responds = self.input.view.nodes.get(&id);
             let responds = responds.is_some_and(|node| !node.is_late);
             let is_marked_failed = entry.member.failed && !entry.member.failed_but_needed;
-            if object.phase != Phase::Absent || is_marked_failed || responds {
+            // The node starts with the revision of its current group. A change of group restarts
+            // it later.
+            let group = self.input.cluster.group(&object.group);
+            let revision = group
+                .map(|group| group.revision.clone())
+                .unwrap_or_default();
+            if !self.input.needs_start(object, &revision) || is_marked_failed || responds {
                 continue;
             }
             let is_described = !entry.member.peer_address.is_empty();
@@ -202,12 +208,6 @@ impl<'a> PlanContext<'a> {
                 Disk::Empty if self.input.inventory.volume_deleted.contains(&id) => {}
                 Disk::Empty if entry.member.incarnation > 0 => plan.identity_lost.push(id),
                 Disk::Empty | Disk::Used if is_described => {
-                    // The node starts with the revision of its current group. A change of group
-                    // restarts it later.
-                    let group = self.input.cluster.group(&object.group);
-                    let revision = group
-                        .map(|group| group.revision.clone())
-                        .unwrap_or_default();
                     plan.steps.push(Step::Start { id, revision });
                 }
                 Disk::Empty | Disk::Used | Disk::Unknown => {}

@@ -16,11 +16,13 @@
 //! - `lifecycle`: joining, decommissioning and replacing nodes, and upgrades. It uses
 //!   [`membership`] (which nodes), [`tokens`] (the ring) and [`space`] (disk capacity).
 //! - `restart`: rolling restarts. `rotation`: certificates. [`regions`]: peer regions.
+//! - `hibernation`: stopping all nodes on request.
 //! - [`resources`]: Secrets, Services, volume [`growth`] and the disruption [`budget`].
 //! - [`explain`]: the action and the reason of each step, for logs and Kubernetes Events.
 //! - [`preview`]: the output of the `plan` command.
 //! - [`recommend`]: the recommended number of nodes.
 //! - [`table`], [`schedule`]: the planners for a `KvTable` and a `KvBackupSchedule`.
+//!   [`table_settings`] compares the indexes and the optional settings of a table.
 //!
 //! # Invariants
 //! - `Bootstrap` is planned only if the identity is stored, is marked as formed before the call,
@@ -32,6 +34,7 @@ pub mod bootstrap;
 pub mod budget;
 pub mod explain;
 pub mod growth;
+mod hibernation;
 mod lifecycle;
 pub mod members;
 pub mod membership;
@@ -46,9 +49,10 @@ pub mod schedule;
 pub mod space;
 mod step;
 pub mod table;
+pub mod table_settings;
 #[cfg(test)]
 mod tests;
 pub mod tokens;
 
 pub use planner::{PlanInput, plan};
-pub use step::{Activity, Blocked, Plan, Step};
+pub use step::{Activity, Blocked, Hibernation, Plan, Step};

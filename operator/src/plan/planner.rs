@@ -1,6 +1,6 @@
 //! The entry point of the planner, which selects the phase that a cluster is in.
 
-use super::{Blocked, Plan, Step, bootstrap, lifecycle, regions, rotation};
+use super::{Blocked, Plan, Step, bootstrap, hibernation, lifecycle, regions, rotation};
 use crate::model::operations::OperationRequests;
 use crate::model::{Cluster, ClusterView, Disk, Inventory, NodeObject, Phase, windows};
 
@@ -31,6 +31,17 @@ impl PlanInput<'_> {
         jiff::Timestamp::from_second(i64::try_from(until).ok()?).ok()
     }
 
+    /// Whether a node is to be started with this revision: it is not running, or its pod is
+    /// outdated and has not started. Such a pod may never start, and replacing it stops nothing.
+    pub(super) fn needs_start(&self, node: &NodeObject, revision: &str) -> bool {
+        let is_outdated = node
+            .started_revision
+            .as_ref()
+            .is_some_and(|it| it != revision);
+        let has_pods = self.inventory.resources.is_some();
+        node.phase == Phase::Absent || (node.phase == Phase::Starting && is_outdated && has_pods)
+    }
+
     /// Describes the next maintenance window, for a message.
     pub(super) fn window(&self) -> Option<String> {
         let time = self.next_window()?;
@@ -55,6 +66,9 @@ pub fn plan(input: &PlanInput<'_>) -> Plan {
             }),
             ..Plan::default()
         };
+    }
+    if let Some(plan) = hibernation::plan(input) {
+        return plan;
     }
     let any_data = inventory.nodes.values().any(|node| node.disk == Disk::Used);
     let Some(identity) = &inventory.identity else {

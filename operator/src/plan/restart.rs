@@ -17,7 +17,8 @@
 //!
 //! A running node that does not respond may still serve others, or may be starting. It is reported
 //! but not restarted. If an administrator requests its restart, it is restarted as soon as the lock
-//! is granted, even if other nodes are down.
+//! is granted, even if other nodes are down. An outdated node that does not implement the admin
+//! calls goes first, so that a rollback reaches it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -65,11 +66,21 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
         .as_ref()
         .map(|restart_lock| NodeId(restart_lock.node_id));
     let restart_lock = restart_lock.filter(|id| outdated.contains(id));
-    let id = unresponsive.or(restart_lock).unwrap_or(first);
-    let others_are_up =
-        context.membership.keep.keys().all(|&other| {
-            other == id || is_ready(context, other) || is_unschedulable(context, other)
-        });
+    let incompatible = outdated.iter().copied().find(|id| {
+        let object = context.nodes[id].object;
+        context.input.view.incompatible.contains_key(id)
+            && object.is_some_and(|object| object.phase == Phase::Running)
+    });
+    let unready = unready_pods(context);
+    let failing = outdated.iter().copied().find(|id| unready.contains(id));
+    let id = unresponsive.or(incompatible).or(restart_lock).or(failing);
+    let id = id.unwrap_or(first);
+    let others_are_up = context.membership.keep.keys().all(|&other| {
+        let has_failing_sidecar = unready.contains(&other) && !outdated.contains(&other);
+        other == id
+            || (is_ready(context, other) && !has_failing_sidecar)
+            || is_unschedulable(context, other)
+    });
     if unresponsive.is_some() {
         let name = context.name(id);
         plan.waiting.push(if is_requested(context, id) {
@@ -86,7 +97,8 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
         });
     }
     // A node that was already restarted has until its lock expires to come back.
-    let is_forced = unresponsive.is_some() && is_requested(context, id) && !holds_lock(context, id);
+    let is_forced = incompatible == Some(id)
+        || (unresponsive.is_some() && is_requested(context, id) && !holds_lock(context, id));
     if !is_forced && !is_old_incarnation_running(context, id) {
         return;
     }
@@ -109,6 +121,19 @@ pub(super) fn restart(context: &PlanContext<'_>, plan: &mut Plan) {
             "{name} will be restarted once all other nodes are up"
         ));
     }
+}
+
+/// Returns the nodes whose pods are not ready, if the spec has sidecars. A failing sidecar takes a
+/// pod out of the Service although its node is ready, so it must not reach a second pod.
+fn unready_pods(context: &PlanContext<'_>) -> BTreeSet<NodeId> {
+    let has_sidecars = context.input.cluster.workload.pod.sidecars.is_some();
+    let resources = context.input.inventory.resources.as_ref();
+    let Some(resources) = resources.filter(|_| has_sidecars) else {
+        return BTreeSet::new();
+    };
+    let all = context.membership.keep.keys().copied();
+    all.filter(|id| !resources.ready_pods.contains(id))
+        .collect()
 }
 
 /// Returns the outdated nodes that may restart now, and reports those that wait for a window.
@@ -341,8 +366,7 @@ mod tests {
                 restart_lock,
                 ..GetClusterResponse::default()
             }),
-            progress: None,
-            regions: None,
+            ..ClusterView::default()
         };
         let plan = plan(&PlanInput {
             cluster: &cluster,

@@ -77,7 +77,7 @@ pub enum Step {
     },
     /// Marks an empty node as removed.
     Remove(NodeId),
-    /// Stops the process of an empty or removed node.
+    /// Stops the process of an empty or removed node, or of any node for a hibernation.
     Stop(NodeId),
     /// Deletes the objects of a removed node.
     Forget {
@@ -125,6 +125,15 @@ pub enum Blocked {
     },
 }
 
+/// The progress of a hibernation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Hibernation {
+    /// These nodes may still be running.
+    Stopping(Vec<NodeId>),
+    /// No node is running.
+    Stopped,
+}
+
 /// The kind of change in progress. If several apply, the first one is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
@@ -153,6 +162,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// If set, there are no steps.
     pub blocked: Option<Blocked>,
+    /// If set, the only steps stop nodes.
+    pub hibernation: Option<Hibernation>,
     /// Nodes that are not started because their disks are unexpectedly empty.
     pub identity_lost: Vec<NodeId>,
     /// Nodes that have failed permanently.

@@ -15,11 +15,14 @@
 //!
 //! The same manifest can be applied in all regions of a global table. If its list of replicas names
 //! the cluster's own region, only the first region of the list *manages* the table: it creates it,
-//! and changes its replicas and its TTL. The others wait for their replica, and adopt it.
+//! and changes its replicas, TTL, indexes and stream. The others wait for their replica, and adopt
+//! it.
 
+use super::table_settings::{Comparison, SettingChange};
 use crate::crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
 };
+use crate::model::table::{DeclaredSettings, ObservedSettings};
 use crate::plural::plural;
 use kube::ResourceExt;
 
@@ -48,6 +51,8 @@ pub struct Declared {
     pub deletes_data: bool,
     /// The days of point-in-time recovery, if declared. 0 means disabled.
     pub recovery_days: Option<i32>,
+    /// The indexes and the optional settings.
+    pub settings: DeclaredSettings,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
 }
@@ -89,6 +94,8 @@ pub struct ObservedTable {
     pub replicas: Vec<ReplicaStatus>,
     /// The days of point-in-time recovery, or 0 if it is disabled or not declared.
     pub recovery_days: i32,
+    /// The indexes and the optional settings.
+    pub settings: ObservedSettings,
 }
 
 /// A change of one setting.
@@ -110,6 +117,8 @@ pub enum Change {
     DetachReplica(String),
     /// Stops replicating with this region, and deletes its copy.
     DeleteReplica(String),
+    /// Changes an index or an optional setting.
+    Setting(SettingChange),
 }
 
 /// The next step for a table.
@@ -125,6 +134,8 @@ pub enum Step {
     AwaitReplica(String),
     /// The replicas differ as described, but this `KvTable` may not change them.
     ReplicasDiffer(String),
+    /// An index differs as described, and no request can change that.
+    IndexDiffers(String),
     /// Change a setting.
     Change(Change),
     /// The table matches its declaration.
@@ -161,6 +172,10 @@ impl Declared {
             was_global: status.is_some_and(|it| it.global == Some(true)),
             deletes_data: object.is_deleting_table(),
             recovery_days: spec.point_in_time_recovery.map(|recovery| recovery.days()),
+            settings: DeclaredSettings {
+                managed: status.and_then(|it| it.table_id.clone().zip(it.managed.clone())),
+                ..DeclaredSettings::of(spec)
+            },
             owner: object.uid().unwrap_or_default(),
         }
     }
@@ -201,16 +216,46 @@ impl Declared {
                 describe_keys(&self.keys)
             ));
         }
-        match (found.state, self.difference(found)) {
-            (State::Active, Some(change)) => Step::Change(change),
-            (State::Active | State::Updating, None) => self.replica_step(found),
-            // A replica that is stuck keeps the table updating, so its removal cannot wait.
-            (State::Updating, Some(_)) => match self.replica_step(found) {
-                removal @ Step::Change(_) => removal,
-                _ => Step::Wait,
-            },
-            _ => Step::Wait,
+        if found.state == State::Creating {
+            return Step::Wait;
         }
+        let settings = Comparison::new(&self.settings, &found.settings, &found.id);
+        let changes = self.differences(found, &settings);
+        if let Some(change) = changes.iter().find(|change| accepts(found, change)) {
+            return Step::Change(change.clone());
+        }
+        let building = found.settings.changing_index();
+        let is_building = building.is_some_and(|index| {
+            self.settings.index(&index.name).is_some()
+                || settings.managed().indexes.contains(&index.name)
+        });
+        match self.replica_step(found) {
+            // A replica that is stuck keeps the table updating, so its removal cannot wait.
+            Step::Change(Change::AddReplica(_)) if building.is_some() => Step::Wait,
+            change @ Step::Change(_) => change,
+            _ if is_building || !changes.is_empty() => Step::Wait,
+            other => settings.conflict().map_or(other, Step::IndexDiffers),
+        }
+    }
+
+    /// Returns the changes for all declared settings that differ, in the order in which to make
+    /// them. A dropped vector index must go before the billing mode can change, and the limits
+    /// depend on that mode.
+    fn differences(&self, found: &ObservedTable, settings: &Comparison<'_>) -> Vec<Change> {
+        // Indexes and the stream follow the table to all regions, whose specs differ during a
+        // rollout.
+        let (deletions, additions) = match self.why_not_manage() {
+            None => (settings.index_deletions(), settings.additions()),
+            Some(_) => (Vec::new(), Vec::new()),
+        };
+        // Recovery comes last, because a cluster without a backup location rejects it.
+        let (recovery, other): (Vec<Change>, Vec<Change>) = { self.difference(found).into_iter() }
+            .partition(|change| matches!(change, Change::Recovery(_)));
+        let first = settings.access_changes().into_iter().chain(deletions);
+        let later = settings.throughput_changes().into_iter().chain(additions);
+        let changes = first.map(Change::Setting).chain(other);
+        let changes = changes.chain(later.map(Change::Setting));
+        changes.chain(recovery).collect()
     }
 
     /// Returns the reason why the table is left to another region, if it is.
@@ -311,7 +356,6 @@ impl Declared {
             (Some(wanted), None) => Some(Change::StartExpiry(wanted.clone())),
             _ => None,
         };
-        // Recovery comes last, because a cluster without a backup location rejects it.
         let days = self
             .recovery_days
             .filter(|days| *days != found.recovery_days);
@@ -343,6 +387,18 @@ impl Declared {
     }
 }
 
+/// Whether a serving table accepts a change now. Only one index can change at a time, but the build
+/// of an index can be cancelled.
+fn accepts(found: &ObservedTable, change: &Change) -> bool {
+    use SettingChange::{CreateIndex, DeleteIndex, Policy, Tag, Untag};
+    match (change, found.settings.changing_index()) {
+        (Change::Setting(Policy(_) | Tag(_) | Untag(_)), _) => true,
+        (Change::Setting(DeleteIndex(index)), Some(changing)) => changing.name == index.name,
+        (Change::Setting(CreateIndex(_)), Some(_)) => false,
+        _ => found.state == State::Active,
+    }
+}
+
 impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -356,6 +412,7 @@ impl std::fmt::Display for Change {
                 billing.read_units.unwrap_or_default(),
                 billing.write_units.unwrap_or_default()
             ),
+            Self::Setting(change) => write!(f, "{change}"),
             Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
             Self::Recovery(days) => write!(
                 f,
@@ -438,6 +495,7 @@ mod tests {
             was_global: false,
             deletes_data: false,
             recovery_days: None,
+            settings: DeclaredSettings::default(),
             owner: "uid-1".into(),
         }
     }
@@ -454,6 +512,7 @@ mod tests {
             replicas: Vec::new(),
             time_to_live: None,
             recovery_days: 0,
+            settings: ObservedSettings::default(),
         }
     }
 

@@ -12,7 +12,8 @@ use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::Cluster;
 use crate::model::event::Journal;
 use crate::model::operations::OperationRequests;
-use crate::plan::Activity;
+use crate::mutants::{Mutant, active};
+use crate::plan::{Activity, Hibernation};
 use crate::platform::{Observe, Platform};
 
 /// The input of a reconcile or a dry run.
@@ -64,8 +65,13 @@ pub async fn run<P: Platform, D: DataPlane>(
 ) -> Result<Outcome, P::Error> {
     let observed = observe::observe(platform, dataplane).await?;
     let plan = request.plan(&observed);
-    let built = build::build(request.cluster, &observed, &plan);
-    let applied = apply::apply(platform, dataplane, built, journal).await?;
+    let is_paused = request.cluster.is_paused && !active(Mutant::IgnoresPause);
+    let applied = if is_paused {
+        Applied::default()
+    } else {
+        let built = build::build(request.cluster, &observed, &plan);
+        apply::apply(platform, dataplane, built, journal).await?
+    };
     let status = request.status(&observed, &plan, &applied);
 
     let (nodes, resources) = (plan.get(), plan.resources());
@@ -75,15 +81,18 @@ pub async fn run<P: Platform, D: DataPlane>(
         moves: progress
             .map(|progress| progress.moves.clone())
             .unwrap_or_default(),
-        is_busy: is_busy(nodes),
+        is_busy: !is_paused && is_busy(nodes),
         is_stuck: !applied.failures().is_empty()
             || applied.rejected_write().is_some()
             || nodes.blocked.is_some()
+            || matches!(nodes.hibernation, Some(Hibernation::Stopping(_)))
             || nodes.ca_rejected.is_some()
             || !resources.volumes_at_limit.is_empty(),
         is_budget_tight: resources.budget.is_some_and(|budget| budget.is_tight),
         // The rejected write may be the growth of a volume.
-        volumes_grow: resources.volumes_can_grow && applied.rejected_write().is_none(),
+        volumes_grow: resources.volumes_can_grow
+            && !is_paused
+            && applied.rejected_write().is_none(),
         observed,
     })
 }

@@ -349,6 +349,7 @@ impl ObserveNodes for Shared {
             nodes,
             cluster,
             progress: None,
+            incompatible: BTreeMap::new(),
         }
     }
 }

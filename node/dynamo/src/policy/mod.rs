@@ -35,6 +35,10 @@ pub use canonical::{canonical, shown};
 pub use document::{Document, Kind};
 pub use evaluate::{Decision, RequestContext, user_arn};
 
+/// The principal of the operator's calls. Policies do not apply to it, or a policy that a `KvTable`
+/// declares could deny the calls that replace that policy.
+pub const OPERATOR: &str = "kv-operator";
+
 /// The actions that manage policies.
 const POLICY_ACTIONS: [&str; 3] = [
     "GetResourcePolicy",
@@ -106,7 +110,8 @@ impl Request<'_> {
     /// Returns [`Error::AccessDenied`] if the request is not allowed.
     pub fn check(&self, table: &Table, part: Part<'_>) -> Result<(), Error> {
         let own = table.account == self.caller.account;
-        if own && self.root && POLICY_ACTIONS.contains(&self.action) {
+        let is_exempt = POLICY_ACTIONS.contains(&self.action) || self.caller.principal == OPERATOR;
+        if own && self.root && is_exempt {
             return Ok(());
         }
         let stream = match part {

@@ -21,7 +21,7 @@ const DEADLINE: Duration = Duration::from_secs(4);
 const BODY_LEN_MAX: usize = 256 << 10;
 const ACCOUNT_LEN_MAX: usize = 256;
 /// The principal that the operations run as.
-pub(super) const PRINCIPAL: &str = "kv-operator";
+pub(super) const PRINCIPAL: &str = kv_dynamo::policy::OPERATOR;
 
 /// The operations that the operator may call.
 const ALLOWED_OPERATIONS: &[Operation] = &[
@@ -34,6 +34,11 @@ const ALLOWED_OPERATIONS: &[Operation] = &[
     Operation::DeleteTable,
     Operation::DescribeContinuousBackups,
     Operation::UpdateContinuousBackups,
+    Operation::TagResource,
+    Operation::UntagResource,
+    Operation::GetResourcePolicy,
+    Operation::PutResourcePolicy,
+    Operation::DeleteResourcePolicy,
 ];
 
 /// Runs the requested operation. DynamoDB errors are reported in the response.

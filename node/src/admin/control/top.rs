@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use kv_core::admission::capacity::UsageRates;
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
-use kv_core::meta::records::{GroupRecord, Table};
+use kv_core::meta::records::{GroupRecord, NodeState, Table};
 use kv_core::meta::wire::Heat;
 use kv_core::reactor::SchedulerStatus;
 use kv_model::encoding::key::{RowKey, decode_tuple};
@@ -183,6 +183,7 @@ fn nodes(view: &View, scheduler_status: &SchedulerStatus) -> Vec<TopNode> {
     view.state
         .nodes
         .values()
+        .filter(|node| node.state() != NodeState::Removed)
         .map(|node| {
             let led = scheduler_status
                 .heats
@@ -398,5 +399,23 @@ mod tests {
         let [key] = &keys[..] else { panic!("{keys:?}") };
         assert_eq!(key.key_hash, hex::encode(&row("x")[8..24]));
         assert_eq!(key.key, "");
+    }
+
+    #[test]
+    fn omits_removed_nodes() {
+        let mut state = kv_core::meta::MetaState::default();
+        for (id, node_state) in [(1, NodeState::Down), (2, NodeState::Removed)] {
+            let node = kv_core::meta::records::Node {
+                id,
+                state: node_state.into(),
+                ..Default::default()
+            };
+            state.nodes.insert(id, node);
+        }
+        let listed = nodes(&View::default().next(state, None), &scheduler_status());
+        assert_eq!(
+            listed.iter().map(|node| node.node_id).collect::<Vec<_>>(),
+            [1]
+        );
     }
 }

@@ -199,7 +199,7 @@ pub mod example {
                 nodes: (1..=4).map(|id| (NodeId(id), node_view.clone())).collect(),
                 cluster: Some(known),
                 progress: None,
-                regions: None,
+                ..ClusterView::default()
             },
             ..unreachable_cluster(objects)
         }

@@ -178,6 +178,10 @@ pub fn operation(
             )
         }
     };
+    let message = match object.spec.paused {
+        Some(true) => format!("{message}, once spec.paused is removed"),
+        _ => message,
+    };
     let is_known = cluster.view.cluster.is_some();
     let members = || cluster.members().map(|node| (node.id, node.incarnation));
     Ok(PreparedOperation {

@@ -119,7 +119,10 @@ fn unready(status: &KvClusterStatus, pods: &[Pod], now: Timestamp) -> Vec<String
 
 /// Returns a warning if the status does not reflect the current spec.
 fn generation_warning(object: &KvCluster) -> Option<&'static str> {
-    let Some(status) = &object.status else {
+    let is_observed = |status: &&KvClusterStatus| {
+        status.observed_generation != Some(crate::crd::kstatus::UNOBSERVED)
+    };
+    let Some(status) = object.status.as_ref().filter(is_observed) else {
         return Some(
             "warning: no operator has reconciled this cluster yet; check that the operator is installed and running",
         );

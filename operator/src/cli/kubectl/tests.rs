@@ -153,7 +153,7 @@ fn drained() -> PreparedOperation {
             nodes: [(NodeId(1), node_view)].into(),
             cluster: Some(known),
             progress: None,
-            regions: None,
+            ..ClusterView::default()
         },
         clients: AdminClients::with(TlsSource::Nothing),
     };

@@ -350,7 +350,9 @@ impl Operator {
         self.terminal
             .status(&self.last_status, &status, self.dir.root());
         self.terminal.moves(&moves, &status);
-        let is_ready = condition::holds(&status.conditions, ConditionType::Ready);
+        // A cluster that serves without some of its nodes is watched as closely as an unready one.
+        let ready = condition::find(&status.conditions, ConditionType::Ready);
+        let is_ready = ready.is_none_or(|ready| ready.reason == Reason::Serving.to_string());
         self.not_ready_since = if is_ready && !is_busy {
             None
         } else {

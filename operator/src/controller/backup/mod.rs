@@ -17,7 +17,7 @@
 mod context;
 mod controller;
 mod on_demand;
-mod report;
+pub(super) mod report;
 mod restore;
 mod schedule;
 

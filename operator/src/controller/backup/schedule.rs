@@ -64,6 +64,14 @@ impl Reconciled for KvBackupSchedule {
             }
         };
         let cluster = context.cluster(self, self.cluster_name());
+        // The data of a hibernated cluster does not change, so no backup is due or overdue. The
+        // latest missed time gets its backup when the cluster wakes.
+        if cluster.as_ref().is_ok_and(|cluster| cluster.hibernates()) {
+            context.metrics.set_backup_due(&namespace, &name, None);
+            progress.interval = Some(INTERVAL);
+            let message = "no backups are taken while the KvCluster hibernates";
+            return Ok(Health::Ready.because(Reason::Hibernated, message));
+        }
         let backups = backups(self, context, cluster.as_deref().ok());
         let states: Vec<State> = backups.iter().map(|backup| state(backup)).collect();
         let now = (context.now)();

@@ -5,7 +5,7 @@ use kube::Resource;
 use kube::runtime::events::{Event, EventType};
 
 use crate::controller::events::Publisher;
-use crate::crd::{AuthMode, KvCluster, KvClusterStatus};
+use crate::crd::{AuthMode, KvCluster, KvClusterStatus, kstatus};
 
 /// Publishes an event for each changed condition, and warnings about a new generation of the spec.
 /// A failure is only logged.
@@ -18,6 +18,7 @@ pub async fn publish(
     let mut events: Vec<Event> = status
         .conditions
         .iter()
+        .filter(|condition| !kstatus::is_summary(condition))
         .filter_map(|condition| event(&before.conditions, condition))
         .collect();
     if before.observed_generation != status.observed_generation {
@@ -48,6 +49,7 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
     let is_warning = (is_bad && condition.status == "True")
         || (["Ready", "RegionsReady"].contains(&condition.type_.as_str())
             && condition.status == "False"
+            && condition.reason != "Hibernating"
             && was.is_some_and(|was| was.status == "True"));
     let note = if condition.message.is_empty() {
         format!("{} is {}", condition.type_, condition.status)
@@ -94,6 +96,13 @@ fn warnings(object: &KvCluster) -> Vec<Event> {
             "ZonesNotSet",
             "spec.zones is not set, so all replicas may be in one zone; list the zones of your \
              Kubernetes nodes (label topology.kubernetes.io/zone)",
+        ));
+    }
+    if spec.hibernate == Some(true) && spec.regions.is_some() {
+        warnings.push(warning(
+            "HibernatingRegion",
+            "peer regions treat the hibernation as an outage; wake the cluster before their \
+             spec.regions.removePeerAfter has passed, or they remove its replicas",
         ));
     }
     warnings

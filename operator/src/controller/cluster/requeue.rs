@@ -8,7 +8,7 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use crate::crd::KvCluster;
-use crate::crd::condition::{self, ConditionType};
+use crate::crd::condition::{self, ConditionType, Reason};
 use crate::model::Phase;
 use crate::platform::kubernetes::KubernetesPlatform;
 use crate::platform::kubernetes::api::CACHE_LAG_MAX;
@@ -62,7 +62,9 @@ impl Requeue {
             .iter()
             .any(|(_, phase)| matches!(phase, Phase::Running | Phase::Starting));
         let unchanged = self.unchanged_for(platform.writes(), phases);
-        let is_ready = condition::holds(&outcome.status.conditions, ConditionType::Ready);
+        // A cluster that serves without some of its nodes is watched as closely as an unready one.
+        let ready = condition::find(&outcome.status.conditions, ConditionType::Ready);
+        let is_ready = ready.is_some_and(|ready| ready.reason == Reason::Serving.to_string());
 
         let interval = if is_ready && !outcome.is_busy && !outcome.is_budget_tight {
             self.busy_since = None;

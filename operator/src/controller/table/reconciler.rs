@@ -14,9 +14,10 @@ use crate::controller::connections::ClusterConnection;
 use crate::controller::status::StatusWriter;
 use crate::controller::{backup, finalizer};
 use crate::crd::condition::{self, ConditionType, Reason};
-use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, table_rules};
+use crate::crd::{KvCluster, KvTable, KvTableStatus, NodeState, kstatus, table_rules};
 use crate::model::event::{Event, Journal, Kind};
 use crate::plan::table::{Change, Declared, Finalization, ObservedTable, Step};
+use crate::plan::table_settings::SettingChange;
 use crate::platform::kubernetes::api::call;
 use crate::platform::kubernetes::error::Class;
 use crate::platform::kubernetes::{self, ACCOUNT, names};
@@ -33,7 +34,7 @@ const BUILDING: Duration = Duration::from_secs(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long to wait for another table to release the cluster's connections.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(250);
-/// The maximum number of changes in one reconcile. A table has few settings, so more is a loop.
+/// The maximum number of changes in one reconcile. The next reconcile continues.
 const CHANGES_MAX: usize = 8;
 /// The number of failures that leave the status unchanged, so that node restarts do not affect it.
 const FAILURES_TOLERATED: u32 = 5;
@@ -56,6 +57,8 @@ pub struct TableReconciler {
     written: StatusWriter<KvTableStatus>,
     journal: Journal,
     failures: u32,
+    /// The text and the revision of the resource policy that was last written.
+    policy: Option<(String, String)>,
 }
 
 /// The nodes to which a reconcile sends its requests.
@@ -134,6 +137,10 @@ impl TableReconciler {
             return Ok(Some(BACKOFF_MAX));
         }
         let cluster = context.clusters.get(&cluster_of(object));
+        if cluster.as_deref().is_some_and(KvCluster::hibernates) {
+            self.write(context, object, Seen::Hibernated).await?;
+            return Ok(Some(WAITING));
+        }
         let target = match target(context, object, cluster.as_deref()).await {
             Ok(target) => target,
             Err(Unreachable { is_brief: true, .. }) if self.is_settled(object) => {
@@ -147,7 +154,7 @@ impl TableReconciler {
         };
         let mut changes = Vec::new();
         let restore = awaited_restore(context, object);
-        let result = converge(object, &target, restore, &mut changes).await;
+        let result = converge(object, &target, restore, &mut self.policy, &mut changes).await;
         for change in &changes {
             self.journal.record(changed(object, change));
         }
@@ -290,7 +297,10 @@ impl TableReconciler {
         let before = before.unwrap_or_default();
         let now = Timestamp::now();
         let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+        let summary = status::summary(&seen);
         let mut after = status::status(object, &before, seen, now);
+        let generation = object.metadata.generation.unwrap_or(1);
+        kstatus::set(&mut after.conditions, summary, generation, now);
         let cluster = context.clusters.get(&cluster_of(object));
         after.index_builds = status::index_builds(object, cluster.as_deref());
         after.declared_regions = status::declared_regions(object, &after, cluster.as_deref());
@@ -349,6 +359,13 @@ async fn target(
             is_brief: false,
         });
     }
+    if cluster.spec.paused == Some(true) {
+        return Err(Unreachable {
+            reason: Reason::Paused,
+            why: format!("KvCluster {name} is paused; remove its spec.paused to continue"),
+            is_brief: true,
+        });
+    }
     let not_ready = |why: &str, is_brief| Unreachable {
         reason: Reason::ClusterNotReady,
         why: format!("KvCluster {name} is not Ready: {why}"),
@@ -364,6 +381,7 @@ async fn target(
             let is_brief = ready.reason == Reason::NodesNotUp.to_string();
             return Err(not_ready(&ready.message, is_brief));
         }
+        None if cluster.hibernates() => return Err(not_ready("it is hibernated", false)),
         None => return Err(not_ready("it has not been reconciled yet", false)),
     }
     let namespace = object.namespace().unwrap_or_default();
@@ -394,6 +412,7 @@ async fn converge(
     object: &KvTable,
     target: &Target,
     awaited_restore: Option<String>,
+    policy: &mut Option<(String, String)>,
     changes: &mut Vec<String>,
 ) -> Result<Option<(Seen, Duration)>, tables::Error> {
     let Ok(mut clients) = timeout(LOCK_TIMEOUT, target.connection.clients.lock()).await else {
@@ -406,11 +425,16 @@ async fn converge(
         addresses: &target.addresses,
         account: ACCOUNT,
     };
-    let declared = Declared {
+    let mut declared = Declared {
         region: target.region.clone(),
         ..Declared::of(object)
     };
+    let mut attempts = 0;
     loop {
+        let written = policy
+            .clone()
+            .filter(|(text, _)| declared.settings.policy.as_ref() == Some(text));
+        declared.settings.policy_revision = written.map(|(_, revision)| revision);
         let found = tables.observe(&declared).await?;
         match (declared.step(found.as_ref()), found) {
             (Step::Create, _) => {
@@ -427,9 +451,19 @@ async fn converge(
                 return Ok(Some((Seen::Absent, BUSY)));
             }
             (Step::AwaitReplica(why), _) => return Ok(Some((Seen::Awaited(why), WAITING))),
-            (Step::Change(change), Some(found)) if changes.len() < CHANGES_MAX => {
-                match tables.change(&declared.name, &change).await {
-                    Ok(()) => changes.push(change.to_string()),
+            (Step::Change(change), Some(found)) if attempts < CHANGES_MAX => {
+                attempts += 1;
+                match tables.change(&declared.name, &found, &change).await {
+                    Ok(revision)
+                        if matches!(change, Change::Setting(SettingChange::Policy(Some(_)))) =>
+                    {
+                        // A new operator writes each policy once, to learn its revision.
+                        if revision != found.settings.policy_revision {
+                            changes.push(change.to_string());
+                        }
+                        *policy = declared.settings.policy.clone().zip(revision);
+                    }
+                    Ok(_) => changes.push(change.to_string()),
                     Err(error) if error.is_rejection() => {
                         let why = format!("cannot set {change}: {error}");
                         let seen = Seen::Table(found, Some(Difference::Setting(why)));
@@ -438,7 +472,10 @@ async fn converge(
                     Err(error) => return Err(error),
                 }
             }
-            (step @ (Step::Done | Step::ReplicasDiffer(_)), Some(found)) => {
+            (
+                step @ (Step::Done | Step::ReplicasDiffer(_) | Step::IndexDiffers(_)),
+                Some(found),
+            ) => {
                 // `DescribeTable` does not show auto scaling, so the nodes compare it themselves.
                 let scaling = declared.billing.map(|b| b.auto_scaling.unwrap_or_default());
                 if let Some(scaling) = scaling
@@ -457,10 +494,11 @@ async fn converge(
 fn settled(step: Step, found: ObservedTable) -> (Seen, Duration) {
     match step {
         Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
-        Step::ReplicasDiffer(why) => (Seen::Table(found, Some(Difference::Setting(why))), STEADY),
+        Step::ReplicasDiffer(why) => (Seen::Table(found, Some(Difference::Replicas(why))), STEADY),
+        Step::IndexDiffers(why) => (Seen::Table(found, Some(Difference::Setting(why))), STEADY),
         Step::Done => (Seen::Table(found, None), STEADY),
-        // Filling a replica can take hours.
-        Step::Wait if !found.replicas.is_empty() => {
+        // Filling a replica or an index can take hours.
+        Step::Wait if !found.replicas.is_empty() || found.settings.changing_index().is_some() => {
             (Seen::Table(found, Some(Difference::Pending)), WAITING)
         }
         Step::Create | Step::AwaitReplica(_) | Step::Change(_) | Step::Wait => {
@@ -484,13 +522,13 @@ async fn delete(object: &KvTable, target: &Target) -> Result<Option<Finalization
     let declared = Declared::of(object);
     let found = tables.observe(&declared).await?;
     let end = declared.finalize(found.as_ref());
-    match end {
-        Finalization::Delete => tables.delete(&declared.name).await?,
-        Finalization::Unprotect => {
+    match (end, found) {
+        (Finalization::Delete, _) => tables.delete(&declared.name).await?,
+        (Finalization::Unprotect, Some(found)) => {
             let change = Change::Protection(false);
-            tables.change(&declared.name, &change).await?;
+            tables.change(&declared.name, &found, &change).await?;
         }
-        Finalization::Wait | Finalization::Release => {}
+        (Finalization::Unprotect | Finalization::Wait | Finalization::Release, _) => {}
     }
     Ok(Some(end))
 }

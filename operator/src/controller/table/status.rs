@@ -5,9 +5,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::{Event, EventType};
 
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason, find};
+use crate::crd::table_settings::Managed;
 use crate::crd::{IndexBuildStatus, KvCluster, KvTable, KvTableStatus, TableOrigin};
 use crate::model::event::{self as action, Kind};
 use crate::plan::table::{Declared, ObservedTable, State};
+use crate::plan::table_settings::Comparison;
 use crate::platform::kubernetes::ACCOUNT;
 
 /// The result of observing a table.
@@ -21,6 +23,8 @@ pub enum Seen {
     Absent,
     /// The table does not exist, and is not created for the given reason.
     Awaited(String),
+    /// The table cannot be observed, because its cluster hibernates.
+    Hibernated,
 }
 
 /// A difference from the declaration that the reconcile did not remove.
@@ -30,6 +34,8 @@ pub enum Difference {
     Keys(String),
     /// A setting differs and cannot be changed, for this reason.
     Setting(String),
+    /// The replicas differ as described, and another region may yet change them.
+    Replicas(String),
     /// The table is still changing, so it cannot be compared yet.
     Pending,
 }
@@ -42,7 +48,9 @@ pub fn status(
     seen: Seen,
     now: Timestamp,
 ) -> KvTableStatus {
-    let declared = Declared::of(object);
+    let mut declared = Declared::of(object);
+    // The object may not show the last status write yet.
+    declared.settings.managed = before.table_id.clone().zip(before.managed.clone());
     let mut status = KvTableStatus {
         observed_generation: object.metadata.generation,
         table_name: Some(declared.name.clone()),
@@ -50,7 +58,23 @@ pub fn status(
     };
     let ready =
         |reason, message: String| ConditionUpdate::no(ConditionType::Ready, reason, message);
+    // As for the cluster, `Hibernated` takes the place of `Ready`.
+    let replaced = match seen {
+        Seen::Hibernated => ConditionType::Ready,
+        _ => ConditionType::Hibernated,
+    };
+    status
+        .conditions
+        .retain(|one| one.type_ != replaced.to_string());
     let updates = match seen {
+        Seen::Hibernated => {
+            let why = format!("KvCluster {} hibernates", object.spec.cluster_name);
+            vec![ConditionUpdate::yes(
+                ConditionType::Hibernated,
+                Reason::Hibernated,
+                why,
+            )]
+        }
         // The fields that describe the table keep their last known values.
         Seen::Nothing(reason, why) => vec![ready(reason, why)],
         Seen::Awaited(why) => {
@@ -69,7 +93,13 @@ pub fn status(
             if matches!(found.state, State::Active | State::Updating) || is_new {
                 let is_known = is_ours && matches!(found.state, State::Active | State::Updating);
                 status.origin = is_known.then(|| declared.origin(&found));
+                let settings = Comparison::new(&declared.settings, &found.settings, &found.id);
+                let managed = Some(settings.managed());
+                status.managed = managed.filter(|it| is_known && *it != Managed::default());
             }
+            status.stream_arn.clone_from(&found.settings.stream_arn);
+            let indexes = found.settings.indexes.iter();
+            status.indexes = indexes.map(|(_, status)| status.clone()).collect();
             status.table_status = Some(found.state.name().to_owned());
             status.replicas.clone_from(&found.replicas);
             // A replica loses its peers while it is deleted.
@@ -90,7 +120,39 @@ pub fn status(
 fn forget_table(status: &mut KvTableStatus) {
     (status.table_status, status.table_id) = (None, None);
     (status.table_arn, status.origin) = (None, None);
+    (status.stream_arn, status.managed) = (None, None);
+    status.indexes.clear();
     status.replicas.clear();
+}
+
+/// Returns the condition `Reconciling` or `Stalled`, unless the table matches its spec.
+#[must_use]
+pub fn summary(seen: &Seen) -> Option<ConditionUpdate> {
+    use ConditionType::{Reconciling, Stalled};
+    let (type_, reason, message) = match seen {
+        Seen::Hibernated | Seen::Table(_, None) => return None,
+        Seen::Nothing(
+            reason @ (Reason::InvalidSpec | Reason::DuplicateTable | Reason::RequestRejected),
+            why,
+        ) => (Stalled, *reason, why.clone()),
+        Seen::Nothing(reason, why) => (Reconciling, *reason, why.clone()),
+        Seen::Awaited(why) => (Reconciling, Reason::TableCreating, why.clone()),
+        Seen::Absent => (Reconciling, Reason::TableCreating, String::new()),
+        Seen::Table(found, Some(difference)) => match difference {
+            Difference::Keys(why) => (Stalled, Reason::KeySchemaMismatch, why.clone()),
+            Difference::Setting(why) => (Stalled, Reason::SettingsMismatch, why.clone()),
+            Difference::Replicas(why) => (Reconciling, Reason::SettingsMismatch, why.clone()),
+            Difference::Pending => match (found.state, found.settings.changing_index()) {
+                (State::Creating, _) => (Reconciling, Reason::TableCreating, String::new()),
+                (State::Deleting, _) => (Reconciling, Reason::TableDeleting, String::new()),
+                (State::Active | State::Updating, index) => {
+                    let why = index.map(|it| format!("index {} is {}", it.name, it.status));
+                    (Reconciling, Reason::TableUpdating, why.unwrap_or_default())
+                }
+            },
+        },
+    };
+    Some(ConditionUpdate::yes(type_, reason, message))
 }
 
 /// Returns the next value of `status.declared_regions`. A region that the spec has dropped stays
@@ -176,7 +238,10 @@ fn of_table(
             format!("table {name} is being created"),
         )],
         // The table serves requests although a setting differs.
-        (State::Active | State::Updating, Some(Difference::Setting(why))) => vec![
+        (
+            State::Active | State::Updating,
+            Some(Difference::Setting(why) | Difference::Replicas(why)),
+        ) => vec![
             ConditionUpdate::yes(ready, Reason::TableActive, ""),
             ConditionUpdate::yes(drifted, Reason::SettingsMismatch, why),
         ],
@@ -320,6 +385,7 @@ mod tests {
             owner: owner.map(String::from),
             time_to_live: None,
             recovery_days: 0,
+            settings: crate::model::table::ObservedSettings::default(),
         }
     }
 
@@ -479,5 +545,45 @@ mod tests {
         ];
         assert_eq!(index_builds(&table, Some(&cluster)), [own]);
         assert_eq!(index_builds(&table, None), []);
+    }
+
+    #[test]
+    fn deployment_tools_wait_until_the_table_matches_its_spec() {
+        let table = |difference| Seen::Table(found(State::Active, None), difference);
+        let (reconciling, stalled) = (
+            Some(ConditionType::Reconciling),
+            Some(ConditionType::Stalled),
+        );
+        for (seen, expected) in [
+            (
+                Seen::Nothing(Reason::ClusterMissing, String::new()),
+                reconciling,
+            ),
+            (
+                Seen::Nothing(Reason::RequestRejected, String::new()),
+                stalled,
+            ),
+            (table(Some(Difference::Pending)), reconciling),
+            (table(Some(Difference::Setting(String::new()))), stalled),
+            (table(None), None),
+            (Seen::Hibernated, None),
+        ] {
+            assert_eq!(
+                summary(&seen).map(|update| update.type_),
+                expected,
+                "{seen:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn hibernated_takes_the_place_of_ready() {
+        let active = || Seen::Table(found(State::Active, None), None);
+        let (serving, _) = after(&KvTableStatus::default(), active());
+        let (asleep, _) = after(&serving, Seen::Hibernated);
+        let has = |status: &KvTableStatus, type_| find(&status.conditions, type_).is_some();
+        assert!(has(&asleep, ConditionType::Hibernated) && !has(&asleep, ConditionType::Ready));
+        let (awake, _) = after(&asleep, active());
+        assert!(!has(&awake, ConditionType::Hibernated) && has(&awake, ConditionType::Ready));
     }
 }

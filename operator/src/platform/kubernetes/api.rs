@@ -396,7 +396,7 @@ impl Writer {
             Err(Error::Api { source, .. }) if is_eviction_blocked(&source) => {
                 Err(Error::EvictionBlocked {
                     pod: name,
-                    why: source.to_string(),
+                    why: super::error::server_message(&source),
                 })
             }
             Err(error) if error.class() == Class::NotFound => Ok(()),

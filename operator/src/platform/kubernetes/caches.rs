@@ -210,6 +210,7 @@ pub fn prune_pod(pod: &mut Pod) {
             message: status.message,
             conditions: status.conditions,
             container_statuses: status.container_statuses,
+            init_container_statuses: status.init_container_statuses,
             ..PodStatus::default()
         });
     }

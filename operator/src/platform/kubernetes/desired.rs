@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
-use crate::crd::{Pod, PullSecret, Service};
+use crate::crd::{NodesService, Pod, PullSecret, Service};
 use crate::model::backup::BackupPolicy;
 use crate::model::regions::Regions;
 use crate::model::tls::Policy;
@@ -53,6 +53,12 @@ pub struct Desired {
     pub pod: Pod,
     /// Settings of the client Service.
     pub service: Service,
+    /// Settings of the headless Service.
+    pub nodes_service: NodesService,
+    /// Additional labels of the volumes.
+    pub volume_labels: Option<BTreeMap<String, String>>,
+    /// Additional annotations of the volumes.
+    pub volume_annotations: Option<BTreeMap<String, String>>,
     /// Whether the headless Service has the annotations by which Prometheus discovers nodes.
     pub is_annotated: bool,
     /// The minimum size of each volume, as a Kubernetes quantity.
@@ -89,6 +95,9 @@ impl Desired {
             resources_default,
             mut pod,
             service,
+            nodes_service,
+            volume_labels,
+            volume_annotations,
             is_annotated,
             size,
             growth: _,
@@ -116,6 +125,9 @@ impl Desired {
             resources_default,
             pod,
             service,
+            nodes_service,
+            volume_labels,
+            volume_annotations,
             is_annotated,
             size,
             class_name,

@@ -106,6 +106,14 @@ pub enum Error {
         /// A description of the defect.
         what: &'static str,
     },
+    /// A Secret that `spec.pod` names does not exist.
+    #[error(
+        "Secret {name}, which spec.pod names, does not exist: create it, or remove it from the spec"
+    )]
+    PodSecretMissing {
+        /// The name of the Secret.
+        name: String,
+    },
     /// A certificate could not be generated.
     #[error("cannot generate certificates for cluster {cluster_id}")]
     Certificate {
@@ -151,7 +159,7 @@ pub enum Error {
 }
 
 /// Returns the API server's error message without the client's prefix.
-fn server_message(error: &kube::Error) -> String {
+pub(super) fn server_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
@@ -171,6 +179,7 @@ impl Error {
             | Self::Newer { .. }
             | Self::IdentityMissing { .. }
             | Self::Credentials { .. }
+            | Self::PodSecretMissing { .. }
             | Self::Certificate { .. }
             | Self::Foreign { .. }
             | Self::Retired { .. }

@@ -88,6 +88,10 @@ impl Observer {
             let set = self.cached(&self.caches.stateful_sets, &node.name);
             applied_settings(set.as_deref()).0 > 1
         });
+        let scaled_up = ids(&|node| {
+            let set = self.cached(&self.caches.stateful_sets, &node.name);
+            applied_settings(set.as_deref()).0 > 0
+        });
         let ready_pods = ids(&|node| {
             let pod = self.cached(&self.caches.pods, &names::pod(&node.name));
             pod.is_some_and(|pod| pod_state::is_ready(&pod))
@@ -101,6 +105,7 @@ impl Observer {
             identity_needs_repair: self.identity_needs_repair(),
             credentials_need_repair: self.credentials_need_repair(),
             overscaled,
+            scaled_up,
             pod_retries_due: self.pod_retries_due(),
             claims: { self.volumes.iter() }
                 .map(|(&id, volume)| (id, volumes::claim(volume)))

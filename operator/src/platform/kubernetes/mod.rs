@@ -18,7 +18,8 @@
 //!   `volumes`, `keys`, [`backup`], `certificates` and `peers`. [`caches`] and [`watches`] supply
 //!   the objects.
 //! - Writing: `apply`.
-//! - Pure builders: [`desired`], [`objects`], `affinity`, [`identity`] and [`names`].
+//! - Pure builders: [`desired`], [`objects`], [`pod_settings`], `affinity`, [`identity`] and
+//!   [`names`].
 //! - Requests to the API server: [`api`] and [`error`].
 
 mod affinity;
@@ -38,6 +39,7 @@ pub mod objects;
 mod observer;
 mod peers;
 mod pending;
+pub mod pod_settings;
 pub mod pod_state;
 #[cfg(test)]
 mod recorder;

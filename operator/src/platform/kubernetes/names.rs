@@ -19,6 +19,8 @@ pub const GROUP: &str = "ringkv.dev/group";
 pub const RETIRED: &str = "ringkv.dev/retired";
 /// Label that distinguishes the objects of nodes from the cluster's other objects.
 pub const COMPONENT: &str = "app.kubernetes.io/component";
+/// Label: the cluster that an object belongs to, under the name that Kubernetes recommends.
+pub const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Label: the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`], and the field manager of all writes except the status.
@@ -58,6 +60,15 @@ pub const CERTIFICATES: &str = "ringkv.dev/certificates";
 /// Annotation of a pod: the revision of the backup configuration that was last written. Setting it
 /// makes the kubelet refresh the mounted Secret.
 pub const BACKUP_CONFIG: &str = "ringkv.dev/backup-config";
+/// Annotations that keep Argo CD and Flux from deleting an object, or reporting it as out of sync.
+pub const NEVER_PRUNED: [(&str, &str); 3] = [
+    (
+        "argocd.argoproj.io/sync-options",
+        "Prune=false,Delete=false",
+    ),
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
 /// Label of a `KvBackup`: the name of the schedule that created it and will delete it.
 pub const SCHEDULE: &str = "ringkv.dev/schedule";
 /// Finalizer of a `KvBackup` or `KvRestore` whose deletion cancels work or deletes a backup.
@@ -153,7 +164,7 @@ pub fn addresses(namespace: &str, cluster: &str, node: &str) -> Addresses {
 pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     [
         ("app.kubernetes.io/name", "ringkv"),
-        ("app.kubernetes.io/instance", cluster),
+        (INSTANCE, cluster),
         (MANAGED_BY, OPERATOR),
         (CLUSTER, cluster),
     ]

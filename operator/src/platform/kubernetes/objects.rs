@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy};
 use k8s_openapi::api::core::v1::{
-    Capabilities, Container, ContainerPort, HTTPGetAction, LocalObjectReference,
-    PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimVolumeSource,
-    PodSecurityContext, PodSpec, PodTemplateSpec, Probe, SeccompProfile, Secret,
-    SecretVolumeSource, SecurityContext, Service, ServicePort, ServiceSpec, Volume, VolumeMount,
-    VolumeResourceRequirements,
+    Container, ContainerPort, HTTPGetAction, PersistentVolumeClaim, PersistentVolumeClaimSpec,
+    PersistentVolumeClaimVolumeSource, PodSpec, PodTemplateSpec, Probe, Secret, SecretVolumeSource,
+    Service, ServicePort, ServiceSpec, Volume, VolumeMount, VolumeResourceRequirements,
 };
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -20,13 +18,12 @@ use kv_ring::Token;
 use super::affinity::affinity;
 use super::desired::Desired;
 use super::names::{self, port};
+use super::pod_settings::{self, merged};
 use crate::crd::backup::CLAIM_DIR;
-use crate::crd::{self, ServiceType};
+use crate::crd::{self, IpFamilyPolicy, ServiceType};
 use crate::model::Auth;
 use crate::platform::backup_config::FILE_NAME;
 
-/// The user and group ID of the nodes: the conventional non-root ID, which no system account uses.
-const USER: i64 = 65532;
 /// How many seconds a stopping node has after its drain period, before it is killed.
 pub const KILL_AFTER_SECONDS: i64 = 30;
 /// How many seconds a starting node may take to replay its log, before its startup probe fails.
@@ -65,8 +62,14 @@ fn meta(desired: &Desired, name: String) -> ObjectMeta {
 /// Returns the metadata of an object that the storage policy retains or deletes. Before bootstrap,
 /// the object is always deleted with its `KvCluster`: it holds no data, and a corrected `KvCluster`
 /// should start from scratch.
+///
+/// Argo CD prunes an object without an owner if its instance label names an application, so these
+/// objects lack that label. They also ask the GitOps tools to leave them alone.
 pub fn retained_meta(desired: &Desired, name: String, is_formed: bool) -> ObjectMeta {
     let mut meta = meta(desired, name);
+    meta.labels.get_or_insert_default().remove(names::INSTANCE);
+    let annotations = names::NEVER_PRUNED.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    meta.annotations = Some(annotations.into());
     if is_formed && !desired.deletes_volumes {
         meta.owner_references = None;
     }
@@ -99,11 +102,15 @@ fn service_port(name: &str, number: i32) -> ServicePort {
 /// ready, because they need their peers to become ready.
 pub fn nodes_service(desired: &Desired) -> Service {
     let mut metadata = meta(desired, names::nodes_service(&desired.name));
-    metadata.annotations = desired.is_annotated.then(scrape_annotations);
+    let settings = &desired.nodes_service;
+    let scrape = desired.is_annotated.then(scrape_annotations);
+    metadata.labels = merged(settings.labels.as_ref(), metadata.labels);
+    metadata.annotations = merged(settings.annotations.as_ref(), scrape);
     Service {
         metadata,
         spec: Some(ServiceSpec {
             cluster_ip: Some("None".to_owned()),
+            ip_family_policy: Some("PreferDualStack".to_owned()),
             publish_not_ready_addresses: Some(true),
             selector: Some(names::pod_selector(&desired.name)),
             ports: Some(vec![
@@ -149,7 +156,13 @@ fn exposed_service(
     ports: Vec<ServicePort>,
 ) -> Service {
     let mut metadata = meta(desired, name);
+    metadata.labels = merged(settings.labels.as_ref(), metadata.labels);
     metadata.annotations.clone_from(&settings.annotations);
+    let families = match settings.ip_family_policy.unwrap_or_default() {
+        IpFamilyPolicy::SingleStack => "SingleStack",
+        IpFamilyPolicy::PreferDualStack => "PreferDualStack",
+        IpFamilyPolicy::RequireDualStack => "RequireDualStack",
+    };
     let type_ = match settings.type_.unwrap_or_default() {
         ServiceType::ClusterIp => "ClusterIP",
         ServiceType::NodePort => "NodePort",
@@ -159,6 +172,7 @@ fn exposed_service(
         metadata,
         spec: Some(ServiceSpec {
             type_: Some(type_.to_owned()),
+            ip_family_policy: Some(families.to_owned()),
             selector: Some(names::pod_selector(&desired.name)),
             ports: Some(ports),
             ..ServiceSpec::default()
@@ -196,8 +210,12 @@ pub fn volume(
     size: String,
 ) -> PersistentVolumeClaim {
     let mut metadata = retained_meta(desired, names::volume(&member.name), is_formed);
-    metadata.labels = Some(node_labels(desired, member));
-    metadata.annotations = Some([(names::CLUSTER_ID.to_owned(), cluster_id.to_owned())].into());
+    let mut labels = node_labels(desired, member);
+    labels.remove(names::INSTANCE);
+    metadata.labels = merged(desired.volume_labels.as_ref(), Some(labels));
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.insert(names::CLUSTER_ID.to_owned(), cluster_id.to_owned());
+    metadata.annotations = merged(desired.volume_annotations.as_ref(), metadata.annotations);
     PersistentVolumeClaim {
         metadata,
         spec: Some(PersistentVolumeClaimSpec {
@@ -251,7 +269,7 @@ fn mount_backups(desired: &Desired, template: &mut PodTemplateSpec) {
         name: "backup-config".to_owned(),
         secret: Some(SecretVolumeSource {
             secret_name: Some(names::backup_config(&desired.name)),
-            default_mode: Some(0o440),
+            default_mode: Some(pod_settings::secret_mode(&desired.pod)),
             optional: Some(true),
             ..SecretVolumeSource::default()
         }),
@@ -369,43 +387,17 @@ fn bare_template(
     drain_seconds: u32,
     labels: BTreeMap<String, String>,
 ) -> PodTemplateSpec {
-    let mut all = desired.pod.labels.clone().unwrap_or_default();
-    all.extend(labels);
-    let mut annotations = desired.pod.annotations.clone().unwrap_or_default();
-    annotations.insert(names::REVISION.to_owned(), revision.to_owned());
+    let annotations = [(names::REVISION.to_owned(), revision.to_owned())].into();
     let mut template = PodTemplateSpec {
         metadata: Some(ObjectMeta {
-            labels: Some(all),
+            labels: Some(labels),
             annotations: Some(annotations),
             ..ObjectMeta::default()
         }),
         spec: Some(PodSpec {
             affinity: Some(affinity(desired, member)),
-            automount_service_account_token: Some(false),
             containers: vec![container(desired, member)],
-            enable_service_links: Some(false),
-            image_pull_secrets: desired.pod.image_pull_secrets.as_ref().map(|secrets| {
-                let names = secrets.iter().map(|secret| secret.name.clone());
-                names.map(|name| LocalObjectReference { name }).collect()
-            }),
-            node_selector: desired.pod.node_selector.clone(),
-            priority_class_name: desired.pod.priority_class_name.clone(),
-            security_context: Some(PodSecurityContext {
-                run_as_non_root: Some(true),
-                run_as_user: Some(USER),
-                run_as_group: Some(USER),
-                fs_group: Some(USER),
-                // Otherwise every start would change the owner of every file.
-                fs_group_change_policy: Some("OnRootMismatch".to_owned()),
-                seccomp_profile: Some(SeccompProfile {
-                    type_: "RuntimeDefault".to_owned(),
-                    ..SeccompProfile::default()
-                }),
-                ..PodSecurityContext::default()
-            }),
-            service_account_name: desired.pod.service_account_name.clone(),
             termination_grace_period_seconds: Some(i64::from(drain_seconds) + KILL_AFTER_SECONDS),
-            tolerations: desired.pod.tolerations.clone(),
             volumes: Some(vec![
                 Volume {
                     name: "data".to_owned(),
@@ -419,7 +411,7 @@ fn bare_template(
                     name: "config".to_owned(),
                     secret: Some(SecretVolumeSource {
                         secret_name: Some(member.name.clone()),
-                        default_mode: Some(0o440),
+                        default_mode: Some(pod_settings::secret_mode(&desired.pod)),
                         ..SecretVolumeSource::default()
                     }),
                     ..Volume::default()
@@ -429,6 +421,8 @@ fn bare_template(
         }),
     };
     mount_backups(desired, &mut template);
+    let selector = names::pod_selector(&desired.name);
+    pod_settings::apply(&mut template, &desired.pod, &selector);
     template
 }
 
@@ -473,15 +467,6 @@ fn container(desired: &Desired, member: &NodeRef) -> Container {
         liveness_probe: Some(probe("/healthz", 10, 6)),
         readiness_probe: Some(probe("/readyz", 2, 2)),
         startup_probe: Some(probe("/healthz", 1, STARTUP_SECONDS)),
-        security_context: Some(SecurityContext {
-            allow_privilege_escalation: Some(false),
-            capabilities: Some(Capabilities {
-                drop: Some(vec!["ALL".to_owned()]),
-                ..Capabilities::default()
-            }),
-            read_only_root_filesystem: Some(true),
-            ..SecurityContext::default()
-        }),
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         volume_mounts: Some(vec![
             mount("data", DATA_DIR, false),
@@ -748,5 +733,40 @@ mod tests {
         let spec = budget.spec.expect("a spec");
         assert_eq!(spec.min_available, Some(IntOrString::Int(2)));
         assert!(spec.max_unavailable.is_none());
+    }
+
+    #[test]
+    fn gitops_tools_do_not_prune_what_outlives_the_cluster() {
+        let desired = desired("nodes: 3");
+        let claim = volume(&desired, &member(), "c-1", true, None, "1Gi".into());
+        let identity = super::super::identity::make(&desired, "c-1", None).expect("created");
+        let credentials = retained_meta(&desired, names::credentials("rides"), true);
+        for meta in [claim.metadata, identity.metadata, credentials] {
+            assert_eq!(names::label(&meta, names::INSTANCE), None);
+            let options = names::annotation(&meta, "argocd.argoproj.io/sync-options");
+            assert_eq!(options, Some("Prune=false,Delete=false"));
+        }
+    }
+
+    #[test]
+    fn services_and_volumes_get_the_labels_and_annotations_of_the_spec() {
+        let more = "{labels: {team: a, app.kubernetes.io/managed-by: me}, annotations: {note: b}}";
+        let desired = desired(&format!(
+            "{{nodes: 3, service: {more}, nodesService: {more}, storage: {more}, \
+              regions: {{name: east, service: {more}}}}}"
+        ));
+        let services = [client_service(&desired), nodes_service(&desired)];
+        let mut all = vec![volume(&desired, &member(), "c-1", true, None, "1Gi".into()).metadata];
+        for service in services.into_iter().chain(regions_service(&desired)) {
+            let families = service.spec.and_then(|spec| spec.ip_family_policy);
+            assert_eq!(families.as_deref(), Some("PreferDualStack"));
+            all.push(service.metadata);
+        }
+        assert_eq!(all.len(), 4);
+        for meta in &all {
+            assert_eq!(names::label(meta, "team"), Some("a"));
+            assert_eq!(names::label(meta, names::MANAGED_BY), Some(names::OPERATOR));
+            assert_eq!(names::annotation(meta, "note"), Some("b"));
+        }
     }
 }

@@ -27,6 +27,8 @@ pub const FAILED_CREATE_AFTER: SignedDuration = SignedDuration::from_secs(15);
 const CREATION_TIMEOUT: SignedDuration = SignedDuration::from_mins(3);
 /// A process that exits sooner than this after its start may be unable to run with its template.
 const STABLE_UPTIME: SignedDuration = SignedDuration::from_mins(1);
+/// A process that a signal has ended has this exit status plus the number of the signal.
+const SIGNAL_STATUS: i32 = 128;
 /// The waiting reason of a container that has exited repeatedly.
 const BACK_OFF: &str = "CrashLoopBackOff";
 
@@ -68,6 +70,14 @@ pub fn phase(pod: Option<&Pod>, now: Timestamp) -> (Phase, Option<NotRunningReas
             ),
             None => (Phase::Starting, None),
         },
+    };
+    let found = match (found, failing_sidecar(name, pod)) {
+        ((Phase::Starting, _), Some(why)) => absent(Reason::CannotStart, why),
+        ((Phase::Running, _), Some(message)) => {
+            let reason = Reason::CannotStart;
+            (Phase::Running, Some(NotRunningReason { reason, message }))
+        }
+        (found, _) => found,
     };
     let is_late = last_transition(pod).is_some_and(|at| now.duration_since(at) > CREATION_TIMEOUT);
     if found.0 == Phase::Starting && is_late {
@@ -158,12 +168,39 @@ fn container_phase(name: &str, container: &ContainerStatus) -> (Phase, Option<No
     }
 }
 
-/// Formats a container's exit status and the last line of its termination message.
+/// Describes the first sidecar that cannot start or keeps exiting.
+fn failing_sidecar(name: &str, pod: &Pod) -> Option<String> {
+    let all = pod.status.as_ref()?.init_container_statuses.as_ref()?;
+    all.iter().find_map(|sidecar| {
+        // Admission may add init containers that run to completion.
+        sidecar.state.as_ref()?.waiting.as_ref()?;
+        let name = format!("the container {} of {name}", sidecar.name);
+        Some(container_phase(&name, sidecar).1?.message)
+    })
+}
+
+/// Formats a container's exit status and its cause.
 fn exit_summary(state: &ContainerState) -> String {
     let Some(ended) = &state.terminated else {
         return String::new();
     };
     let reason = ended.reason.as_deref().unwrap_or("Error");
+    let status = format!(" with status {} ({reason})", ended.exit_code);
+    if reason == "OOMKilled" {
+        return format!(
+            "{status}: it ran out of memory; raise limits.memory in its resources, to at least \
+             512Mi for a node"
+        );
+    }
+    // A killed process cannot log the cause, so its last log line is unrelated. If the runtime
+    // could not start the process, the message is the runtime's.
+    if ended.exit_code > SIGNAL_STATUS {
+        let signal = ended.exit_code - SIGNAL_STATUS;
+        return format!(
+            "{status}: signal {signal} ended it; look for failed probes and for a lack of memory \
+             with `kubectl describe pod`"
+        );
+    }
     let message = ended.message.as_deref().unwrap_or_default();
     let last = message.lines().rev().find(|line| !line.trim().is_empty());
     let last = last.map(|line| {
@@ -171,8 +208,7 @@ fn exit_summary(state: &ContainerState) -> String {
         let json = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
         format!(": {}", json["message"].as_str().unwrap_or(line))
     });
-    let last = last.unwrap_or_default();
-    format!(" with status {} ({reason}){last}", ended.exit_code)
+    status + &last.unwrap_or_default()
 }
 
 fn unschedulable(pod: &Pod) -> Option<String> {
@@ -478,5 +514,53 @@ mod tests {
                 .message
                 .contains("0/3 nodes")
         );
+    }
+
+    #[test]
+    fn a_killed_process_is_not_explained_by_its_log() {
+        for (reason, expected) in [("OOMKilled", "raise limits.memory"), ("Error", "signal 9")] {
+            let ended = json!({"exitCode": 137, "reason": reason, "message": "low on disk space"});
+            let (_, why) = of(&with_container(&json!({"terminated": ended})));
+            let message = why.expect("a reason").message;
+            assert!(
+                message.contains(expected) && !message.contains("disk"),
+                "{message}"
+            );
+        }
+    }
+
+    #[test]
+    fn reports_a_failing_sidecar() {
+        let one = |name: &str, state: serde_json::Value| json!([{"name": name, "image": "i", "imageID": "", "ready": false, "restartCount": 0, "state": state}]);
+        let waits = |reason: &str| json!({"waiting": {"reason": reason}});
+        let completed = json!({"terminated": {"exitCode": 0}});
+        for (node, sidecar, expected, is_reported) in [
+            (
+                waits("PodInitializing"),
+                waits("ErrImagePull"),
+                Phase::Absent,
+                true,
+            ),
+            (
+                json!({"running": {}}),
+                waits(BACK_OFF),
+                Phase::Running,
+                true,
+            ),
+            (
+                waits("PodInitializing"),
+                waits("PodInitializing"),
+                Phase::Starting,
+                false,
+            ),
+            (json!({"running": {}}), completed, Phase::Running, false),
+        ] {
+            let (phase, why) = of(&pod(json!({
+                "containerStatuses": one("node", node),
+                "initContainerStatuses": one("agent", sidecar),
+            })));
+            let names_it = why.is_some_and(|why| why.message.contains("container agent of"));
+            assert_eq!((phase, names_it), (expected, is_reported));
+        }
     }
 }

@@ -14,8 +14,10 @@ use super::progressing::progressing;
 use super::ready::{ready, with_pod_readiness};
 use super::regions::Report;
 use super::restart_pending::restart_pending;
+use super::summary::summary;
+use super::suspension;
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
-use crate::crd::{KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX};
+use crate::crd::{KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX, kstatus};
 use crate::error_chain::chain;
 use crate::model::validate;
 use crate::plan::Blocked;
@@ -49,7 +51,13 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         nodes: &all,
     };
     let regions = Report::of(inputs, &before);
-    let conditions = updates(inputs, &facts, regions.as_ref(), &before.conditions)
+    let mut updates = match &plan.get().hibernation {
+        Some(hibernation) => suspension::hibernation(inputs, hibernation),
+        None => updates(inputs, &facts, regions.as_ref(), &before.conditions),
+    };
+    updates.extend(suspension::paused(inputs));
+    updates.extend(summary(inputs, &updates, &before.conditions));
+    let conditions = updates
         .into_iter()
         .map(|update| update.into_condition(&before.conditions, generation, *now))
         .collect();
@@ -84,7 +92,7 @@ pub fn status(inputs: &Inputs<'_>) -> KvClusterStatus {
         zones: i32::try_from(zones).unwrap_or(i32::MAX),
         // It depends on measurements over time, which the controller keeps.
         recommended_nodes: before.recommended_nodes,
-        plan: progress::plan(plan.get(), applied, view),
+        plan: suspension::plan(inputs).or_else(|| progress::plan(plan.get(), applied, view)),
         index_builds: progress::index_builds(view, &before.index_builds),
         upgrade: progress::upgrade(plan.get().newer_version, before.upgrade.as_ref(), *now),
         endpoints,
@@ -103,10 +111,12 @@ pub fn invalid_spec(
 ) -> KvClusterStatus {
     let message = error.to_string();
     let update = ConditionUpdate::no(ConditionType::Progressing, Reason::InvalidSpec, message);
-    KvClusterStatus {
-        observed_generation: object.metadata.generation,
-        ..with_condition(object, update, now)
-    }
+    let stalled = Some(kstatus::stalled(&update));
+    let mut status = with_condition(object, update, now);
+    status.observed_generation = object.metadata.generation;
+    let generation = object.metadata.generation.unwrap_or(1);
+    kstatus::set(&mut status.conditions, stalled, generation, now);
+    status
 }
 
 /// Returns the previous status with a condition that reports a failed reconcile.
@@ -140,7 +150,7 @@ fn updates(
     regions: Option<&Report>,
     before: &[Condition],
 ) -> Vec<ConditionUpdate> {
-    let ready = ready(inputs, facts);
+    let ready = ready(inputs, facts, before);
     let progressing = progressing(inputs, &ready, before);
     let ready = with_pod_readiness(inputs, ready, before);
     let degraded = degraded(inputs, facts, before);

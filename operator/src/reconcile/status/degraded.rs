@@ -1,5 +1,7 @@
 //! The `Degraded` condition, which reports the most serious of a cluster's problems.
 
+use std::time::Duration;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_ring::NodeId;
 
@@ -10,6 +12,9 @@ use crate::crd::{NodeState, NodeStatus};
 use crate::model::{NodeObject, NodeView, volume};
 use crate::plan::Blocked;
 use crate::reconcile::apply::DryRun;
+
+/// How long a process may run without responding before it is reported.
+const STARTUP_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Computes the condition.
 pub fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
@@ -68,15 +73,16 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
             return ConditionUpdate::yes(Degraded, reason, messages.join("; "));
         }
     }
-    if let Some(update) = down_in_dry_run(inputs, facts, before) {
+    if let Some(update) = incompatible(inputs).or_else(|| down_in_dry_run(inputs, facts, before)) {
         return update;
     }
     let replica_problem =
         progress::replica_problem(plan.get(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
     // A full disk accepts no replicas, so it is reported as the cause of under-replication.
+    let is_explained = full.is_some() || is_only_restarting(inputs, facts);
     let is_reported =
-        |update: &ConditionUpdate| full.is_none() || update.reason != Reason::UnderReplicated;
+        |update: &ConditionUpdate| !is_explained || update.reason != Reason::UnderReplicated;
     if let Some(update) = replica_problem.filter(is_reported) {
         return update;
     }
@@ -102,10 +108,48 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     ConditionUpdate::no(Degraded, Reason::AsExpected, "")
 }
 
+/// Whether a planned restart is in progress and all other nodes that hold data are serving. The
+/// restart lock expires, so a node that does not come back is still reported.
+fn is_only_restarting(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
+    inputs.restarting().is_some_and(|restarting| {
+        let mut others = facts.nodes.iter().filter(|node| node.id != restarting);
+        others.all(|node| {
+            matches!(node.state, NodeState::Up | NodeState::Draining) || !inputs.holds_data(node.id)
+        })
+    })
+}
+
+/// Reports nodes that do not implement the calls with which the operator observes them.
+fn incompatible(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
+    let all = inputs.observed.view().incompatible.iter();
+    let all = all.filter(|(id, _)| !inputs.is_gone(id.0));
+    let (ids, errors): (Vec<NodeId>, Vec<&String>) = all.map(|(&id, error)| (id, error)).unzip();
+    let message = format!(
+        "the operator cannot manage {}, whose version does not implement its admin calls; use a \
+         node image that matches the operator's version ({})",
+        names_of(&inputs.observed.inventory().nodes, &ids),
+        errors.first()?
+    );
+    let reason = Reason::NodesIncompatible;
+    Some(ConditionUpdate::yes(
+        ConditionType::Degraded,
+        reason,
+        message,
+    ))
+}
+
 /// Reports nodes that should be serving but do not respond.
 fn unresponsive(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdate> {
     let responds = |id| inputs.observed.view().nodes.contains_key(&NodeId(id));
-    let silent = facts.names(|node| node.state == NodeState::Unresponsive);
+    let never_responded = |node: &NodeStatus| {
+        let object = inputs.observed.inventory().nodes.get(&NodeId(node.id));
+        let uptime = object.and_then(|object| object.runs_for);
+        node.state == NodeState::Starting
+            && !responds(node.id)
+            && !inputs.is_gone(node.id)
+            && uptime.is_some_and(|uptime| uptime >= STARTUP_TIMEOUT)
+    };
+    let silent = facts.names(|node| node.state == NodeState::Unresponsive || never_responded(node));
     let unknown = facts.names(|node| {
         node.state == NodeState::Unknown && inputs.holds_data(node.id) && !responds(node.id)
     });

@@ -57,6 +57,19 @@ impl Inputs<'_> {
         self.member(id).is_some_and(is_gone)
     }
 
+    /// Returns the node that is being restarted as planned: the holder of the restart lock.
+    pub(super) fn restarting(&self) -> Option<u64> {
+        let lock = self
+            .observed
+            .view()
+            .cluster
+            .as_ref()?
+            .restart_lock
+            .as_ref()?;
+        let now_ms = u64::try_from(self.now.as_millisecond()).unwrap_or(0);
+        (lock.node_id != 0 && lock.expires_ms > now_ms).then_some(lock.node_id)
+    }
+
     /// Whether a node holds data. Without metadata, every node is assumed to.
     pub(super) fn holds_data(&self, id: u64) -> bool {
         match (&self.observed.view().cluster, self.member(id)) {

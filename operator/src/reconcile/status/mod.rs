@@ -4,6 +4,7 @@
 //! - `assemble`: the entry points, and the `DataLost` condition.
 //! - `inputs`: the inputs and shared helpers.
 //! - `ready`, `progressing`, `degraded`, `restart_pending`: one condition each.
+//! - `summary`: `Reconciling` and `Stalled`. `suspension`: a paused or hibernated cluster.
 //! - `backup`: the conditions of the backup location and the recovery windows.
 //! - `nodes`: `status.nodes`. `regions`: `status.regions` and the `RegionsReady` condition.
 //! - `progress`: `status.plan`, `status.upgrade`, index builds, replica health, hot keys and
@@ -19,6 +20,8 @@ mod progressing;
 mod ready;
 mod regions;
 mod restart_pending;
+mod summary;
+mod suspension;
 
 pub use assemble::{failed, invalid_spec, status};
 pub use inputs::{Inputs, RejectedSpec};

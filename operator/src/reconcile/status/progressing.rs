@@ -33,6 +33,17 @@ pub fn progressing(
             "an administrator must intervene; see the Degraded and DataLost conditions",
         );
     }
+    if inputs.cluster.is_paused {
+        let plan = inputs.plan.get();
+        let message = match plan.activity {
+            Some(_) => {
+                let step = progress::step(plan, inputs.observed.view());
+                format!("spec.paused is true; when it is removed, this continues: {step}")
+            }
+            None => "spec.paused is true".to_owned(),
+        };
+        return ConditionUpdate::no(Progressing, Reason::Paused, message);
+    }
     let done = ConditionUpdate::no(
         Progressing,
         Reason::UpToDate,

@@ -1,27 +1,29 @@
-//! The `Ready` condition.
+//! The `Ready` condition. It becomes true once all nodes that hold data are up, and then stays true
+//! for as long as every partition has a quorum and a leader.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
-use super::inputs::{Facts, Inputs, names_of};
+use super::inputs::{Facts, Inputs, keep, names_of};
 use crate::crd::condition::{self, ConditionType, ConditionUpdate, Reason};
 use crate::crd::{NodeState, NodeStatus};
 use crate::plural::plural;
 use crate::reconcile::apply::DryRun;
 
-pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
+/// How long a new process may take to learn the leaders of its partitions.
+const STARTUP: Duration = Duration::from_secs(15);
+
+pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
     use ConditionType::Ready;
     let view = inputs.observed.view();
     let identity = inputs.observed.inventory().identity.as_ref();
     let all_down = facts.nodes.iter().all(|node| node.state == NodeState::Down);
-    let leaderless: u64 = view
-        .nodes
-        .values()
-        .filter_map(|node| node.status.as_ref())
-        .map(|status| status.leaderless)
-        .max()
-        .unwrap_or(0);
+    let was_ready = condition::holds(before, Ready);
+    let leaderless = leaderless(inputs, facts, was_ready);
     let joined = view.nodes.values().any(|node| node.identity.joined);
     if inputs.plan.get().blocked.is_some() {
         return ConditionUpdate::no(
@@ -53,13 +55,12 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         .cluster
         .as_ref()
         .is_some_and(|known| !known.nodes.is_empty());
-    if facts.up < needed || facts.up == 0 || (!has_metadata && facts.up < facts.desired) {
-        let of = if has_metadata { needed } else { facts.desired };
-        return ConditionUpdate::no(
-            Ready,
-            Reason::NodesNotUp,
-            format!("{} of {} up", facts.up, plural(of, "node is", "nodes are")),
-        );
+    let lacks_nodes =
+        facts.up < needed || facts.up == 0 || (!has_metadata && facts.up < facts.desired);
+    let of = if has_metadata { needed } else { facts.desired };
+    let up = format!("{} of {} up", facts.up, plural(of, "node is", "nodes are"));
+    if lacks_nodes && !(was_ready && keeps_quorum(inputs, facts)) {
+        return ConditionUpdate::no(Ready, Reason::NodesNotUp, up);
     }
     let missed = &inputs.plan.get().missed;
     if !missed.is_empty() {
@@ -70,18 +71,23 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
         );
         return ConditionUpdate::no(Ready, Reason::Leaderless, message);
     }
-    if leaderless > 0
-        || view
-            .cluster
-            .as_ref()
-            .is_none_or(|cluster| cluster.meta_leader == 0)
-    {
+    // A node that restarts transfers the leadership of the metadata, which delays no request.
+    let is_transfer = was_ready && inputs.restarting().is_some();
+    let lacks_metadata_leader = view
+        .cluster
+        .as_ref()
+        .is_none_or(|known| known.meta_leader == 0);
+    if leaderless > 0 || (lacks_metadata_leader && !is_transfer) {
         let message = if leaderless > 0 {
             plural(leaderless, "partition has", "partitions have") + " no leader"
         } else {
             "the cluster metadata has no leader".to_owned()
         };
         return ConditionUpdate::no(Ready, Reason::Leaderless, message);
+    }
+    if lacks_nodes {
+        let message = format!("{up}, and every partition has a quorum");
+        return ConditionUpdate::yes(Ready, Reason::QuorumAvailable, message);
     }
     ConditionUpdate::yes(
         Ready,
@@ -93,9 +99,59 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>) -> ConditionUpdate {
     )
 }
 
+/// Whether every partition has a quorum without the nodes that are not serving, wherever its
+/// replicas are: too few of those nodes are down, or too few of their zones, to hold a majority.
+fn keeps_quorum(inputs: &Inputs<'_>, facts: &Facts<'_>) -> bool {
+    let Some(known) = &inputs.observed.view().cluster else {
+        return false;
+    };
+    let replicas = usize::try_from(known.replication_factor).unwrap_or(0);
+    let tolerated = replicas.saturating_sub(1) / 2;
+    let serves = |member: &&Node| {
+        let node = facts.nodes.iter().find(|node| node.id == member.id);
+        node.is_some_and(|node| is_serving(node.state))
+    };
+    let holders = known.nodes.iter().filter(|member| {
+        member.state != "Removed" && (member.replicas > 0 || inputs.holds_data(member.id))
+    });
+    let down: Vec<&Node> = holders.clone().filter(|member| !serves(member)).collect();
+    let zones: BTreeSet<&String> = holders.map(|member| &member.zone).collect();
+    let zones_down: BTreeSet<&String> = down.iter().map(|member| &member.zone).collect();
+    let spans_zones = zones.len() >= replicas && zones_down.len() <= tolerated;
+    !zones.is_empty() && (down.len() <= tolerated || spans_zones)
+}
+
+const fn is_serving(state: NodeState) -> bool {
+    matches!(
+        state,
+        NodeState::Up | NodeState::Joining | NodeState::Draining
+    )
+}
+
+/// Returns the highest number of partitions without a leader that a node reports. In a cluster that
+/// was ready, a node that is starting or stopping does not count: it may not know leaders that
+/// exist, and the other replicas report a partition that really has none.
+fn leaderless(inputs: &Inputs<'_>, facts: &Facts<'_>, was_ready: bool) -> u64 {
+    let observed = inputs.observed;
+    let is_settled = |node: &NodeStatus| {
+        let object = observed.inventory().nodes.get(&NodeId(node.id));
+        let uptime = object.and_then(|object| object.runs_for);
+        is_serving(node.state)
+            && inputs.restarting() != Some(node.id)
+            && uptime.is_none_or(|uptime| uptime >= STARTUP)
+    };
+    let nodes = facts
+        .nodes
+        .iter()
+        .filter(|node| !was_ready || is_settled(node));
+    let reports =
+        nodes.filter_map(|node| observed.view().nodes.get(&NodeId(node.id))?.status.as_ref());
+    reports.map(|status| status.leaderless).max().unwrap_or(0)
+}
+
 /// Keeps `Ready` from becoming true until the Service routes to every node that is up, because a
-/// client that waits for the condition uses the Service next. Once the cluster is ready, the
-/// readiness probes no longer affect the condition.
+/// client that waits for the condition uses the Service next. After a restart, the same holds
+/// for the reason `Serving`. From then on, the readiness probes no longer affect the condition.
 pub fn with_pod_readiness(
     inputs: &Inputs<'_>,
     ready: ConditionUpdate,
@@ -104,7 +160,8 @@ pub fn with_pod_readiness(
     let Some(resources) = &inputs.observed.inventory().resources else {
         return ready;
     };
-    if !ready.holds || condition::holds(before, ConditionType::Ready) {
+    let was_serving = keep(before, ConditionType::Ready, &[Reason::Serving]).is_some();
+    if ready.reason != Reason::Serving || was_serving {
         return ready;
     }
     // Other members do not count: their pods may be on a Kubernetes node that no longer exists.
@@ -118,5 +175,8 @@ pub fn with_pod_readiness(
     }
     let pods = plural(pods, "pod is", "pods are");
     let message = format!("{ready_pods} of {pods} ready");
+    if condition::holds(before, ConditionType::Ready) {
+        return ConditionUpdate::yes(ConditionType::Ready, Reason::QuorumAvailable, message);
+    }
     ConditionUpdate::no(ConditionType::Ready, Reason::NodesNotUp, message)
 }

@@ -11,7 +11,7 @@ use crate::model::{DesiredMember, Phase};
 use crate::platform::kubernetes::inventory::applied_settings;
 use crate::platform::kubernetes::names::{self, port};
 use crate::platform::kubernetes::objects::{self, NodeRef};
-use crate::platform::kubernetes::{Error, api, certificates, error, pod_state};
+use crate::platform::kubernetes::{Error, api, certificates, error, pod_settings, pod_state};
 use crate::platform::node_config::{
     AccessKey, Advertise, AuthConfig, Listen, NodeConfig, Seed, Tls,
 };
@@ -59,6 +59,7 @@ impl KubernetesPlatform {
         .peer;
         self.observer.seeds.insert(member.id, peer);
         self.set_up.remove(&NodeId(member.id));
+        self.check_pod_secrets().await?;
         let is_formed = self.observer.is_formed();
         self.apply_volume(cluster_id, member, is_formed).await?;
         let existing = self
@@ -70,6 +71,11 @@ impl KubernetesPlatform {
         let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
         self.writer.apply(&set, existing.as_deref()).await?;
         Ok(())
+    }
+
+    /// Checks the Secrets that `spec.pod` names. This precedes every write of a pod template.
+    async fn check_pod_secrets(&self) -> Result<(), Error> {
+        pod_settings::check_secrets(&self.observer.reader, &self.observer.desired.pod).await
     }
 
     pub(super) async fn apply_secret(
@@ -128,7 +134,8 @@ impl KubernetesPlatform {
         let mut seeds = self.observer.seeds.clone();
         seeds.insert(member.id, own.peer.clone());
         let regions = self.observer.desired.regions.as_ref();
-        let listen = |port: i32| format!("0.0.0.0:{port}");
+        // This address covers IPv4 too, even on a machine without IPv6.
+        let listen = |port: i32| format!("[::]:{port}");
         let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
         NodeConfig {
             cluster_id: cluster_id.to_owned(),
@@ -179,9 +186,16 @@ impl KubernetesPlatform {
             .retain(|_, (_, at)| at.elapsed() < api::CACHE_LAG_MAX);
         let setup_key = |revision_tag: &str| format!("{revision_tag}/{drain_seconds}");
         let before = self.set_up.get(&id).map(|(setup_key, _)| setup_key);
-        if before == Some(&setup_key(&self.observer.revision_tag(revision))) {
+        let is_recent = before == Some(&setup_key(&self.observer.revision_tag(revision)));
+        // The cache may have shown a StatefulSet as scaled up that a hibernation had scaled down.
+        let set = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let is_stopped = self.observer.is_formed() && applied_settings(set.as_deref()).0 == 0;
+        if is_recent && !is_stopped {
             return Ok(Some(member));
         }
+        self.check_pod_secrets().await?;
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
         self.apply_secret(&member, revision, drain_seconds).await?;
         let revision_tag = self.observer.revision_tag(revision);
@@ -343,7 +357,15 @@ impl KubernetesPlatform {
     ) -> Result<(), Error> {
         let (_, revision, drain) = applied_settings(existing);
         let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
-        let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
+        let mut desired = self.observer.desired.clone();
+        if replicas == 0 {
+            // A missing Secret must not keep a node from stopping. Its next start writes the whole
+            // template again.
+            desired.pod = desired.pod.without_extensions();
+        } else {
+            self.check_pod_secrets().await?;
+        }
+        let set = objects::stateful_set(&desired, member, &revision, drain, replicas);
         self.writer.apply(&set, existing).await?;
         Ok(())
     }

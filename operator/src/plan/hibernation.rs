@@ -1,0 +1,45 @@
+//! Stops all nodes for `spec.hibernate`.
+//!
+//! ```text
+//! serving ─ hibernate ─► Stopping ─ no process is left ─► Stopped ─ wake ─► start all nodes
+//! ```
+//!
+//! The nodes stop together and without the restart lock, because the cluster is meant to become
+//! unavailable. A write is on the disks of a quorum before it is acknowledged, so none is lost.
+//! Waking needs no step of its own: it is the start of a cluster whose nodes are all down.
+//!
+//! Invariant: no other step is planned meanwhile. In particular, no stopped node is marked as
+//! failed, replaced or deleted.
+
+use super::{Hibernation, Plan, PlanInput, Step};
+use crate::model::{NodeObject, Phase};
+
+/// Returns the plan of a cluster that hibernates, or `None` for any other cluster.
+pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
+    if !input.cluster.hibernates {
+        return None;
+    }
+    let inventory = input.inventory;
+    // Kubernetes would start a node again whose pod is merely failing.
+    let may_run = |node: &&NodeObject| match &inventory.resources {
+        Some(resources) if resources.scaled_up.contains(&node.id) => true,
+        _ => matches!(node.phase, Phase::Starting | Phase::Running),
+    };
+    let is_left = |node: &&NodeObject| may_run(node) || node.phase != Phase::Absent;
+    let left = inventory.nodes.values().filter(is_left);
+    let left: Vec<_> = left.map(|node| node.id).collect();
+    // A paused cluster keeps serving, and its status must say so.
+    if input.cluster.is_paused && !left.is_empty() {
+        return None;
+    }
+    let running = inventory.nodes.values().filter(may_run);
+    Some(Plan {
+        steps: running.map(|node| Step::Stop(node.id)).collect(),
+        hibernation: Some(if left.is_empty() {
+            Hibernation::Stopped
+        } else {
+            Hibernation::Stopping(left)
+        }),
+        ..Plan::default()
+    })
+}
