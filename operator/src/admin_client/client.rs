@@ -709,4 +709,12 @@ mod tests {
         assert_eq!(newer(reply(2, 0), reply(1, 2)), reply(2, 0));
         assert_eq!(newer(None, reply(1, 2)), reply(1, 2));
     }
+
+    #[test]
+    fn only_an_unimplemented_call_fails_an_observation() {
+        let observed = |status| optional::<()>(Err(status)).map_err(|status| status.code());
+        assert_eq!(observed(tonic::Status::unavailable("busy")), Ok(None));
+        let unknown = observed(tonic::Status::unimplemented(""));
+        assert_eq!(unknown, Err(tonic::Code::Unimplemented));
+    }
 }

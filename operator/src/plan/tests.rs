@@ -735,3 +735,24 @@ fn plans_ten_thousand_nodes_in_seconds() {
         start.elapsed()
     );
 }
+
+#[test]
+fn replaces_an_outdated_pod_that_never_started() {
+    let current = cluster(3).groups[0].revision.clone();
+    let started = |id, phase, revision: &str| NodeObject {
+        started_revision: Some(revision.to_owned()),
+        ..object(id, phase, Disk::Used)
+    };
+    for is_formed in [false, true] {
+        let nodes = [
+            started(1, Phase::Starting, "outdated"),
+            started(2, Phase::Starting, &current),
+            started(3, Phase::Running, "outdated"),
+        ];
+        let inventory = Inventory {
+            resources: Some(crate::model::Resources::default()),
+            ..inventory(Some(is_formed), nodes)
+        };
+        assert_eq!(starts(&planned(&inventory, &view(&[]))), [1]);
+    }
+}

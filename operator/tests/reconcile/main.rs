@@ -9,8 +9,10 @@ mod losses;
 mod manual_changes;
 mod regions;
 mod restarts;
+mod rollouts;
 mod scale;
 mod status;
+mod suspension;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,7 +25,7 @@ use kv_operator::admin_client::{self, Call, DataPlane, ObserveNodes, Targets};
 use kv_operator::crd::condition::{ConditionType, Reason, find, holds};
 use kv_operator::crd::{
     KvCluster, KvClusterSpec, KvClusterStatus, Maintenance, MaintenanceWindow, NodeGroup, Upgrade,
-    rules,
+    kstatus, rules,
 };
 use kv_operator::model::event::{Event, Journal};
 use kv_operator::model::operations::OperationRequests;
@@ -76,6 +78,10 @@ struct World {
     disk: (u64, u64),
     /// Nodes that the platform cannot create.
     uncreatable: BTreeSet<NodeId>,
+    /// Whether the spec hibernates the cluster, so that nodes may stop without the restart lock.
+    hibernates: bool,
+    /// Nodes that run with this revision reject all admin calls as unimplemented.
+    incompatible: Option<String>,
 }
 
 /// The maximum age of the metadata that nodes return, in reconciles.
@@ -194,7 +200,10 @@ impl World {
                     .restart_lock
                     .is_some_and(|(node, _, _)| node == id.0);
                 assert!(
-                    peer.state == "Removed" || self.model.is_done(id.0) || holds_restart_lock,
+                    peer.state == "Removed"
+                        || self.model.is_done(id.0)
+                        || holds_restart_lock
+                        || self.hibernates,
                     "{id} is stopped without the restart lock"
                 );
                 self.inventory.nodes.get_mut(id).expect("present").phase = Phase::Absent;
@@ -303,11 +312,17 @@ impl ObserveNodes for Shared {
         }
         let joined = world.model.is_bootstrapped();
         let up = world.up();
-        let answering = targets
+        let is_compatible = |id: &NodeId| {
+            world.incompatible.is_none()
+                || world.inventory.nodes[id].started_revision != world.incompatible
+        };
+        let (answering, rejecting): (Vec<NodeId>, Vec<NodeId>) = targets
             .addresses
             .keys()
             .copied()
-            .filter(|id| Some(*id) != world.silent && up.contains(&id.0));
+            .filter(|id| Some(*id) != world.silent && up.contains(&id.0))
+            .partition(is_compatible);
+        let rejecting = rejecting.into_iter().map(|id| (id, "unimplemented".into()));
         let node = |id: NodeId| {
             let is_member = world.model.nodes.contains_key(&id.0);
             let identity = GetIdentityResponse {
@@ -338,7 +353,7 @@ impl ObserveNodes for Shared {
                 },
             )
         };
-        let nodes: BTreeMap<NodeId, NodeView> = answering.map(node).collect();
+        let nodes: BTreeMap<NodeId, NodeView> = answering.into_iter().map(node).collect();
         let cluster = (joined && !nodes.is_empty()).then(|| {
             let at = world.lag.min(world.past.len() - 1);
             world.past[at].clone()
@@ -349,7 +364,7 @@ impl ObserveNodes for Shared {
             nodes,
             cluster,
             progress: None,
-            incompatible: BTreeMap::new(),
+            incompatible: rejecting.collect(),
         }
     }
 }
@@ -443,6 +458,7 @@ impl Run {
         let now_ms = i64::try_from(self.shared.get().now_ms).expect("small");
         let defaults = kv_operator::platform::local::DEFAULTS;
         let cluster = validate(&self.object, defaults).expect("a valid spec");
+        self.shared.get().hibernates = cluster.hibernates;
         let request = reconcile::Request {
             cluster: &cluster,
             object: &self.object,
@@ -503,7 +519,9 @@ impl Run {
     /// Checks that the cluster has converged to its spec.
     fn check_converged(&self, status: &KvClusterStatus) -> Result<(), String> {
         let progressing = find(&status.conditions, ConditionType::Progressing).expect("present");
-        if progressing.status == "True" || !holds(&status.conditions, ConditionType::Ready) {
+        let is_serving = reason(status, ConditionType::Ready) == Some("Serving");
+        let has_summary = status.conditions.iter().any(kstatus::is_summary);
+        if progressing.status == "True" || !is_serving || has_summary {
             return Err(format!("{:?}", status.conditions));
         }
         let wanted = usize::try_from(self.object.spec.nodes).expect("small");
@@ -643,6 +661,11 @@ proptest! {
             prop_assert!(false, "{why}\n{:?}\n{:#?}", run.object.spec, run.shared.get().model.reply().nodes);
         }
     }
+}
+
+/// Returns the reason of a condition, if the condition is present.
+fn reason(status: &KvClusterStatus, type_: ConditionType) -> Option<&str> {
+    find(&status.conditions, type_).map(|found| found.reason.as_str())
 }
 
 /// Returns the reason and the message of `Progressing`.

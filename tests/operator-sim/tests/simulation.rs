@@ -48,7 +48,7 @@ fn simulation_of_the_operator_keeps_all_invariants() {
 
 #[test]
 fn simulation_of_the_operator_is_deterministic() {
-    // Seed 3 has peer regions, seed 4 has backups, and seed 8 has neither.
+    // Seed 3 has peer regions, seed 4 has backups and suspensions, and seed 8 has none of these.
     for seed in [3, 4, 8] {
         let [first, again] = [run_seed(seed), run_seed(seed)];
         assert_eq!(

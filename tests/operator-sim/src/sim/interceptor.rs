@@ -6,11 +6,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::state::{NAME, Shared, State, key, node_of, revision_of};
+use super::suspension;
 use crate::api::{Call, Delivery, Interceptor, Kind, Rejection, kinds};
 use crate::clock;
 
 /// How stale an operator's view may be: the lag of its watches plus one request that hangs.
-const STALENESS_MAX: Duration = Duration::from_secs(45);
+pub const STALENESS_MAX: Duration = Duration::from_secs(45);
 
 /// The maximum lag of a watch, plus a margin.
 const WATCH_LAG_MAX: Duration = Duration::from_secs(25);
@@ -112,7 +113,8 @@ impl Interceptor for OperatorInterceptor {
                 describe(call)
             ));
         }
-        if let Some(why) = self.violation(&mut state, call, before, after) {
+        let violation = suspension::violation(&mut state, call, before, after);
+        if let Some(why) = violation.or_else(|| self.violation(&mut state, call, before, after)) {
             let line = format!("{} of {}: {why}", call.verb, describe(call));
             state.fail(line);
         }
@@ -231,6 +233,7 @@ impl OperatorInterceptor {
                 );
             }
             "statefulsets" if call.verb == "delete" => true,
+            "statefulsets" if state.suspension.may_stop_nodes() => false,
             "statefulsets" => before["spec"]["replicas"] == 1 && after["spec"]["replicas"] == 0,
             "persistentvolumeclaims" => {
                 call.verb == "delete" || (is_retired(after) && !is_retired(before))

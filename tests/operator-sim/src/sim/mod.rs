@@ -4,6 +4,7 @@
 //! - `scenario`: spec changes and failures that happen during a run.
 //! - `regions`: the peer regions, in the runs that have them.
 //! - `backups`: the backups and restores of some runs, and their invariants.
+//! - `suspension`: the pauses and hibernations of some runs, and their invariants.
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.
 //! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
@@ -19,6 +20,7 @@ mod regions;
 mod run;
 mod scenario;
 mod state;
+mod suspension;
 mod trace;
 mod world;
 
@@ -68,7 +70,9 @@ pub fn run(options: Options) -> Outcome {
         }
         let shared = state::Shared::new(options.seed, options.with_text);
         // A quarter of the seeds have peer regions.
-        run::Run::execute(shared.clone(), options.seed % 4 == 3, has_backups).await;
+        let has_regions = options.seed % 4 == 3;
+        let suspends = suspension::is_in_run(options.seed);
+        run::Run::execute(shared.clone(), has_regions, has_backups, suspends).await;
         let mut state = shared.get();
         Outcome {
             counts: state.counts,

@@ -13,8 +13,8 @@ use kv_proto::admin::{
 use kv_ring::NodeId;
 use tokio::time::Instant;
 
-use super::backups;
 use super::state::{Shared, State};
+use super::{backups, suspension};
 use crate::clock;
 use kv_fake_dataplane::Model;
 
@@ -177,6 +177,7 @@ impl DataPlane for Nodes {
 
     async fn call(&mut self, _addresses: &[String], call: Call) -> Result<(), Error> {
         let (what, counted) = describe(&call);
+        suspension::check_admin_call(&mut self.shared.get(), &what);
         let result = self.invoke(&what, |model, _| model.call(call)).await;
         if result.is_ok() {
             let mut state = self.shared.get();
@@ -199,6 +200,7 @@ impl DataPlane for Nodes {
             "acquire restart lock {}/{}",
             request.node_id, request.incarnation
         );
+        suspension::check_admin_call(&mut self.shared.get(), &what);
         let invoke = |model: &mut Model, context: &CallContext| {
             Ok(model.acquire_restart_lock(&request, &context.up, context.now_ms))
         };

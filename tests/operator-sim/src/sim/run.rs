@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use kv_operator::controller::http::Readiness;
 use kv_operator::controller::{self, Environment, Options as ControllerOptions};
-use kv_operator::crd::condition::{ConditionType, find, holds};
+use kv_operator::crd::condition::{ConditionType, Reason, find};
+use kv_operator::crd::kstatus;
 use kv_operator::metrics::Metrics;
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -16,7 +17,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::{backups, panics, regions, world};
+use super::{backups, panics, regions, suspension, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -249,7 +250,7 @@ impl Run {
     }
 
     /// Executes a run until an invariant is violated or the cluster is idle.
-    pub async fn execute(shared: Shared, has_regions: bool, has_backups: bool) {
+    pub async fn execute(shared: Shared, has_regions: bool, has_backups: bool, suspends: bool) {
         let mut run = Self::new(shared);
         let faults = run.faults();
         scenario::create_foreign_objects(&run.shared);
@@ -279,6 +280,9 @@ impl Run {
                 .get()
                 .between(500, if is_soon { 10_000 } else { 90_000 });
             run.advance(pause).await;
+        }
+        if suspends {
+            suspension::execute(&mut run, has_regions).await;
         }
         if has_backups {
             backups::execute(&mut run).await;
@@ -329,7 +333,9 @@ impl Run {
         };
         let status = cluster.status.clone().unwrap_or_default();
         let conditions = &status.conditions;
-        if !holds(conditions, ConditionType::Ready)
+        let ready = find(conditions, ConditionType::Ready);
+        if ready.is_none_or(|ready| ready.reason != Reason::Serving.to_string())
+            || conditions.iter().any(kstatus::is_summary)
             || status.observed_generation != cluster.metadata.generation
         {
             return Some(format!("not ready: {conditions:?}"));

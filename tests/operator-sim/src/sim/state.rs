@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::counts::Counts;
+use super::suspension::Suspension;
 use super::trace::Trace;
 use crate::api::{Key, Server, kinds};
 use kv_fake_dataplane::Model;
@@ -70,6 +71,7 @@ pub struct State {
     /// The nodes that the operator has stopped and that have not recovered yet.
     pub stopped: BTreeSet<u64>,
     pub specs: VecDeque<SpecVersion>,
+    pub suspension: Suspension,
     /// The time of the last change to the `KvCluster`.
     pub changed: Instant,
     /// The first violated invariant.
@@ -99,6 +101,7 @@ impl Shared {
             unreachable: BTreeMap::new(),
             stopped: BTreeSet::new(),
             specs: VecDeque::new(),
+            suspension: Suspension::default(),
             changed: Instant::now(),
             failure: None,
             is_converged: false,

@@ -732,3 +732,27 @@ async fn reports_a_stuck_pod_that_blocks_bootstrap() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_secret_of_a_pod_extension_is_checked_before_a_start_but_not_a_stop() {
+    for pod in [
+        "env: [{name: A, valueFrom: {secretKeyRef: {name: other, key: k, optional: true}}}]",
+        "envFrom: [{secretRef: {name: other}}]",
+        "volumes: [{name: v, secret: {secretName: other}}]",
+        "sidecars: [{name: s, image: i, envFrom: [{secretRef: {name: other}}]}]",
+    ] {
+        let (mut platform, requests) = running(1).await;
+        platform.observer.desired.pod = serde_yaml::from_str(pod).expect("valid");
+        platform.observe().await.expect("observed");
+        let error = platform.apply(&start(1)).await.expect_err("no Secret");
+        assert!(error.to_string().contains("other"), "{error}");
+        assert!(!is_changed_in(&requests, 1));
+
+        let stop = Action::Stop(NodeId(1));
+        platform.apply(&stop).await.expect("stopped");
+        let mut sent = requests.take().into_iter();
+        let set = sent.find(|sent| sent.method == "PATCH" && sent.uri.contains("/statefulsets/"));
+        let set = set.expect("scaled down").body.to_string();
+        assert!(!set.contains("\"other\""), "{set}");
+    }
+}
