@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
+.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images dist kind-up kind-down generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -57,6 +57,15 @@ bench: setup ## Run the benchmarks against DynamoDB Local and etcd (ONLY=name; s
 images: build ## Pack both programs into OCI archives in the target directory
 	scripts/images
 	@echo "To install the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
+
+dist: build ## Write the files of a release to the target directory (REGISTRY=prefix of the images)
+	scripts/dist $(REGISTRY:%=--registry %)
+
+kind-up: build ## Start a kind cluster with the operator installed (may need root)
+	@scripts/kind-cluster up
+
+kind-down: ## Delete the cluster of `make kind-up`, with all its data
+	@scripts/kind-cluster down
 
 generate: build ## Regenerate the CRDs, the DynamoDB input schemas and the reference pages
 	$(BIN)/kv-operator crds --write crds

@@ -54,14 +54,30 @@ def code(names):
 KUBERNETES_TYPES = {
     "affinity": "Affinity",
     "conditions": "Condition",
+    "configMap": "ConfigMapVolumeSource",
+    "containerSecurityContext": "SecurityContext",
+    "downwardAPI": "DownwardAPIVolumeSource",
+    "emptyDir": "EmptyDirVolumeSource",
+    "env": "EnvVar",
+    "envFrom": "EnvFromSource",
+    "hostPath": "HostPathVolumeSource",
+    "livenessProbe": "Probe",
+    "persistentVolumeClaim": "PersistentVolumeClaimVolumeSource",
+    "readinessProbe": "Probe",
     "resources": "ResourceRequirements",
+    "secret": "SecretVolumeSource",
+    "securityContext": "SecurityContext",
+    "startupProbe": "Probe",
     "tolerations": "Toleration",
+    "topologySpreadConstraints": "TopologySpreadConstraint",
 }
 
 
 def type_name(name, schema):
     if schema.get("type") == "array":
         return "list of " + type_name(name, schema["items"])
+    if "fsGroup" in schema.get("properties", ()):
+        return "PodSecurityContext"
     if name in KUBERNETES_TYPES:
         return KUBERNETES_TYPES[name]
     if "enum" in schema:

@@ -54,6 +54,19 @@ tolerations: []
 affinity: {}
 priorityClassName: ""
 
+# Security contexts of the operator's pods and containers, and of the pod of `helm test`. Set a key
+# or a whole context to null to leave it out, for example where an admission policy assigns the
+# user.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
 serviceMonitor:
   # Scrape the operator's metrics. Requires the Prometheus Operator.
   enabled: false

@@ -53,7 +53,7 @@ def finish(load, log_result):
 def is_rotated(rides, before):
     """Returns whether a single new CA has replaced `before` and the rotation has finished."""
     now = trusted_cas(rides)
-    return len(now) == 1 and now != before and rides.condition("Progressing")[0] == "False" and rides.condition("Ready")[0] == "True"
+    return len(now) == 1 and now != before and rides.condition("Progressing")[0] == "False" and rides.condition("Ready")[1] == "Serving"
 
 
 def copy_operator_certificate(rides, folder):

@@ -38,7 +38,7 @@ def roll(rides, program):
     def rolled():
         now = rides.pids()
         others = all(now.get(name) not in (None, pid) for name, pid in before.items())
-        return others and rides.condition("Progressing")[1] in ("Upgrading", "UpToDate") and rides.condition("Ready")[0] == "True"
+        return others and rides.condition("Progressing")[1] in ("Upgrading", "UpToDate") and rides.condition("Ready")[1] == "Serving"
 
     eventually("three new processes", rolled, ROLL_SECONDS, every=0.2)
 

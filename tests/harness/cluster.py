@@ -116,7 +116,7 @@ class Cluster:
         return eventually(lambda: f"{kind} {status} {reason or ''}, last {json.dumps(self.status())}", check, seconds)[2]
 
     def wait_ready(self, seconds=60):
-        self.wait_for_condition("Ready", "True", seconds=seconds)
+        self.wait_for_condition("Ready", "True", "Serving", seconds=seconds)
 
     def node_with_most_leaders(self):
         """Waits for a partition leader, and returns the node that leads the most partitions."""

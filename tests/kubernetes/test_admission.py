@@ -18,8 +18,36 @@ def peer(**fields):
     return {"nodes": 3, "regions": {"name": "east", "peers": [{"name": "west"} | fields]}}
 
 
+def pod(**fields):
+    return {"nodes": 3, "pod": fields}
+
+
+def memory(limit):
+    return {"resources": {"limits": {"memory": limit}}}
+
+
+TOO_MANY = {f"key-{number}": "a" for number in range(65)}
+LONG_TERM = {"matchExpressions": [{"key": "k", "operator": "In", "values": list(TOO_MANY)}]}
+
 #: (spec, invalid field, expected message)
 INVALID_SPECS = [
+    ({"nodes": 3} | memory("1GB"), "spec.resources.limits", "1GB"),
+    ({"nodes": 3} | memory("512m"), "spec.resources.limits", "thousandths of a byte"),
+    ({"nodes": 3} | memory(512), "spec.resources.limits", "at least 128Mi"),
+    ({"nodes": 3, "resources": {"requests": {"cpu": "fast"}}}, "spec.resources.requests.cpu", "fast"),
+    ({"nodes": 3, "resources": {"requests": {"cpu": 2}, "limits": {"cpu": "1"}}}, "spec.resources.requests", "must not exceed"),
+    ({"nodes": 3, "nodeGroups": [{"name": "x"} | memory("512m")]}, "spec.nodeGroups", "thousandths of a byte"),
+    (pod(labels={"team": "a b"}), "spec.pod.labels", "must be valid labels"),
+    (pod(annotations={"a b": "c"}), "spec.pod.annotations", "must have valid keys"),
+    (pod(labels=TOO_MANY), "spec.pod.labels", "at most 64"),
+    (pod(nodeSelector=TOO_MANY), "spec.pod.nodeSelector", "at most 64"),
+    (pod(annotations={"note": "a" * 8193}), "spec.pod.annotations", "8192"),
+    (pod(affinity={"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [LONG_TERM]}}}), "spec.pod.affinity", "at most 64"),
+    (pod(volumes=[{"name": "host", "hostPath": {"path": "/"}}]), "spec.pod.volumes", "must not use hostPath"),
+    (pod(sidecars=[{"name": "s", "image": "i", "securityContext": {"privileged": True}}]), "spec.pod.sidecars", "must not be privileged"),
+    (pod(containerSecurityContext={"privileged": True}), "spec.pod.containerSecurityContext", "must not be privileged"),
+    ({"nodes": 3, "service": {"labels": {"team": "a b"}}}, "spec.service.labels", "must be valid labels"),
+    ({"nodes": 3, "storage": {"annotations": {"ringkv.dev/used": "false"}}}, "spec.storage.annotations", "which the operator sets"),
     ({"nodes": 3, "capacity": {"tableLimit": {"readUnits": 0}}}, "spec.capacity", "must be between 1 and"),
     ({"nodes": 3, "capacity": {"enforce": "Some"}}, "spec.capacity.enforce", "Limits"),
     ({"nodes": 0}, "spec.nodes", "must be at least 1, got 0"),
@@ -61,6 +89,8 @@ INVALID_UPDATES = [
 KEYS = {"partition": {"name": "id", "type": "String"}}
 #: (spec, updated spec or None, invalid field, expected message)
 INVALID_TABLES = [
+    ({"clusterName": "rides", "keys": KEYS, "globalIndexes": [{"name": "a", "keys": KEYS}]}, None, "spec.globalIndexes", "3 to 255 characters"),
+    ({"clusterName": "rides", "keys": KEYS, "tags": {"ringkv.dev/kvtable": "a"}}, None, "spec.tags", "are reserved"),
     (
         {"clusterName": "rides", "keys": KEYS, "billing": {"mode": "Provisioned", "readUnits": 1, "autoScaling": {"write": {"min": 9, "max": 5}}}},
         None,
@@ -104,7 +134,7 @@ def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
     assert status != 0
     status, text = dry_run(api_server, namespace, {"nodes": 3}, name="r" * 41)
     assert status != 0 and "at most 40 characters" in text, text
-    for name in ("cluster.yaml", "regions.yaml", "table.yaml", "autoscaler.yaml"):
+    for name in ("cluster.yaml", "regions.yaml", "table.yaml", "autoscaler.yaml", "production.yaml"):
         output = api_server.kubectl("apply", "--server-side", "--dry-run=server", "-n", namespace, "-f", ROOT / "examples" / name)
         assert "serverside-applied" in output
 
@@ -116,6 +146,16 @@ def test_invalid_updates_are_rejected(api_server, namespace):
         status, text = dry_run(api_server, namespace, after, name)
         assert status != 0 and field in text and message in text, f"{before} to {after}: {text}"
         api_server.kubectl("delete", "kvcluster", name, "-n", namespace)
+
+
+def test_every_new_object_has_an_unobserved_status(api_server, namespace):
+    """Helm and Flux would otherwise consider an object done before the operator has seen it."""
+    examples = [f"--filename={ROOT}/examples/{name}.yaml" for name in ("cluster", "table", "backups", "restore")]
+    backup = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvBackup", "metadata": {"name": "once"}, "spec": {"clusterName": "rides"}}
+    api_server.kubectl("apply", "--server-side", "-n", namespace, *examples)
+    api_server.apply(backup, namespace=namespace)
+    for kind in ("kvcluster", "kvtable", "kvbackup", "kvbackupschedule", "kvrestore"):
+        assert {one["status"]["observedGeneration"] for one in api_server.get(kind, namespace)} == {-1}, kind
 
 
 def test_unknown_field_is_named(api_server, namespace):

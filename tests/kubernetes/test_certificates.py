@@ -35,7 +35,7 @@ def is_rotated(rides, before):
     identity = secret(rides, "rides-identity")
     now = fingerprints(identity["ca.crt"])
     nodes = [fingerprints(secret(rides, f"rides-{id}")["ca.crt"]) for id in (1, 2, 3)]
-    is_settled = rides.condition("Progressing")[0] == "False" and rides.condition("Ready")[0] == "True"
+    is_settled = rides.condition("Progressing")[0] == "False" and rides.condition("Ready")[1] == "Serving"
     return now != before and "next-ca.crt" not in identity and all(node == now for node in nodes) and is_settled
 
 

@@ -89,6 +89,7 @@ def test_defaults_watch_all_namespaces():
     assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores")}
     for definition in definitions.values():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+        assert "Prune=false" in definition["metadata"]["annotations"]["argocd.argoproj.io/sync-options"]
 
 
 def test_watch_namespaces_uses_only_roles():
@@ -329,6 +330,20 @@ def test_helm_test_resources():
     assert not hooks("test.enabled=false")
 
 
+def test_security_contexts_can_be_set_or_left_out():
+    def contexts(*values):
+        pods = (only("Deployment", *values)["spec"]["template"]["spec"], hooks(*values)["Pod"]["spec"])
+        operator, test = [(pod.get("securityContext"), pod["containers"][0].get("securityContext")) for pod in pods]
+        assert operator == test
+        return operator
+
+    assert contexts()[0]["runAsUser"] == 65532
+    assert contexts("podSecurityContext.runAsUser=7")[0]["runAsUser"] == 7
+    pod, container = contexts("podSecurityContext.runAsUser=null", "podSecurityContext.runAsGroup=null")
+    assert set(pod) == {"runAsNonRoot", "seccompProfile"} and container["capabilities"] == {"drop": ["ALL"]}
+    assert contexts("podSecurityContext=null", "securityContext=null") == (None, None)
+
+
 def test_prometheus_rule_matches_rule_files():
     def rendered_rules(*values):
         return [(group["name"], rule) for group in only("PrometheusRule", *values)["spec"]["groups"] for rule in group["rules"]]
@@ -424,6 +439,7 @@ def test_condition_alerts_use_existing_conditions():
             assert groupings(expression) == {"namespace", "name"}, rule["alert"]
             assert rule["annotations"]["condition"].split()[0] == type_
     assert queried.pop("RingkvBackupLocationNotReady") == "BackupReady" and "BackupReady" in types
+    assert queried.pop("RingkvClusterPaused") == "Paused" and "Paused" in types
     assert queried == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
     assert set(queried.values()) <= types
     unless_clause = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'

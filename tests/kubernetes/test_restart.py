@@ -26,6 +26,7 @@ def roll(rides, cpu, seconds=240):
         pods = rides.pods()
         unavailable = max(unavailable, 3 - sum(is_ready(pod) and "deletionTimestamp" not in pod["metadata"] for pod in pods.values()))
         assert unavailable <= 1, "two pods are unavailable at once"
+        assert rides.condition("Ready")[0] != "False", rides.condition_summary()
         return len(pods) == 3 and all(pods[name]["metadata"]["uid"] != uid for name, uid in before.items() if name in pods)
 
     eventually("three new pods", rolled, seconds, every=0.2)

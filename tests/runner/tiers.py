@@ -158,6 +158,10 @@ PARTS = {
     "kubernetes-backup": on_kind("kubernetes-backup"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
     "kubernetes-regions": on_kind("kubernetes-regions"),
+    "kubernetes-production": [
+        *on_kind("kubernetes-production"),
+        pytest("kubernetes-production (installation)", "api-server", "kubernetes-production"),
+    ],
     "thousand-clusters": [
         BUILD_PROGRAMS,
         pytest("thousand-clusters", "api-server", "thousand-clusters"),

@@ -1,7 +1,9 @@
 {{- if .Values.crds.enabled }}
+{{- /* Deleting a CRD deletes all its objects, so neither Helm nor a GitOps tool may do that. */}}
+{{- $keep := dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false" "kustomize.toolkit.fluxcd.io/prune" "disabled" }}
 {{- range $path, $_ := .Files.Glob "files/*.yaml" }}
 {{- $crd := $.Files.Get $path | fromYaml }}
-{{- $_ := set $crd.metadata "annotations" (dict "helm.sh/resource-policy" "keep") }}
+{{- $_ := set $crd.metadata "annotations" $keep }}
 {{- $_ := set $crd.metadata "labels" (include "ringkv.labels" $ | fromYaml) }}
 ---
 {{ toYaml $crd }}

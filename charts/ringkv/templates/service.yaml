@@ -6,6 +6,7 @@ metadata:
   labels: {{- include "ringkv.labels" . | nindent 4 }}
 spec:
   clusterIP: None
+  ipFamilyPolicy: PreferDualStack
   selector: {{- include "ringkv.selector" . | nindent 4 }}
   ports:
   - {name: metrics, port: 9090, targetPort: metrics}

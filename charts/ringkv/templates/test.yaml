@@ -78,11 +78,9 @@ spec:
   # The command fails and is retried until the node responds.
   restartPolicy: OnFailure
   activeDeadlineSeconds: {{ .Values.test.seconds }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    seccompProfile: {type: RuntimeDefault}
+  {{- with .Values.podSecurityContext }}
+  securityContext: {{- toYaml . | nindent 4 }}
+  {{- end }}
   containers:
   - name: test
     image: {{ include "ringkv.image" (list . .Values.image) }}
@@ -90,10 +88,9 @@ spec:
     args: [kubectl, top, nodes, --namespace, {{ $namespace }}, --cluster, {{ $name }}]
     terminationMessagePolicy: FallbackToLogsOnError
     resources: {{- toYaml .Values.resources | nindent 6 }}
-    securityContext:
-      allowPrivilegeEscalation: false
-      readOnlyRootFilesystem: true
-      capabilities: {drop: [ALL]}
+    {{- with .Values.securityContext }}
+    securityContext: {{- toYaml . | nindent 6 }}
+    {{- end }}
   {{- with .Values.nodeSelector }}
   nodeSelector: {{- toYaml . | nindent 4 }}
   {{- end }}

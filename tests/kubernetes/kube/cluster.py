@@ -40,9 +40,9 @@ class KvCluster:
         return "", "", ""
 
     def wait_ready(self, seconds=None):
-        """Waits until the cluster is Ready and returns the seconds that this took."""
+        """Waits until the cluster is Ready with all nodes up, and returns the seconds taken."""
         begin = time.monotonic()
-        eventually(f"{self.name} to be Ready, {self.condition_summary()}", lambda: self.condition("Ready")[0] == "True", seconds or self.kind.ready_seconds, every=0.2)
+        eventually(f"{self.name} to be Ready, {self.condition_summary()}", lambda: self.condition("Ready")[1] == "Serving", seconds or self.kind.ready_seconds, every=0.2)
         elapsed = time.monotonic() - begin
         self._wait_for_service()
         return elapsed
@@ -71,7 +71,7 @@ class KvCluster:
         def check():
             status = self.status()
             up = [node for node in status.get("nodes", []) if node["state"] == "Up"]
-            return len(up) == nodes == len(status["nodes"]) and self.condition("Progressing")[0] == "False" and self.condition("Ready")[0] == "True"
+            return len(up) == nodes == len(status["nodes"]) and self.condition("Progressing")[0] == "False" and self.condition("Ready")[1] == "Serving"
 
         eventually(f"{nodes} nodes of {self.name}", check, seconds, every=0.5)
 

@@ -45,17 +45,17 @@ groups:
         interrupted work.
       runbook_url: docs/runbooks/alerts.md#ringkvoperatorstalled
   - alert: RingkvClusterNotReady
-    # The Ready condition is also False for a few seconds whenever a node restarts.
+    # `for` allows for the creation of a cluster. A hibernated one has no Ready condition.
     expr: min by (namespace, name) (ringkv_operator_cluster_condition{type="Ready"}) == 0
     for: 15m
     labels: {severity: critical}
     annotations:
       summary: KvCluster {{ $labels.namespace }}/{{ $labels.name }} is not Ready
       description: >-
-        The cluster has not been Ready for 15 minutes. Nodes that hold replicas are down, partitions
-        have no leader, or an administrator must intervene. Find the reason with `kubectl ringkv
-        status {{ $labels.name }} -n {{ $labels.namespace }}`. A cluster that is stopped or is still
-        being created is also not Ready.
+        The cluster has not been Ready for 15 minutes. Too many nodes that hold replicas are down,
+        partitions have no leader, or an administrator must intervene. Find the reason with `kubectl
+        ringkv status {{ $labels.name }} -n {{ $labels.namespace }}`. A cluster that is still being
+        created is also not Ready.
       condition: Ready NodesNotUp
       runbook_url: docs/runbooks/alerts.md#ringkvclusternotready
   - alert: RingkvClusterDegraded
@@ -72,6 +72,17 @@ groups:
         -n {{ $labels.namespace }} -o yaml`.
       condition: Degraded UnderReplicated
       runbook_url: docs/runbooks/alerts.md#ringkvclusterdegraded
+  - alert: RingkvClusterPaused
+    expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="Paused"}) == 1
+    for: 24h
+    labels: {severity: warning}
+    annotations:
+      summary: KvCluster {{ $labels.namespace }}/{{ $labels.name }} has been paused for a day
+      description: >-
+        Failed nodes are not replaced, volumes do not grow, and certificates are not renewed. Remove
+        `spec.paused` when the work that needed it is done.
+      condition: Paused Paused
+      runbook_url: docs/runbooks/alerts.md#ringkvclusterpaused
   - alert: RingkvBackupLocationNotReady
     expr: min by (namespace, name) (ringkv_operator_cluster_condition{type="BackupReady"}) == 0
     for: 5m

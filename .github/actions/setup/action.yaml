@@ -1,0 +1,14 @@
+name: Set up the build
+description: Installs the tools that the Makefile expects, and moves its cache to the large disk.
+runs:
+  using: composite
+  steps:
+  - uses: actions/setup-go@v6
+    with: {go-version: "1.26", cache: false}
+  - uses: mamba-org/setup-micromamba@v2
+    with: {init-shell: none}
+  - shell: bash
+    run: |
+      rustup toolchain install
+      sudo install -d -o "$USER" /mnt/cache
+      echo XDG_CACHE_HOME=/mnt/cache >> "$GITHUB_ENV"

@@ -1,0 +1,75 @@
+"""What users install: the files of `make dist`, and the cluster of `make kind-up`."""
+
+import os
+import subprocess
+import tarfile
+
+import pytest
+import yaml
+from kube.kind import BIN, CRDS, ROOT, run
+
+REGISTRY = "registry.example.com:5000/me"
+VERSION = yaml.safe_load((ROOT / "charts/ringkv/Chart.yaml").read_text())["version"]
+
+
+@pytest.fixture(scope="module")
+def dist(tmp_path_factory):
+    out = tmp_path_factory.mktemp("release") / "dist"
+    run(ROOT / "scripts/dist", "--registry", REGISTRY, "--bin", BIN, "--out", out, seconds=300)
+    return out
+
+
+def test_checksums_cover_every_file(dist):
+    checked = subprocess.run(["sha256sum", "--check", "SHA256SUMS"], cwd=dist, check=True, capture_output=True, text=True)
+    names = {line.removesuffix(": OK") for line in checked.stdout.splitlines()}
+    assert names == {path.name for path in dist.iterdir()} - {"SHA256SUMS"}
+    assert {"install.yaml", f"ringkv-{VERSION}.tgz"} <= names
+
+
+@pytest.mark.parametrize("name", ["kv-node", "kv-operator"])
+def test_program_is_stripped_and_has_an_image(dist, name):
+    program, image = sorted(dist.glob(f"{name}-{VERSION}-linux-*"))
+    assert VERSION in run(program, "--version")
+    assert ".symtab" not in run("readelf", "--sections", "--wide", program)
+    with tarfile.open(image) as archive:
+        assert "oci-layout" in archive.getnames()
+
+
+def test_manifest_installs_with_plain_kubectl_apply(api_server, dist):
+    """Client-side apply stores each object in an annotation, which limits the size of a CRD."""
+    objects = [one for one in yaml.safe_load_all((dist / "install.yaml").read_text()) if one]
+    assert objects[0]["kind"] == "Namespace"
+    assert tuple(sorted(one["metadata"]["name"] for one in objects if one["kind"] == "CustomResourceDefinition")) == CRDS
+    (deployment,) = [one for one in objects if one["kind"] == "Deployment"]
+    (container,) = deployment["spec"]["template"]["spec"]["containers"]
+    assert container["image"] == f"{REGISTRY}/kv-operator:{VERSION}"
+    assert {"name": "NODE_IMAGE", "value": f"{REGISTRY}/kv-node:{VERSION}"} in container["env"]
+    api_server.apply(objects[0])
+    applied = api_server.kubectl("apply", "--dry-run=server", "-f", dist / "install.yaml", "-o", "name")
+    assert len(applied.splitlines()) == len(objects)
+
+
+def test_dist_replaces_only_a_release(tmp_path):
+    (tmp_path / "mine").touch()
+    result = subprocess.run([ROOT / "scripts/dist", "--out", tmp_path], capture_output=True, text=True)
+    assert result.returncode == 64 and "holds no release" in result.stderr and (tmp_path / "mine").exists()
+
+
+@pytest.mark.part("kubernetes-production")
+def test_kind_up_prints_commands_that_work():
+    env = os.environ | {"RINGKV_KIND_NAME": "ringkv-kind-up-test"}
+
+    def make(target):
+        return run("make", "--directory", ROOT, target, env=env, seconds=1500)
+
+    try:
+        usage = make("kind-up").rpartition("the operator is installed")[2]
+        commands = [line.strip() for line in usage.splitlines() if line.startswith(("  . ", "  kubectl"))]
+        assert "port-forward" in commands.pop()
+        script = "\n".join([f"cd '{ROOT}'", *commands])
+        assert "Ready True" in run("bash", "-ec", script, seconds=300)
+        make("kind-up")
+        assert "Ready True" in run("bash", "-ec", script, seconds=300), "running it again keeps the cluster"
+    finally:
+        make("kind-down")
+    assert "There is no cluster" in make("kind-down")
