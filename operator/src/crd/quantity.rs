@@ -12,7 +12,7 @@ pub(super) fn value(quantity: &Quantity) -> Option<f64> {
     let text = quantity.0.as_str();
     let suffix = text.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
     let number = &text[..text.len() - suffix.len()];
-    let power = |prefixes: [&str; 6]| (1..).zip(prefixes).find(|(_, one)| *one == suffix);
+    let power = |prefixes: [&'static str; 6]| (1..).zip(prefixes).find(|(_, one)| *one == suffix);
     if let Some((power, _)) = power(["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"]) {
         return Some(number.parse::<f64>().ok()? * 1024_f64.powi(power));
     }

@@ -51,7 +51,7 @@ fn is_known(since: Option<Instant>) -> bool {
     since.is_some_and(|since| since.elapsed() > STALENESS_MAX)
 }
 
-/// Whether the run with this seed pauses and hibernates. Some of these runs have regions or backups.
+/// Whether the run with this seed pauses and hibernates. Some also have regions or backups.
 pub const fn is_in_run(seed: u64) -> bool {
     seed % 3 == 1
 }
@@ -74,7 +74,7 @@ pub async fn execute(run: &mut Run, has_regions: bool) {
 /// Executes an event, and lets up to `ms_max` milliseconds pass.
 async fn disturb(run: &mut Run, has_regions: bool, ms_max: u64) {
     let event = match scenario::draw(run) {
-        // The operator must act to adopt volumes, so that would only wait for the suspension to end.
+        // A suspended cluster could not adopt its volumes.
         Event::DeleteAndRecreate => Event::Restart,
         event => event,
     };
