@@ -41,7 +41,7 @@ fn restarts_a_crashed_node_with_backoff_and_reports_its_last_log_line() {
         message.contains("rides-2 terminated: exit status: 76"),
         "{message}"
     );
-    cluster.wait_for_condition(ConditionType::Ready, "False", "NodesNotUp");
+    cluster.wait_for_condition(ConditionType::Ready, "True", "QuorumAvailable");
     let dry_run_status = cluster.dry_run_status();
     let degraded =
         condition::find(&dry_run_status.conditions, ConditionType::Degraded).expect("a condition");
