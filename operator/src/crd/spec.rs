@@ -312,11 +312,12 @@ pub struct Pod {
     /// escalation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub container_security_context: Option<SecurityContext>,
-    /// Environment variables of the main container. Secrets need the opt-in label. Default: none.
+    /// Environment variables of the main container. Secrets need the label
+    /// `ringkv.dev/allow-use: "true"`. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub env: Option<Vec<EnvVar>>,
     /// ConfigMaps and Secrets whose entries become environment variables of the main container.
-    /// Secrets need the opt-in label. Default: none.
+    /// Secrets need the label `ringkv.dev/allow-use: "true"`. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub env_from: Option<Vec<EnvFromSource>>,
     /// Additional volumes of each pod, at most 20. Default: none.
