@@ -21,8 +21,8 @@ use super::Pod;
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PodVolume {
-    /// Unique name of the volume: a DNS label other than `data`, `config`, `backup-config` and
-    /// `backups`. Required.
+    /// Unique name of the volume: a DNS label other than `data`, `config`, `access-config`,
+    /// `backup-config` and `backups`. Required.
     #[schemars(length(max = 63))]
     pub name: String,
     /// A ConfigMap in the same namespace.

@@ -11,9 +11,21 @@ use crate::crd::{Mount, Pod, PodVolume, Sidecar, quantity};
 /// allow megabytes.
 const POD_BYTES_MAX: usize = 64 << 10;
 /// The names of the volumes that the operator adds.
-const RESERVED_VOLUMES: [&str; 4] = ["data", "config", "backup-config", "backups"];
+const RESERVED_VOLUMES: [&str; 5] = [
+    "data",
+    "config",
+    "access-config",
+    "backup-config",
+    "backups",
+];
 /// The directories in which the operator mounts those volumes.
-const RESERVED_PATHS: [&str; 4] = ["/data", "/etc/ringkv", "/etc/ringkv-backup", "/backups"];
+const RESERVED_PATHS: [&str; 5] = [
+    "/data",
+    "/etc/ringkv",
+    "/etc/ringkv-access",
+    "/etc/ringkv-backup",
+    "/backups",
+];
 
 /// A spec with the field `pod`.
 pub trait HasPod {
@@ -88,14 +100,14 @@ pub const fn rules<S: HasPod>() -> [Rule<S>; 14] {
         ),
         rule!(
             "pod"."volumes",
-            "must have unique names that are DNS labels, other than data, config, backup-config \
-             and backups",
+            "must have unique names that are DNS labels, other than data, config, access-config, \
+             backup-config and backups",
             |spec: &S| {
                 let names: Vec<&str> = volumes(spec).iter().map(|one| one.name.as_str()).collect();
                 are_free_names(&names, &RESERVED_VOLUMES)
             },
             "self.pod.volumes.all(one, one.name.matches('^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$') && ",
-            "!(one.name in ['data', 'config', 'backup-config', 'backups']) && ",
+            "!(one.name in ['data', 'config', 'access-config', 'backup-config', 'backups']) && ",
             "self.pod.volumes.exists_one(other, other.name == one.name))",
         ),
         rule!(
@@ -131,10 +143,11 @@ pub const fn rules<S: HasPod>() -> [Rule<S>; 14] {
         ),
         rule!(
             "pod"."volumeMounts",
-            "must have absolute paths outside /data, /etc/ringkv, /etc/ringkv-backup and /backups",
+            "must have absolute paths outside /data, /etc/ringkv, /etc/ringkv-access, \
+             /etc/ringkv-backup and /backups",
             |spec: &S| holds(spec, |pod| pod.volume_mounts.iter().flatten().all(has_free_path)),
             "self.pod.volumeMounts.all(mount, mount.mountPath.startsWith('/') && ",
-            "!mount.mountPath.matches('^/(data|etc/ringkv|etc/ringkv-backup|backups)(/|$)'))",
+            "!mount.mountPath.matches('^/(data|etc/ringkv|etc/ringkv-access|etc/ringkv-backup|backups)(/|$)'))",
         ),
         rule!(
             "pod"."sidecars",
