@@ -20,6 +20,8 @@ use super::scenario::{self, Event, change};
 use super::state::{NAMESPACE, Shared, State};
 use crate::api::{Call, kinds};
 
+/// The time within which every operator has seen a change, even if its watch restarts meanwhile.
+const SEEN_WITHIN: Duration = STALENESS_MAX.saturating_mul(2);
 /// The time within which a cluster must report that it is paused or hibernated, despite faults.
 const REPORTED_WITHIN: Duration = Duration::from_secs(600);
 
@@ -28,13 +30,15 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(600);
 pub struct Suspension {
     paused_since: Option<Instant>,
     hibernates_since: Option<Instant>,
+    /// When the status showed the hibernation. Schedules act on the status.
+    reported_since: Option<Instant>,
     woke_at: Option<Instant>,
 }
 
 impl Suspension {
     /// Whether an operator may believe that the cluster hibernates.
     pub fn may_stop_nodes(self) -> bool {
-        let has_just_woken = self.woke_at.is_some_and(|at| at.elapsed() <= STALENESS_MAX);
+        let has_just_woken = self.woke_at.is_some_and(|at| at.elapsed() <= SEEN_WITHIN);
         self.hibernates_since.is_some() || has_just_woken
     }
 
@@ -48,7 +52,7 @@ impl Suspension {
 }
 
 fn is_known(since: Option<Instant>) -> bool {
-    since.is_some_and(|since| since.elapsed() > STALENESS_MAX)
+    since.is_some_and(|since| since.elapsed() > SEEN_WITHIN)
 }
 
 /// Whether the run with this seed pauses and hibernates. Some also have regions or backups.
@@ -90,7 +94,7 @@ async fn pause(run: &mut Run, has_regions: bool) {
     let shared = run.shared.clone();
     set(&shared, "paused", true);
     shared.get().suspension.paused_since = Some(Instant::now());
-    run.advance(STALENESS_MAX).await;
+    run.advance(SEEN_WITHIN).await;
     // The operator has at least this to do, unless it is paused.
     scenario::execute(run, Event::Restart).await;
     disturb(run, has_regions, 90_000).await;
@@ -111,15 +115,17 @@ async fn hibernate(run: &mut Run, has_regions: bool) {
         let time = shared.get().between(100, 5_000);
         run.advance(time).await;
     } else {
-        run.advance(STALENESS_MAX).await;
+        run.advance(SEEN_WITHIN).await;
         wait_for(run, "hibernated", is_hibernated).await;
-        disturb(run, has_regions, 90_000).await;
+        shared.get().suspension.reported_since = Some(Instant::now());
+        disturb(run, has_regions, 180_000).await;
         wait_for(run, "still hibernated", is_hibernated).await;
     }
     set(&shared, "hibernate", false);
     let has_backups = shared.cluster().is_some_and(|it| it.spec.backup.is_some());
     let mut state = shared.get();
     state.suspension.hibernates_since = None;
+    state.suspension.reported_since = None;
     state.suspension.woke_at = Some(Instant::now());
     let counts = &mut state.counts;
     counts.hibernations_interrupted += u64::from(is_interrupted);
@@ -173,7 +179,8 @@ pub fn violation(
     if suspension.is_paused() && !is_report {
         return Some("the cluster is paused".to_owned());
     }
-    (suspension.hibernates() && (starts_node || is_new_backup))
+    let is_reported = is_known(suspension.reported_since);
+    (suspension.hibernates() && (starts_node || (is_new_backup && is_reported)))
         .then(|| "the cluster hibernates".to_owned())
 }
 
