@@ -19,6 +19,8 @@ pub const GROUP: &str = "ringkv.dev/group";
 pub const RETIRED: &str = "ringkv.dev/retired";
 /// Label that distinguishes the objects of nodes from the cluster's other objects.
 pub const COMPONENT: &str = "app.kubernetes.io/component";
+/// Label: the cluster that an object belongs to, under the name that Kubernetes recommends.
+pub const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Label: the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`], and the field manager of all writes except the status.
@@ -65,6 +67,15 @@ pub const ACCESS_CONFIG: &str = "ringkv.dev/access-config";
 pub const ACCESS_KEY: &str = "ringkv.dev/access-key";
 /// Annotation of such a Secret: the `spec.rotatedAt` for which its key was generated.
 pub const ROTATED_AT: &str = "ringkv.dev/rotated-at";
+/// Annotations that keep Argo CD and Flux from deleting an object, or reporting it as out of sync.
+pub const NEVER_PRUNED: [(&str, &str); 3] = [
+    (
+        "argocd.argoproj.io/sync-options",
+        "Prune=false,Delete=false",
+    ),
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
 /// Label of a `KvBackup`: the name of the schedule that created it and will delete it.
 pub const SCHEDULE: &str = "ringkv.dev/schedule";
 /// Finalizer of a `KvBackup` or `KvRestore` whose deletion cancels work or deletes a backup.
@@ -172,7 +183,7 @@ pub fn addresses(namespace: &str, cluster: &str, node: &str) -> Addresses {
 pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     [
         ("app.kubernetes.io/name", "ringkv"),
-        ("app.kubernetes.io/instance", cluster),
+        (INSTANCE, cluster),
         (MANAGED_BY, OPERATOR),
         (CLUSTER, cluster),
     ]

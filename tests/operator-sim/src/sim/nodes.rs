@@ -14,7 +14,7 @@ use kv_ring::NodeId;
 use tokio::time::Instant;
 
 use super::state::{Shared, State};
-use super::{access, backups};
+use super::{access, backups, suspension};
 use crate::clock;
 use kv_fake_dataplane::Model;
 
@@ -179,6 +179,7 @@ impl DataPlane for Nodes {
 
     async fn call(&mut self, _addresses: &[String], call: Call) -> Result<(), Error> {
         let (what, counted) = describe(&call);
+        suspension::check_admin_call(&mut self.shared.get(), &what);
         let result = self.invoke(&what, |model, _| model.call(call)).await;
         if result.is_ok() {
             let mut state = self.shared.get();
@@ -201,6 +202,7 @@ impl DataPlane for Nodes {
             "acquire restart lock {}/{}",
             request.node_id, request.incarnation
         );
+        suspension::check_admin_call(&mut self.shared.get(), &what);
         let invoke = |model: &mut Model, context: &CallContext| {
             Ok(model.acquire_restart_lock(&request, &context.up, context.now_ms))
         };

@@ -11,7 +11,7 @@ use crate::model::{DesiredMember, Phase};
 use crate::platform::kubernetes::inventory::applied_settings;
 use crate::platform::kubernetes::names::{self, port};
 use crate::platform::kubernetes::objects::{self, NodeRef};
-use crate::platform::kubernetes::{Error, api, certificates, error, pod_state};
+use crate::platform::kubernetes::{Error, api, certificates, error, pod_settings, pod_state};
 use crate::platform::node_config::{Advertise, Listen, NodeConfig, Seed, Tls};
 
 /// How long a disruption budget may block an eviction before that is reported. A relaxed budget
@@ -57,7 +57,7 @@ impl KubernetesPlatform {
         .peer;
         self.observer.seeds.insert(member.id, peer);
         self.set_up.remove(&NodeId(member.id));
-        self.check_pull_secrets().await?;
+        self.check_pod_secrets().await?;
         let is_formed = self.observer.is_formed();
         self.apply_volume(cluster_id, member, is_formed).await?;
         let existing = self
@@ -69,6 +69,12 @@ impl KubernetesPlatform {
         let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
         self.writer.apply(&set, existing.as_deref()).await?;
         Ok(())
+    }
+
+    /// Checks the Secrets that `spec.pod` names. This precedes every write of a pod template.
+    async fn check_pod_secrets(&self) -> Result<(), Error> {
+        self.check_pull_secrets().await?;
+        pod_settings::check_secrets(&self.observer.reader, &self.observer.desired.pod).await
     }
 
     pub(super) async fn apply_secret(
@@ -122,7 +128,8 @@ impl KubernetesPlatform {
         let mut seeds = self.observer.seeds.clone();
         seeds.insert(member.id, own.peer.clone());
         let regions = self.observer.desired.regions.as_ref();
-        let listen = |port: i32| format!("0.0.0.0:{port}");
+        // This address covers IPv4 too, even on a machine without IPv6.
+        let listen = |port: i32| format!("[::]:{port}");
         let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
         NodeConfig {
             cluster_id: cluster_id.to_owned(),
@@ -172,11 +179,17 @@ impl KubernetesPlatform {
         self.set_up
             .retain(|_, (_, at)| at.elapsed() < api::CACHE_LAG_MAX);
         let setup_key = format!("{revision}/{drain_seconds}");
-        if self.set_up.get(&id).map(|(before, _)| before) == Some(&setup_key) {
+        let is_recent = self.set_up.get(&id).map(|(before, _)| before) == Some(&setup_key);
+        // The cache may have shown a StatefulSet as scaled up that a hibernation had scaled down.
+        let set = self
+            .observer
+            .cached(&self.observer.caches.stateful_sets, &member.name);
+        let is_stopped = self.observer.is_formed() && applied_settings(set.as_deref()).0 == 0;
+        if is_recent && !is_stopped {
             return Ok(Some(member));
         }
+        self.check_pod_secrets().await?;
         let cluster_id = self.observer.own()?.file.cluster_id.clone();
-        self.check_pull_secrets().await?;
         self.apply_secret(&member, drain_seconds).await?;
         // The volume is marked before the pod exists, because a started node may hold data even if
         // the operator crashes next.
@@ -328,12 +341,17 @@ impl KubernetesPlatform {
         existing: Option<&StatefulSet>,
         replicas: i32,
     ) -> Result<(), Error> {
-        if replicas > 0 {
-            self.check_pull_secrets().await?;
-        }
         let (_, revision, drain) = applied_settings(existing);
         let drain = drain.unwrap_or(self.observer.desired.drain_seconds);
-        let set = objects::stateful_set(&self.observer.desired, member, &revision, drain, replicas);
+        let mut desired = self.observer.desired.clone();
+        if replicas == 0 {
+            // A missing Secret must not keep a node from stopping. Its next start writes the whole
+            // template again.
+            desired.pod = desired.pod.without_extensions();
+        } else {
+            self.check_pod_secrets().await?;
+        }
+        let set = objects::stateful_set(&desired, member, &revision, drain, replicas);
         self.writer.apply(&set, existing).await?;
         Ok(())
     }
