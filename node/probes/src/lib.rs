@@ -3,6 +3,8 @@
 //! `/healthz` reports only that the process responds, because a failed dependency must not get it
 //! restarted. `/readyz` returns 200, or 503 with the reason.
 //!
+//! A program can also serve `/status`, a JSON document for the operator.
+//!
 //! Kubernetes kills a pod whose probes time out, so a new connection never waits for old ones. When
 //! too many connections are open, the oldest is closed.
 
@@ -61,15 +63,28 @@ impl Newest {
     }
 }
 
+/// Returns the JSON of `/status`. It is called for each request and must not block.
+pub type StatusPage = Box<dyn Fn() -> String + Send + Sync>;
+
 struct Server {
     pages: Pages,
+    status: Option<StatusPage>,
     scrapes: Newest,
 }
 
 /// Serves `pages` on `listener` until the future is dropped.
 pub async fn serve(listener: TcpListener, pages: Pages) {
+    serve_with_status(listener, pages, None).await;
+}
+
+/// Like [`serve`], and also serves `status` at `/status`.
+pub async fn serve_with_status(listener: TcpListener, pages: Pages, status: Option<StatusPage>) {
     let scrapes = Newest::default();
-    let server = Arc::new(Server { pages, scrapes });
+    let server = Arc::new(Server {
+        pages,
+        status,
+        scrapes,
+    });
     let connections = Newest::default();
     loop {
         match listener.accept().await {
@@ -112,6 +127,9 @@ impl Server {
             let allowed = HeaderValue::from_static("GET, HEAD");
             response.headers_mut().insert(ALLOW, allowed);
             return response;
+        }
+        if let (Some(status), "/status") = (&self.status, request.uri().path()) {
+            return page(StatusCode::OK, "application/json", status());
         }
         match request.uri().path() {
             "/metrics" => {

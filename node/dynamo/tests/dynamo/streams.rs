@@ -223,6 +223,34 @@ async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
 }
 
 #[tokio::test]
+async fn reports_progress_on_request() {
+    let server = Server::start().await;
+    let stream = create_with_stream(&server).await;
+    set_consumer(&server, consumer(log_position(1, 3, 0)));
+    let shard = &shards(&server, &stream).await[0];
+    let iterator = oldest(&server, &stream, shard).await;
+    let read = async |limit: u32| {
+        let request = json!({"ShardIterator": iterator, "Limit": limit, "RingkvProgress": true});
+        server.call("GetRecords", request).await
+    };
+    let start = &shard["SequenceNumberRange"]["StartingSequenceNumber"];
+    assert_eq!(read(9).await["RingkvProgress"]["SequenceNumber"], *start);
+
+    write(
+        &server,
+        (4..=6).map(|index| (index, CREATED_MS - 9 + index)),
+    );
+    let page = read(2).await;
+    let last = &page["Records"][1]["dynamodb"]["SequenceNumber"];
+    let expected = json!({"SequenceNumber": last, "CaughtUp": false, "TimeMillis": CREATED_MS - 4});
+    assert_eq!(page["RingkvProgress"], expected);
+    assert_eq!(read(9).await["RingkvProgress"]["CaughtUp"], true);
+    let plain = json!({"ShardIterator": iterator});
+    let plain = server.call("GetRecords", plain).await;
+    assert_eq!(plain.get("RingkvProgress"), None);
+}
+
+#[tokio::test]
 async fn queries_partitions_concurrently() {
     const PARTITIONS: u64 = 32;
     let server = Server::start().await;

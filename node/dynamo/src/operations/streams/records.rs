@@ -1,16 +1,21 @@
 //! `GetRecords`.
+//!
+//! A request with `"RingkvProgress": true` gets a member of the same name, which DynamoDB lacks.
+//! Without it, a consumer cannot tell whether an empty page has reached the end of the shard, or
+//! store a position after changes that have no record.
 
 use bytes::Bytes;
 use kv_api::change_log::ChangeRecord;
 use kv_api::change_log::{key_after, key_at, log_end, log_position};
 use kv_api::ids::GroupId;
+use kv_api::time::HlcTimestamp;
 use kv_api::{Consistency, Row, RowSource, Rows};
 use prost::Message as _;
 use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::iterator::{self, Iterator};
-use super::{POSITION_AT, find, has_partition, no_stream, record, shards_of};
+use super::{POSITION_AT, find, has_partition, no_stream, record, sequence, shards_of};
 use crate::error::Error;
 use crate::input::{GET_RECORDS, Int, Text};
 use crate::memory::ItemWriter;
@@ -26,6 +31,8 @@ struct Request<'a> {
     #[serde(borrow)]
     shard_iterator: Text<'a>,
     limit: Option<Int>,
+    #[serde(default)]
+    ringkv_progress: bool,
 }
 
 pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
@@ -94,6 +101,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
         read = read_from(from).await?;
     }
+    let mut read_until_ms = 0;
     let mut changes: Vec<(Bytes, ChangeRecord)> = Vec::new();
     let mut is_finished = read.last.is_none() && ended.is_some();
     for row in &read.rows {
@@ -106,6 +114,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         let Ok(change) = ChangeRecord::decode(row.value.clone()) else {
             continue;
         };
+        read_until_ms = HlcTimestamp(change.timestamp).wall_ms();
         if at >= *began && record::is_visible(&change) {
             changes.push((at, change));
         }
@@ -114,6 +123,12 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         Some(last) => last.key.slice(POSITION_AT..),
         None => iterator.after.clone(),
     };
+    let is_caught_up = read.last.is_none();
+    // An empty `after` stands for the oldest change that the shard still has.
+    let position = after
+        .clone()
+        .max(began.clone())
+        .max(consumer.checkpoint.clone());
     let next = Iterator {
         after,
         created_ms: now_ms,
@@ -129,6 +144,16 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         });
         if !is_finished {
             o.string("NextShardIterator", &next.encode());
+        }
+        if request.ringkv_progress {
+            o.object("RingkvProgress", |o| {
+                o.string("SequenceNumber", &sequence(&position));
+                o.bool("CaughtUp", is_caught_up);
+                o.number(
+                    "TimeMillis",
+                    if is_caught_up { now_ms } else { read_until_ms },
+                );
+            });
         }
     });
     records.finish()

@@ -1,0 +1,251 @@
+//! The fields of a `KvPipeline` that `kv-pipeline` reads. Their doc comments become the output of
+//! `kubectl explain`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// What a pipeline reads, computes and writes.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct Spec {
+    pub source: Source,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter_names: Option<BTreeMap<String, String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filter_values: Option<BTreeMap<String, FilterValue>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aggregate: Option<Aggregate>,
+    pub sink: Sink,
+}
+
+/// The origin of the records. Set either `table` or `http`.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Source {
+    /// Name of the table whose stream is read. The stream must be enabled. Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 255))]
+    pub table: Option<String>,
+    /// Where a new pipeline starts in the table's stream. Default: Oldest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<Start>,
+    /// Accepts events that clients post to `/events`. Requires `aggregate`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<HttpSource>,
+}
+
+/// A position in a stream: the oldest available record, or the end.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]
+pub enum Start {
+    #[default]
+    Oldest,
+    Latest,
+}
+
+/// An HTTP endpoint for events.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct HttpSource {
+    /// Name of a Secret whose entry `token` clients must send as a bearer token. Default: none,
+    /// which lets every client that reaches the port post events.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub secret_name: Option<String>,
+}
+
+/// A value of a filter. Set one of the fields.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(extend("minProperties" = 1, "maxProperties" = 1))]
+pub struct FilterValue {
+    /// A string.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 1024))]
+    pub string: Option<String>,
+    /// A number, written as a string, such as "10.5".
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub number: Option<String>,
+    /// A Boolean value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boolean: Option<bool>,
+}
+
+/// Totals by group and time window.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Aggregate {
+    /// Attributes whose values form a group, at most 8. Immutable. Default: none, which puts all
+    /// events into one group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 8), inner(length(max = 64)))]
+    pub group_by: Option<Vec<String>>,
+    /// Tumbling time windows, each with its own totals. Immutable. Default: one total per group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
+    /// The attributes to compute, 1 to 16. Each is `count`, `sum(a)`, `min(a)`, `max(a)` or
+    /// `avg(a)`, where `a` is an attribute of the events. Required and immutable.
+    #[schemars(extend("maxProperties" = 16, "additionalProperties" = {"type": "string", "maxLength": 80}))]
+    pub values: BTreeMap<String, String>,
+    /// Share of the events that count, above 0 and up to 1. The totals are not scaled. Immutable.
+    /// Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sample: Option<f64>,
+    /// How often totals are written, from `1s` to `5m`. Default: 1s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub flush_interval: Option<String>,
+    /// Memory per worker at which totals are written early, from `1Mi` to `9999Mi`. Default: 64Mi.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub memory_limit: Option<String>,
+    /// Number of aggregation steps, from 1 to 3. One tier writes a hot group once per shard and
+    /// interval, and two write it about once per interval. Immutable. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiers: Option<i32>,
+}
+
+/// Consecutive time windows of one size, aligned to 1970-01-01T00:00:00Z.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Window {
+    /// Length of a window, such as `10s`, `1m` or `24h`. Required.
+    #[schemars(length(max = 16))]
+    pub size: String,
+    /// Attribute with the event's time in seconds since 1970. Default: the time at which the event
+    /// was written or posted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub time_attribute: Option<String>,
+    /// How long after its time an event may be written or posted, such as `1h`. Later events go to
+    /// the dead-letter table. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub lateness: Option<String>,
+}
+
+/// The destination. Set exactly one field.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Sink {
+    /// Posts batches of records in the event format of AWS Lambda.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub webhook: Option<Webhook>,
+    /// Produces one Kafka message per record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kafka: Option<Kafka>,
+    /// Writes records to objects of gzipped JSON lines.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_store: Option<ObjectStore>,
+    /// Name of the table that receives the totals of `aggregate`. It is created if it is missing.
+    /// Immutable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 255))]
+    pub table: Option<String>,
+}
+
+/// An HTTP endpoint that receives records.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Webhook {
+    /// An `http://` or `https://` URL. Required.
+    #[schemars(length(max = 1024))]
+    pub url: String,
+    /// Name of a Secret with the entry `signingKey`, which signs the requests, or `ca.crt`, which
+    /// holds the CA of the endpoint, or both. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub secret_name: Option<String>,
+    /// Maximum number of records per request, from 1 to 1000. Default: 100.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch_size: Option<i32>,
+    /// Number of times that `batchItemFailures` may report a record before it goes to the
+    /// dead-letter table, from 1 to 10000. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_attempts: Option<i32>,
+}
+
+/// A Kafka topic.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Kafka {
+    /// Bootstrap brokers as `host:port`, 1 to 16. Required.
+    #[schemars(length(max = 16), inner(length(max = 260)))]
+    pub brokers: Vec<String>,
+    /// Name of the topic, which must exist. Required.
+    #[schemars(length(max = 249))]
+    pub topic: String,
+    /// Whether to connect with TLS. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls: Option<bool>,
+    /// SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. PLAIN requires `tls`. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sasl: Option<Sasl>,
+    /// Name of a Secret with the entries `username` and `password` for SASL, `ca.crt` for a private
+    /// CA, and `tls.crt` and `tls.key` for a client certificate. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub secret_name: Option<String>,
+}
+
+/// A SASL mechanism.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+pub enum Sasl {
+    #[serde(rename = "PLAIN")]
+    Plain,
+    #[serde(rename = "SCRAM-SHA-256")]
+    ScramSha256,
+    #[serde(rename = "SCRAM-SHA-512")]
+    ScramSha512,
+}
+
+/// A prefix in an S3-compatible bucket, or a directory.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ObjectStore {
+    /// `s3://bucket` or `s3://bucket/prefix`. Without Kubernetes, `file:///directory` works too.
+    /// The bucket or directory must exist. Required.
+    #[schemars(length(max = 512))]
+    pub url: String,
+    /// URL of an S3-compatible service, such as `https://s3.example.com`. Default: Amazon S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 512))]
+    pub endpoint: Option<String>,
+    /// Region of the bucket. Default: `AWS_REGION` in the environment, or else us-east-1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 63))]
+    pub region: Option<String>,
+    /// Name of a Secret with the entries `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and,
+    /// optionally, `AWS_SESSION_TOKEN` and `ca.crt`. Default: the workers' workload identity.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub secret_name: Option<String>,
+    /// How long records are collected for one object, from `1s` to `5m`. Default: 1m.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub flush_interval: Option<String>,
+}
+
+impl Spec {
+    /// Returns the name of the Secret that the source or the sink refers to. A valid pipeline has
+    /// at most one.
+    pub fn secret_name(&self) -> Option<&str> {
+        let Sink {
+            webhook,
+            kafka,
+            object_store,
+            table: _,
+        } = &self.sink;
+        let names = [
+            self.source.http.as_ref().map(|http| &http.secret_name),
+            webhook.as_ref().map(|sink| &sink.secret_name),
+            kafka.as_ref().map(|sink| &sink.secret_name),
+            object_store.as_ref().map(|sink| &sink.secret_name),
+        ];
+        names.into_iter().flatten().find_map(Option::as_deref)
+    }
+}

@@ -1,0 +1,327 @@
+//! A validated pipeline. Later stages never look at the raw spec.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kv_model::AttributeValue;
+use kv_model::expression::{Condition, Kind, Placeholders, parse_condition};
+use serde_json::Value;
+
+use crate::rules::{self, Violation};
+use crate::spec::{Aggregate, FilterValue, Kafka, ObjectStore, Sink, Source, Spec, Start, Webhook};
+
+/// The pattern of a pipeline's name. The names of its tables and objects add to it.
+pub const NAME: &str = "[a-z]([-a-z0-9]{0,38}[a-z0-9])?";
+
+/// A valid pipeline.
+#[derive(Clone, Debug)]
+pub struct Pipeline {
+    pub name: String,
+    pub input: Input,
+    pub filter: Option<Condition>,
+    pub output: Output,
+    /// The Secret of the source or the sink.
+    pub secret_name: Option<String>,
+    /// The JSON of each field in [`rules::IMMUTABLE`] that is set, by path.
+    pub immutable: BTreeMap<String, String>,
+}
+
+/// The source of a pipeline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Input {
+    Table { name: String, start: Start },
+    Http,
+}
+
+/// What a pipeline does with its records.
+#[derive(Clone, Debug)]
+pub enum Output {
+    Webhook(Webhook),
+    Kafka(Kafka),
+    /// The bucket, and how long records are collected for one object.
+    Objects(ObjectStore, Duration),
+    Totals(Aggregation),
+}
+
+/// The settings of an aggregation.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Aggregation {
+    pub table: String,
+    pub group_by: Vec<String>,
+    pub window: Option<Window>,
+    /// The computed attributes, ordered by name.
+    pub values: Vec<Total>,
+    pub sample: f64,
+    pub flush_interval: Duration,
+    pub memory_bytes: usize,
+    pub tiers: usize,
+}
+
+/// Tumbling windows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Window {
+    pub seconds: u64,
+    pub time_attribute: Option<String>,
+    pub lateness_seconds: Option<u64>,
+}
+
+/// One computed attribute.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Total {
+    pub name: String,
+    pub function: Function,
+    /// The attribute of the events. It is empty for [`Function::Count`].
+    pub attribute: String,
+}
+
+/// An aggregate function.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Function {
+    Count,
+    Sum,
+    Min,
+    Max,
+    Average,
+}
+
+fn violation(path: &str, message: impl ToString) -> Vec<Violation> {
+    vec![Violation {
+        path: path.to_owned(),
+        message: message.to_string(),
+    }]
+}
+
+impl Pipeline {
+    /// Validates a spec.
+    ///
+    /// # Errors
+    /// The violations, of which there is at least one.
+    pub fn new(name: &str, spec: &Spec) -> Result<Pipeline, Vec<Violation>> {
+        if !rules::is_match(NAME, name) {
+            let message = "must be at most 40 lowercase letters, digits or '-', starting with a \
+                letter and not ending with '-'";
+            return Err(violation("metadata.name", message));
+        }
+        let json = serde_json::to_value(spec).map_err(|error| violation("spec", error))?;
+        let violations = rules::violations(&json);
+        if !violations.is_empty() {
+            return Err(violations);
+        }
+        let Source { table, start, .. } = &spec.source;
+        let input = table.clone().map_or(Input::Http, |name| Input::Table {
+            name,
+            start: start.unwrap_or_default(),
+        });
+        let entry = |path: &str| {
+            Some((
+                path.to_owned(),
+                rules::lookup(&json, path).map(Value::to_string)?,
+            ))
+        };
+        Ok(Pipeline {
+            name: name.to_owned(),
+            input,
+            filter: filter(spec)?,
+            output: output(spec).ok_or_else(|| violation("spec.sink", "is incomplete"))?,
+            secret_name: spec.secret_name().map(str::to_owned),
+            immutable: rules::IMMUTABLE.into_iter().filter_map(entry).collect(),
+        })
+    }
+
+    /// Returns the settings of the aggregation, if the pipeline aggregates.
+    pub fn aggregation(&self) -> Option<&Aggregation> {
+        match &self.output {
+            Output::Totals(aggregation) => Some(aggregation),
+            Output::Webhook(_) | Output::Kafka(_) | Output::Objects(..) => None,
+        }
+    }
+}
+
+fn filter(spec: &Spec) -> Result<Option<Condition>, Vec<Violation>> {
+    let Some(text) = &spec.filter else {
+        return Ok(None);
+    };
+    let mut values = BTreeMap::new();
+    for (
+        key,
+        FilterValue {
+            string,
+            number,
+            boolean,
+        },
+    ) in spec.filter_values.iter().flatten()
+    {
+        let path = format!("spec.filterValues.{key}");
+        let value = match (string, number, boolean) {
+            (Some(text), None, None) => AttributeValue::S(text.clone()),
+            (None, Some(text), None) => {
+                AttributeValue::N(text.parse().map_err(|error| violation(&path, error))?)
+            }
+            (None, None, Some(flag)) => AttributeValue::Bool(*flag),
+            _ => {
+                return Err(violation(
+                    &path,
+                    "must have exactly one of string, number and boolean",
+                ));
+            }
+        };
+        values.insert(key.clone(), value);
+    }
+    let invalid = |error| violation("spec.filter", error);
+    let values = spec.filter_values.is_some().then_some(values);
+    let mut placeholders = Placeholders::new(spec.filter_names.clone(), values).map_err(invalid)?;
+    let condition = parse_condition(Kind::Filter, text, &mut placeholders).map_err(invalid)?;
+    placeholders.check_all_used().map_err(invalid)?;
+    Ok(Some(condition))
+}
+
+/// Converts the sink. Returns `None` only for a spec that violates a rule.
+fn output(spec: &Spec) -> Option<Output> {
+    let Sink {
+        webhook,
+        kafka,
+        object_store,
+        table,
+    } = spec.sink.clone();
+    if let Some(store) = object_store {
+        let interval = seconds(store.flush_interval.as_deref().unwrap_or("1m"))?;
+        return Some(Output::Objects(store, Duration::from_secs(interval)));
+    }
+    let totals = || aggregation(spec.aggregate.clone()?, table?).map(Output::Totals);
+    webhook
+        .map(Output::Webhook)
+        .or(kafka.map(Output::Kafka))
+        .or_else(totals)
+}
+
+fn aggregation(aggregate: Aggregate, table: String) -> Option<Aggregation> {
+    let Aggregate {
+        group_by,
+        window,
+        values,
+        sample,
+        flush_interval,
+        memory_limit,
+        tiers,
+    } = aggregate;
+    let window = match window {
+        Some(window) => Some(Window {
+            seconds: seconds(&window.size)?,
+            time_attribute: window.time_attribute,
+            lateness_seconds: window.lateness.as_deref().and_then(seconds),
+        }),
+        None => None,
+    };
+    let mebibytes = memory_limit
+        .as_deref()
+        .unwrap_or("64Mi")
+        .strip_suffix("Mi")?;
+    Some(Aggregation {
+        table,
+        group_by: group_by.unwrap_or_default(),
+        window,
+        values: values.into_iter().map(total).collect::<Option<_>>()?,
+        sample: sample.unwrap_or(1.0),
+        flush_interval: Duration::from_secs(seconds(flush_interval.as_deref().unwrap_or("1s"))?),
+        memory_bytes: mebibytes.parse::<usize>().ok()? << 20,
+        tiers: usize::try_from(tiers.unwrap_or(1)).ok()?,
+    })
+}
+
+fn total((name, text): (String, String)) -> Option<Total> {
+    let (function, attribute) = text.split_once('(').unwrap_or((&text, ")"));
+    let function = match function {
+        "count" => Function::Count,
+        "sum" => Function::Sum,
+        "min" => Function::Min,
+        "max" => Function::Max,
+        "avg" => Function::Average,
+        _ => return None,
+    };
+    Some(Total {
+        name,
+        function,
+        attribute: attribute.strip_suffix(')')?.to_owned(),
+    })
+}
+
+fn seconds(duration: &str) -> Option<u64> {
+    let units = [('s', 1), ('m', 60), ('h', 3600)];
+    let parse = |(unit, factor): (char, u64)| {
+        Some(duration.strip_suffix(unit)?.parse::<u64>().ok()? * factor)
+    };
+    units.into_iter().find_map(parse)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn validate(yaml: &str) -> Result<Pipeline, String> {
+        let spec = serde_yaml::from_str(yaml).unwrap();
+        Pipeline::new("rides", &spec).map_err(|violations| violations[0].to_string())
+    }
+
+    #[test]
+    fn an_aggregation_gets_its_defaults() {
+        let pipeline = validate(
+            "{source: {http: {}}, sink: {table: totals}, aggregate: {window: {size: 2m}, \
+            values: {rides: count, mean: avg(fare)}}}",
+        );
+        let total = |name: &str, function, attribute: &str| Total {
+            name: name.into(),
+            function,
+            attribute: attribute.into(),
+        };
+        let expected = Aggregation {
+            table: "totals".into(),
+            group_by: Vec::new(),
+            window: Some(Window {
+                seconds: 120,
+                time_attribute: None,
+                lateness_seconds: None,
+            }),
+            values: vec![
+                total("mean", Function::Average, "fare"),
+                total("rides", Function::Count, ""),
+            ],
+            sample: 1.0,
+            flush_interval: Duration::from_secs(1),
+            memory_bytes: 64 << 20,
+            tiers: 1,
+        };
+        assert_eq!(pipeline.unwrap().aggregation(), Some(&expected));
+    }
+
+    #[test]
+    fn filters_are_parsed_with_their_placeholders() {
+        let with = |filter: &str| {
+            validate(&format!(
+                "{{source: {{table: rides}}, sink: {{webhook: {{url: 'http://a'}}}}, {filter}}}"
+            ))
+        };
+        let filter = with("filter: 'fare > :min', filterValues: {':min': {number: '10'}}");
+        let filter = filter.unwrap().filter.unwrap();
+        let matches = |fare: u32| {
+            filter.matches(Some(
+                &[("fare".into(), AttributeValue::N(fare.into()))].into(),
+            ))
+        };
+        assert!(matches(11) && !matches(10));
+        for (filter, error) in [
+            ("filter: 'attribute_exists(status)'", "reserved keyword"),
+            (
+                "filter: 'a > :b', filterValues: {':c': {number: '1'}}",
+                ":b",
+            ),
+            (
+                "filter: 'a > :b', filterValues: {':b': {number: x}}",
+                "spec.filterValues.:b",
+            ),
+            ("filter: 'a > :b', filterValues: {':b': {}}", "exactly one"),
+        ] {
+            let message = with(filter).unwrap_err();
+            assert!(message.contains(error), "{message}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The items of the target table.
+
+use kv_model::{AttributeValue, Item};
+use kv_pipeline_spec::valid::Aggregation;
+use serde::de::Error as _;
+
+use super::event::Group;
+use super::partial::Partial;
+use crate::client::items::{item, number, string, text_in};
+
+/// The attribute with the unrounded totals, from which the visible ones are computed.
+const EXACT: &str = "_exact";
+
+/// Returns the key of a group's item.
+pub fn key(Group(id, window): &Group) -> Item {
+    let mut key = item([("id", string(id))]);
+    key.extend(window.map(|start| ("windowStart".to_owned(), number(start))));
+    key
+}
+
+/// Adds totals to a group's item. The item's other attributes stay as they are.
+pub fn add(
+    aggregation: &Aggregation,
+    group: &Group,
+    partial: &Partial,
+    item: &mut Item,
+) -> serde_json::Result<()> {
+    let mut sum = partial.clone();
+    if let Some(text) = text_in(item, EXACT) {
+        let stored: Partial = serde_json::from_str(text)?;
+        if stored.1.len() != sum.1.len() {
+            return Err(serde_json::Error::custom(
+                "it has the totals of another pipeline",
+            ));
+        }
+        sum.merge(&stored, &aggregation.values);
+    }
+    item.extend(
+        aggregation
+            .group_by
+            .iter()
+            .cloned()
+            .zip(group.parts().into_iter().map(string)),
+    );
+    let results = sum.results(&aggregation.values);
+    item.extend(results.map(|(name, result)| (name.clone(), AttributeValue::N(result))));
+    item.insert(EXACT.into(), string(serde_json::to_string(&sum)?));
+    // An attribute of `groupBy` may have the name of a key attribute.
+    item.extend(key(group));
+    Ok(())
+}

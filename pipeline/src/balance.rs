@@ -1,0 +1,226 @@
+//! Decides which shards a worker reads, and summarizes the pipeline's state. It is pure.
+//!
+//! Every worker evaluates the same items, and changes only its own leases. It releases those beyond
+//! its quota, and takes free ones up to its quota. Leases of live workers are never stolen.
+
+use std::collections::BTreeMap;
+
+use kv_pipeline_spec::status::{State, Status};
+
+use crate::problems::Problem;
+use crate::store::{Checkpoint, Control, Heartbeat};
+
+/// The checkpoint table at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct View {
+    pub control: Control,
+    /// The workers whose heartbeats have not expired, ordered by ID.
+    pub workers: Vec<Heartbeat>,
+    pub checkpoints: Vec<Checkpoint>,
+}
+
+/// The changes to a worker's leases.
+#[derive(Debug, Default, PartialEq)]
+pub struct Moves<'a> {
+    pub acquire: Vec<&'a Checkpoint>,
+    pub release: Vec<&'a Checkpoint>,
+}
+
+impl View {
+    /// Returns the unfinished shards whose ancestors are all finished. Reading only these keeps the
+    /// changes of an item in order across splits.
+    pub fn ready(&self) -> Vec<&Checkpoint> {
+        let by_id: BTreeMap<&String, &Checkpoint> =
+            self.checkpoints.iter().map(|one| (&one.id, one)).collect();
+        let parent = |child: &Checkpoint| by_id.get(child.parent.as_ref()?).copied();
+        let is_ready = |shard: &&Checkpoint| {
+            let ancestors = std::iter::successors(parent(shard), |one| parent(one));
+            !shard.finished && ancestors.take(by_id.len()).all(|one| one.finished)
+        };
+        self.checkpoints.iter().filter(is_ready).collect()
+    }
+
+    fn has_live_owner(&self, shard: &Checkpoint) -> bool {
+        self.workers
+            .iter()
+            .any(|worker| shard.owner.as_ref() == Some(&worker.id))
+    }
+
+    /// Returns the moves of worker `me`. `is_mine` tells whether it is reading a shard.
+    pub fn moves(&self, me: &str, is_mine: impl Fn(&Checkpoint) -> bool) -> Moves<'_> {
+        let is_stopped = self.control.paused || self.control.lost.is_some();
+        let rank = self.workers.iter().position(|worker| worker.id == me);
+        let (ready, mut moves) = (self.ready(), Moves::default());
+        // The remainders of the tiers go to different workers.
+        let mut dealt = 0;
+        for tier in 0..self.control.streams.len() {
+            let shards = ready.iter().copied().filter(|shard| shard.tier == tier);
+            let (mine, others): (Vec<_>, Vec<_>) = shards.partition(|shard| is_mine(shard));
+            let seats = dealt..dealt + mine.len() + others.len();
+            dealt = seats.end;
+            let quota = match rank.filter(|_| !is_stopped) {
+                Some(rank) => seats
+                    .filter(|seat| seat % self.workers.len() == rank)
+                    .count(),
+                None => 0,
+            };
+            // A lease in this worker's name without a task is left from a lost response.
+            let is_free = |shard: &&Checkpoint| {
+                shard.owner.as_deref() == Some(me) || !self.has_live_owner(shard)
+            };
+            let mut free: Vec<_> = others.into_iter().filter(is_free).collect();
+            free.sort_by_key(|shard| shard.owner.as_deref() != Some(me));
+            let wanted = quota.saturating_sub(mine.len());
+            for (index, shard) in free.into_iter().enumerate() {
+                match index < wanted {
+                    true => moves.acquire.push(shard),
+                    false if shard.owner.as_deref() == Some(me) => moves.release.push(shard),
+                    false => {}
+                }
+            }
+            moves.release.extend(mine.into_iter().skip(quota));
+        }
+        moves
+    }
+
+    /// Summarizes the state at `now_ms`.
+    pub fn status(&self, now_ms: u64) -> Status {
+        let ready = self.ready();
+        let unread = ready.iter().filter(|shard| !self.has_live_owner(shard));
+        let lags = unread.map(|shard| now_ms.saturating_sub(shard.time_ms));
+        let lag_ms = lags
+            .chain(self.workers.iter().map(|worker| worker.lag_ms))
+            .max();
+        let lost = self.control.lost.iter().map(|loss| data_lost(loss));
+        let paused = self.control.paused.then(|| {
+            Problem::new(
+                State::Paused,
+                "the pipeline is paused; resume it within 24 hours",
+            )
+        });
+        let idle = self
+            .workers
+            .is_empty()
+            .then(|| Problem::new(State::Starting, "no worker is running"));
+        let reported = self
+            .workers
+            .iter()
+            .filter_map(|worker| worker.problem.clone());
+        let worst = lost.chain(paused).chain(idle).chain(reported).max();
+        let Problem { state, message } = worst.unwrap_or(Problem::new(State::Running, ""));
+        Status {
+            state,
+            message,
+            lag_seconds: lag_ms.unwrap_or(0) / 1000,
+            workers: self.workers.len() as u32,
+            shards: ready.len() as u32,
+        }
+    }
+}
+
+/// Returns the problem of a pipeline that has lost changes.
+pub fn data_lost(loss: &str) -> Problem {
+    let message = format!("{loss}; repair the destination, and then reset the pipeline");
+    Problem::new(State::DataLost, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shard(id: &str, parent: Option<&str>, finished: bool) -> Checkpoint {
+        Checkpoint {
+            id: id.into(),
+            parent: parent.map(Into::into),
+            finished,
+            ..Checkpoint::default()
+        }
+    }
+
+    fn view(shards: usize) -> View {
+        let mut view = View::default();
+        view.control.streams = vec!["arn".into()];
+        view.checkpoints = (0..shards)
+            .map(|n| shard(&n.to_string(), None, false))
+            .collect();
+        view
+    }
+
+    /// Lets the workers move twice, and returns how many shards each of them then has.
+    fn settle(view: &mut View, workers: &[&str]) -> Vec<usize> {
+        let heartbeat = |id: &&str| Heartbeat {
+            id: (*id).into(),
+            ..Heartbeat::default()
+        };
+        view.workers = workers.iter().map(heartbeat).collect();
+        for me in [workers, workers].concat() {
+            let before = view.clone();
+            let moves = before.moves(me, |shard| shard.owner.as_deref() == Some(me));
+            for shard in &mut view.checkpoints {
+                if moves.acquire.contains(&&*shard) {
+                    assert!(!before.has_live_owner(shard));
+                    shard.owner = Some(me.into());
+                } else if moves.release.contains(&&*shard) {
+                    shard.owner = None;
+                }
+            }
+        }
+        let owners = || {
+            view.checkpoints
+                .iter()
+                .filter_map(|shard| shard.owner.as_deref())
+        };
+        workers
+            .iter()
+            .map(|me| owners().filter(|owner| owner == me).count())
+            .collect()
+    }
+
+    #[test]
+    fn shards_are_shared_evenly_as_workers_join_and_die() {
+        let mut view = view(7);
+        assert_eq!(settle(&mut view, &["b"]), [7]);
+        assert_eq!(settle(&mut view, &["a", "b", "c"]), [3, 2, 2]);
+        assert_eq!(settle(&mut view, &["a", "c"]), [4, 3]);
+        view.control.paused = true;
+        assert_eq!(settle(&mut view, &["a", "c"]), [0, 0]);
+    }
+
+    #[test]
+    fn a_lease_without_a_task_is_taken_again_or_released() {
+        let mut view = view(2);
+        settle(&mut view, &["a"]);
+        view.workers.push(Heartbeat {
+            id: "b".into(),
+            ..Heartbeat::default()
+        });
+        let moves = view.moves("a", |_| false);
+        assert_eq!((moves.acquire.len(), moves.release.len()), (1, 1));
+    }
+
+    #[test]
+    fn a_shard_waits_for_all_its_ancestors() {
+        let mut view = view(0);
+        view.checkpoints = vec![
+            shard("a", Some("expired"), false),
+            shard("b", Some("a"), true),
+            shard("c", Some("b"), false),
+        ];
+        assert_eq!(view.ready(), [&view.checkpoints[0]]);
+        view.checkpoints[0].finished = true;
+        assert_eq!(view.ready(), [&view.checkpoints[2]]);
+    }
+
+    #[test]
+    fn the_lag_of_a_shard_without_a_worker_grows() {
+        let mut view = view(1);
+        view.checkpoints[0].time_ms = 10_000;
+        assert_eq!(view.status(70_000).lag_seconds, 60);
+        settle(&mut view, &["a"]);
+        view.workers[0].lag_ms = 2_000;
+        let status = view.status(70_000);
+        assert_eq!((status.state, status.lag_seconds), (State::Running, 2));
+        view.control.lost = Some("gone".into());
+        assert_eq!(view.status(70_000).state, State::DataLost);
+    }
+}

@@ -1,0 +1,158 @@
+//! The dead-letter table, whose key is `id` and `chunk`.
+//!
+//! A record can be larger than an item, so its text is stored in chunks. Chunk 0 is written last
+//! and has the reason, so a letter with a chunk 0 is complete.
+
+use kv_model::Item;
+
+use crate::client::Error;
+use crate::client::items::{If, item, number, number_in, string, text_in};
+use crate::context::{Context, now_ms};
+use crate::record::Record;
+use crate::tables::EXPIRES_AT;
+
+const CHUNK_BYTES: usize = 300 << 10;
+const REASON_CHARS_MAX: usize = 1000;
+/// How long the ID of a redriven event is kept. It outlasts any replay of the event.
+const TOMBSTONE_SECONDS: u64 = 7 * 24 * 3600;
+/// The attribute of chunk 0 that a tombstone lacks.
+pub const REASON: &str = "reason";
+
+/// A record or an event that could not be processed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Letter {
+    /// The same in every replay.
+    pub id: String,
+    pub reason: String,
+    /// When the record was written or the event was posted, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The JSON of the record or the event.
+    pub text: String,
+}
+
+fn key(id: &str, chunk: u64) -> Item {
+    item([("id", string(id)), ("chunk", number(chunk))])
+}
+
+impl Letter {
+    pub fn of(record: &Record, reason: String) -> Letter {
+        Letter {
+            id: record.id.clone(),
+            reason,
+            time_ms: record.time_ms,
+            text: record.json.clone(),
+        }
+    }
+
+    fn items(&self) -> Vec<Item> {
+        let (mut items, mut rest) = (Vec::new(), self.text.as_str());
+        while items.is_empty() || !rest.is_empty() {
+            let (part, later) = rest.split_at(rest.floor_char_boundary(CHUNK_BYTES));
+            let mut chunk = key(&self.id, items.len() as u64);
+            chunk.insert("record".into(), string(part));
+            items.push(chunk);
+            rest = later;
+        }
+        let reason: String = self.reason.chars().take(REASON_CHARS_MAX).collect();
+        let head = [
+            (REASON, string(reason)),
+            ("time", number(self.time_ms / 1000)),
+            ("chunks", number(items.len() as u64)),
+        ];
+        items[0].extend(item(head));
+        items
+    }
+
+    /// Stores the letter, unless it is stored already or has been redriven.
+    pub async fn store(&self, context: &Context) {
+        let (client, table) = (&context.client, &context.tables.dead_letters);
+        let mut is_new = false;
+        for chunk in self.items().iter().rev() {
+            is_new = context
+                .problems
+                .retry(|| client.put(table, chunk, If::Lacks("id")))
+                .await;
+        }
+        if is_new {
+            context.metrics.dead_letters.inc();
+            tracing::debug!(id = self.id, reason = self.reason, "stored a dead letter");
+        }
+    }
+
+    /// Reads the letter whose chunk 0 is `head`. Returns `None` for any other item.
+    pub async fn load(context: &Context, head: &Item) -> Result<Option<Letter>, Error> {
+        let (Some(id), Some(reason)) = (text_in(head, "id"), text_in(head, REASON)) else {
+            return Ok(None);
+        };
+        let mut text = text_in(head, "record").unwrap_or_default().to_owned();
+        for chunk in 1..number_in(head, "chunks").unwrap_or(1) {
+            let found = context
+                .client
+                .get(&context.tables.dead_letters, &key(id, chunk))
+                .await?;
+            let Some(found) = found else { break };
+            text.push_str(text_in(&found, "record").unwrap_or_default());
+        }
+        Ok(Some(Letter {
+            id: id.to_owned(),
+            reason: reason.to_owned(),
+            time_ms: number_in(head, "time").unwrap_or(0).saturating_mul(1000),
+            text,
+        }))
+    }
+
+    /// Returns whether the letter still waits for a redrive.
+    pub async fn is_stored(&self, context: &Context) -> Result<bool, Error> {
+        let head = context
+            .client
+            .get(&context.tables.dead_letters, &key(&self.id, 0))
+            .await?;
+        Ok(head.is_some_and(|head| head.contains_key(REASON)))
+    }
+
+    /// Returns the item that replaces chunk 0 once the event is counted. It keeps a replay from
+    /// storing the letter again.
+    pub fn tombstone(&self) -> Item {
+        let mut tombstone = key(&self.id, 0);
+        tombstone.insert(
+            EXPIRES_AT.into(),
+            number(now_ms() / 1000 + TOMBSTONE_SECONDS),
+        );
+        tombstone
+    }
+
+    /// Deletes the chunks from number `first` on.
+    pub async fn delete_from(&self, context: &Context, first: u64) -> Result<(), Error> {
+        for chunk in first..self.items().len() as u64 {
+            context
+                .client
+                .delete(&context.tables.dead_letters, &key(&self.id, chunk))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_record_is_split_into_valid_items() {
+        let letter = Letter {
+            id: "a".into(),
+            reason: "r".repeat(1 << 20),
+            time_ms: 0,
+            text: format!("x{}", "é".repeat(CHUNK_BYTES)),
+        };
+        let items = letter.items();
+        assert_eq!(number_in(&items[0], "chunks"), Some(3));
+        assert!(
+            items
+                .iter()
+                .all(|item| kv_model::value::check_item(item).is_ok())
+        );
+        let parts = items.iter().filter_map(|item| text_in(item, "record"));
+        assert_eq!(parts.collect::<String>(), letter.text);
+    }
+}

@@ -1,0 +1,109 @@
+//! A worker's hold on one shard. Every write of the checkpoint is conditional on the epoch, so a
+//! worker that has lost the lease cannot move it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::client::items::If;
+use crate::context::{Context, now_ms};
+use crate::record::Sequence;
+use crate::store::Checkpoint;
+
+/// How often a checkpoint that has moved is written. A crash repeats this much work.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the checkpoint of an idle shard is written, which keeps its time recent.
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Why a worker must stop reading a shard.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Interruption {
+    /// Another worker has the lease, or the pipeline was reset.
+    LeaseLost,
+    /// Records after the checkpoint have expired.
+    Expired,
+}
+
+/// A lease, with the progress that has not been written yet.
+pub struct Lease {
+    context: Arc<Context>,
+    pub checkpoint: Checkpoint,
+    /// The position in the last write, and when it was written.
+    saved: (Sequence, Instant),
+    /// A time at which the lease was certainly held, in milliseconds since 1970.
+    pub confirmed_ms: u64,
+    /// A copy of the checkpoint's time, from which the worker computes the lag.
+    pub time_ms: Arc<AtomicU64>,
+}
+
+impl Lease {
+    /// Gives a shard to `owner`, or to nobody. Returns `None` if its checkpoint is no longer `seen`.
+    pub async fn transfer(
+        context: &Arc<Context>,
+        seen: &Checkpoint,
+        owner: Option<&str>,
+    ) -> Result<Option<Lease>, crate::client::Error> {
+        let checkpoint = Checkpoint {
+            owner: owner.map(str::to_owned),
+            epoch: seen.epoch + 1,
+            revision: seen.revision + 1,
+            ..seen.clone()
+        };
+        let confirmed_ms = now_ms();
+        let is_written = checkpoint.put(context, unchanged(seen)).await?;
+        Ok(is_written.then(|| Lease {
+            context: context.clone(),
+            saved: (checkpoint.position, Instant::now()),
+            confirmed_ms,
+            time_ms: Arc::new(checkpoint.time_ms.into()),
+            checkpoint,
+        }))
+    }
+
+    /// Records that no unprocessed record is older than `time_ms`.
+    pub fn advance_time(&mut self, time_ms: u64) {
+        self.checkpoint.time_ms = self.checkpoint.time_ms.max(time_ms);
+        self.time_ms
+            .store(self.checkpoint.time_ms, Ordering::Relaxed);
+    }
+
+    /// Records that all records up to `position` are processed.
+    pub fn advance(&mut self, position: Sequence, time_ms: u64) {
+        self.checkpoint.position = position;
+        self.advance_time(time_ms);
+    }
+
+    /// Writes the checkpoint.
+    pub async fn save(&mut self) -> Result<(), Interruption> {
+        self.checkpoint.revision += 1;
+        let (context, checkpoint, started_ms) = (&*self.context, &self.checkpoint, now_ms());
+        let put = || checkpoint.put(context, unchanged(checkpoint));
+        if !context.problems.retry(put).await {
+            return Err(Interruption::LeaseLost);
+        }
+        self.saved = (self.checkpoint.position, Instant::now());
+        self.confirmed_ms = started_ms;
+        Ok(())
+    }
+
+    /// Writes the checkpoint if its interval has passed.
+    pub async fn save_if_due(&mut self) -> Result<(), Interruption> {
+        let (position, at) = self.saved;
+        let interval = match position == self.checkpoint.position {
+            true => IDLE_SAVE_INTERVAL,
+            false => SAVE_INTERVAL,
+        };
+        match at.elapsed() >= interval {
+            true => self.save().await,
+            false => Ok(()),
+        }
+    }
+}
+
+/// Holds if the stored checkpoint has the same epoch and no later revision.
+fn unchanged(checkpoint: &Checkpoint) -> If {
+    If::EqualsAndAtMost(
+        ("epoch", checkpoint.epoch),
+        ("revision", checkpoint.revision),
+    )
+}

@@ -1,0 +1,37 @@
+//! `kv-pipeline` delivers the changes of a table to other systems, and aggregates events. It uses
+//! only the public API of a cluster. `docs/architecture/pipelines.md` describes the design.
+//!
+//! ```text
+//!                    ┌─ discovery: shards ─► checkpoints ◄─ worker: leases ─┐
+//!  POST ─► ingest ─► │                                                      ▼
+//!          (journal) └─► stream ─► reader ─► one task per shard ─► sink, or aggregate ─► table
+//! ```
+//!
+//! - The process: [`cli`], `commands`, `context`, `metrics` and `problems` (retries).
+//! - Coordination: `worker`, `discovery`, `balance`, `lease` and `store` (the checkpoint table).
+//! - Records: `reader`, `record`, `sink`, `aggregate`, `ingest` and `dead_letters`.
+//! - Access: `client`, `tables`, `plain_json`, `secret` and `tls`.
+
+#![forbid(unsafe_code)]
+
+mod aggregate;
+mod balance;
+pub mod cli;
+mod client;
+mod commands;
+mod context;
+mod dead_letters;
+mod discovery;
+mod ingest;
+mod lease;
+mod metrics;
+mod plain_json;
+mod problems;
+mod reader;
+mod record;
+mod secret;
+mod sink;
+mod store;
+mod tables;
+mod tls;
+mod worker;

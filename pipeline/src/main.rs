@@ -1,0 +1,5 @@
+//! The `kv-pipeline` program.
+
+fn main() -> std::process::ExitCode {
+    kv_pipeline::cli::main()
+}

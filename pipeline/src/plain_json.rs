@@ -1,0 +1,102 @@
+//! Converts between plain JSON and items. Numbers never pass through floating point.
+
+use std::collections::BTreeMap;
+
+use kv_model::value::DEPTH_MAX;
+use kv_model::{AttributeValue, Item};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+/// JSON that has no equivalent item, or an item of another shape than expected.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Number(#[from] kv_model::number::Error),
+    #[error("it has more than {DEPTH_MAX} levels")]
+    TooDeep,
+}
+
+/// Converts a JSON object.
+pub fn parse(text: &str) -> Result<Item, Error> {
+    members(text, 1)
+}
+
+fn members(text: &str, depth: usize) -> Result<Item, Error> {
+    let members: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
+    let convert = |(name, raw): (String, &RawValue)| Ok((name, value(raw.get(), depth)?));
+    members.into_iter().map(convert).collect()
+}
+
+fn value(text: &str, depth: usize) -> Result<AttributeValue, Error> {
+    if depth > DEPTH_MAX {
+        return Err(Error::TooDeep);
+    }
+    Ok(match text.as_bytes().first() {
+        Some(b'{') => AttributeValue::map(members(text, depth + 1)?),
+        Some(b'[') => {
+            let elements: Vec<&RawValue> = serde_json::from_str(text)?;
+            let elements = elements.into_iter().map(|raw| value(raw.get(), depth + 1));
+            AttributeValue::L(elements.collect::<Result<_, _>>()?)
+        }
+        Some(b'"') => AttributeValue::S(serde_json::from_str(text)?),
+        Some(b't' | b'f') => AttributeValue::Bool(text == "true"),
+        Some(b'n') => AttributeValue::Null,
+        _ => AttributeValue::N(text.parse()?),
+    })
+}
+
+/// Converts a struct to an item with one attribute per field.
+pub fn to_item(fields: &impl Serialize) -> Result<Item, Error> {
+    parse(&serde_json::to_string(fields)?)
+}
+
+/// The inverse of [`to_item`], for structs whose numbers are unsigned integers.
+pub fn from_item<T: DeserializeOwned>(item: &Item) -> Result<T, Error> {
+    Ok(serde_json::from_value(object(item.iter()))?)
+}
+
+fn object<'a>(members: impl Iterator<Item = (&'a String, &'a AttributeValue)>) -> Value {
+    members
+        .map(|(name, value)| (name.clone(), json(value)))
+        .collect()
+}
+
+fn json(value: &AttributeValue) -> Value {
+    match value {
+        AttributeValue::S(text) => text.as_str().into(),
+        AttributeValue::N(number) => number.to_string().parse::<u64>().ok().into(),
+        AttributeValue::Bool(flag) => (*flag).into(),
+        AttributeValue::M(map) => object(map.iter()),
+        AttributeValue::L(list) => list.iter().map(json).collect(),
+        _ => Value::Null,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_keep_all_their_digits() {
+        let item =
+            parse(r#"{"a": [ 0.10000000000000000000000000001, null ], "b": "\u00e9"}"#).unwrap();
+        let exact = AttributeValue::N("0.10000000000000000000000000001".parse().unwrap());
+        assert_eq!(
+            item["a"],
+            AttributeValue::L(vec![exact, AttributeValue::Null])
+        );
+        assert_eq!(item["b"], AttributeValue::S("é".into()));
+    }
+
+    #[test]
+    fn json_without_an_equivalent_item_is_rejected() {
+        let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(5000), "]".repeat(5000));
+        for text in ["[]", "7", r#"{"a": 1e999999999}"#, &deep] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Retries with backoff, and the failures that are being retried. A failure that lasts becomes the
+//! state of the pipeline.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use kv_pipeline_spec::status::State;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use serde::{Deserialize, Serialize};
+
+use crate::client;
+
+const DELAY_MIN: Duration = Duration::from_millis(50);
+const DELAY_MAX: Duration = Duration::from_secs(5);
+/// A shorter outage, such as a leader election, is not reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// A message can contain a server's response.
+const MESSAGE_CHARS_MAX: usize = 800;
+
+/// Why a pipeline makes no progress.
+#[derive(
+    Serialize, Deserialize, Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error,
+)]
+#[error("{message}")]
+pub struct Problem {
+    pub state: State,
+    pub message: String,
+}
+
+impl Problem {
+    pub fn new(state: State, message: impl AsRef<str>) -> Problem {
+        let message = message.as_ref().chars().take(MESSAGE_CHARS_MAX).collect();
+        Problem { state, message }
+    }
+}
+
+impl From<client::Error> for Problem {
+    fn from(error: client::Error) -> Problem {
+        Problem::new(State::ClusterUnavailable, describe(&error))
+    }
+}
+
+/// Describes an error together with its causes.
+pub fn describe(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| match cause.to_string() {
+        cause if text.contains(&cause) => text,
+        cause => format!("{text}: {cause}"),
+    })
+}
+
+/// The lasting failures of a worker.
+#[derive(Default)]
+pub struct Problems {
+    by_backoff: Mutex<BTreeMap<u64, Problem>>,
+    next_id: AtomicU64,
+    retries: Counter,
+}
+
+impl Problems {
+    pub fn new(retries: Counter) -> Problems {
+        Problems {
+            retries,
+            ..Problems::default()
+        }
+    }
+
+    /// Returns the most urgent problem.
+    pub fn worst(&self) -> Option<Problem> {
+        self.by_backoff.lock().values().max().cloned()
+    }
+
+    pub fn backoff(&self) -> Backoff<'_> {
+        Backoff {
+            problems: self,
+            outage: None,
+        }
+    }
+
+    /// Repeats an idempotent operation until it succeeds.
+    pub async fn retry<T, E, F>(&self, mut attempt: impl FnMut() -> F) -> T
+    where
+        F: Future<Output = Result<T, E>>,
+        E: Into<Problem>,
+    {
+        let mut backoff = self.backoff();
+        loop {
+            let problem = match attempt().await {
+                Ok(value) => return value,
+                Err(error) => error.into(),
+            };
+            backoff.wait(problem).await;
+        }
+    }
+}
+
+struct Outage {
+    id: u64,
+    since: Instant,
+    delay: Duration,
+    logged: Option<Instant>,
+}
+
+/// The retries of one operation. Dropping it withdraws its problem.
+pub struct Backoff<'a> {
+    problems: &'a Problems,
+    outage: Option<Outage>,
+}
+
+impl Backoff<'_> {
+    /// Records a failure, and waits until the next attempt is due.
+    pub async fn wait(&mut self, problem: Problem) {
+        self.problems.retries.inc();
+        let outage = self.outage.get_or_insert_with(|| Outage {
+            id: self.problems.next_id.fetch_add(1, Ordering::Relaxed),
+            since: Instant::now(),
+            delay: DELAY_MIN,
+            logged: None,
+        });
+        let (state, error) = (problem.state.name(), &problem.message);
+        tracing::debug!(state, error, "an attempt failed");
+        if outage.since.elapsed() >= REPORT_AFTER || problem.state >= State::SourceEnded {
+            if outage.logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                outage.logged = Some(Instant::now());
+                tracing::warn!(state, error, "cannot make progress; retrying");
+            }
+            self.problems.by_backoff.lock().insert(outage.id, problem);
+        }
+        let delay = outage.delay.mul_f64(0.5 + fastrand::f64() / 2.0);
+        outage.delay = (outage.delay * 2).min(DELAY_MAX);
+        tokio::time::sleep(delay).await;
+    }
+
+    /// Records a success.
+    pub fn reset(&mut self) {
+        if let Some(outage) = self.outage.take() {
+            self.problems.by_backoff.lock().remove(&outage.id);
+        }
+    }
+}
+
+impl Drop for Backoff<'_> {
+    fn drop(&mut self) {
+        self.reset();
+    }
+}

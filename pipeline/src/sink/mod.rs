@@ -1,0 +1,69 @@
+//! The destinations of records.
+//!
+//! - `batches`: retries, bisection and dead letters for sinks that acknowledge batches.
+//! - `webhook` and `kafka`: those sinks.
+//! - `objects`: object storage, which collects records for a while.
+//! - `connection`: a connection that is replaced after a failure.
+
+mod batches;
+mod connection;
+mod kafka;
+mod objects;
+mod webhook;
+
+use kv_pipeline_spec::valid::Output;
+use tokio_util::sync::CancellationToken;
+
+pub use batches::Failure;
+
+use self::batches::BatchSink as _;
+use crate::context::Context;
+use crate::lease::{Interruption, Lease};
+use crate::reader::Reader;
+use crate::record::Record;
+
+/// The sink of a pipeline that does not aggregate. All shards of a worker share it.
+pub enum Sink {
+    Webhook(webhook::Webhook),
+    Kafka(kafka::Kafka),
+    Objects(objects::Objects),
+}
+
+impl Sink {
+    /// Returns the sink, without connecting to it, or `None` if the pipeline aggregates.
+    pub fn of(context: &Context) -> Option<Sink> {
+        let secret = context.secret.clone();
+        Some(match context.pipeline.output.clone() {
+            Output::Webhook(spec) => Sink::Webhook(webhook::Webhook::new(spec, secret)),
+            Output::Kafka(spec) => Sink::Kafka(kafka::Kafka::new(spec, secret)),
+            Output::Objects(spec, interval) => {
+                Sink::Objects(objects::Objects::new(spec, interval, secret))
+            }
+            Output::Totals(_) => return None,
+        })
+    }
+
+    /// Delivers the records of a shard until it ends or `stop` is cancelled.
+    pub async fn run(
+        &self,
+        context: &Context,
+        reader: Reader<'_>,
+        lease: &mut Lease,
+        stop: &CancellationToken,
+    ) -> Result<(), Interruption> {
+        match self {
+            Sink::Webhook(sink) => batches::run(context, sink, reader, lease, stop).await,
+            Sink::Kafka(sink) => batches::run(context, sink, reader, lease, stop).await,
+            Sink::Objects(sink) => sink.run(context, reader, lease, stop).await,
+        }
+    }
+
+    /// Makes one attempt to deliver a record from the dead-letter table.
+    pub async fn send(&self, context: &Context, record: &Record) -> Result<(), Failure> {
+        match self {
+            Sink::Webhook(sink) => sink.send_one(record).await,
+            Sink::Kafka(sink) => sink.send_one(record).await,
+            Sink::Objects(sink) => sink.send_one(context, record).await,
+        }
+    }
+}

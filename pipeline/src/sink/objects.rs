@@ -1,0 +1,200 @@
+//! Writes records to objects of gzipped JSON lines.
+//!
+//! The checkpoint names an object's last record before the upload starts. A worker that takes over
+//! the shard ends its first object at the same record, and so writes the same object under the same
+//! name. Each record is therefore in one object.
+
+use std::io::Write as _;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use kv_bucket::{Access, AccessKey, Bucket};
+use kv_pipeline_spec::spec::ObjectStore;
+use tokio_util::sync::CancellationToken;
+
+use super::batches::Failure;
+use super::connection::Connection;
+use crate::context::Context;
+use crate::lease::{Interruption, Lease};
+use crate::reader::Reader;
+use crate::record::{Record, Sequence};
+use crate::secret::{self, Secret};
+
+/// The compressed size at which an object is complete.
+const OBJECT_BYTES: usize = 16 << 20;
+/// The compressed size of all objects that a worker is collecting.
+const WORKER_BYTES: usize = 48 << 20;
+
+/// An object storage sink.
+pub struct Objects {
+    spec: ObjectStore,
+    interval: Duration,
+    secret: Secret,
+    connection: Connection<Bucket>,
+}
+
+/// An object that is being collected.
+struct Draft {
+    encoder: GzEncoder<Vec<u8>>,
+    started: Instant,
+    first: Sequence,
+    first_ms: u64,
+    last: Sequence,
+    records: u64,
+}
+
+impl Draft {
+    fn new(first: &Record) -> Draft {
+        Draft {
+            encoder: GzEncoder::new(Vec::new(), Compression::fast()),
+            started: Instant::now(),
+            first: first.sequence,
+            first_ms: first.time_ms,
+            last: first.sequence,
+            records: 0,
+        }
+    }
+
+    fn push(&mut self, record: &Record) {
+        let line = [record.json.as_bytes(), b"\n"].concat();
+        self.encoder
+            .write_all(&line)
+            .expect("writing to a vector cannot fail");
+        (self.last, self.records) = (record.sequence, self.records + 1);
+    }
+
+    /// Returns the name and the content. The names of a shard's objects sort in their order.
+    fn finish(self, table: &str, shard: &str) -> (String, Bytes) {
+        let time = jiff::Timestamp::from_millisecond(self.first_ms as i64).unwrap_or_default();
+        let (day, first, last) = (time.strftime("%Y-%m-%d"), self.first.0, self.last.0);
+        let content = self
+            .encoder
+            .finish()
+            .expect("writing to a vector cannot fail");
+        (
+            format!("{table}/date={day}/{shard}-{first:032}-{last:032}.jsonl.gz"),
+            content.into(),
+        )
+    }
+}
+
+impl Objects {
+    pub fn new(spec: ObjectStore, interval: Duration, secret: Secret) -> Objects {
+        Objects {
+            spec,
+            interval,
+            secret,
+            connection: Connection::default(),
+        }
+    }
+
+    fn access(&self) -> Result<Access, secret::Error> {
+        let key = match self.secret.optional("AWS_ACCESS_KEY_ID")? {
+            Some(id) => Some(AccessKey {
+                id,
+                secret: self.secret.required("AWS_SECRET_ACCESS_KEY")?,
+                session_token: self.secret.optional("AWS_SESSION_TOKEN")?,
+            }),
+            None => None,
+        };
+        Ok(Access {
+            endpoint: self.spec.endpoint.clone(),
+            region: self.spec.region.clone(),
+            key,
+            ca_pem: self.secret.optional("ca.crt")?,
+        })
+    }
+
+    async fn put(&self, name: &str, content: Bytes) -> Result<(), Failure> {
+        let open = async {
+            let url = self.spec.url.parse().map_err(Failure::unavailable)?;
+            let access = self.access().map_err(Failure::unavailable)?;
+            Bucket::open(&url, &access).map_err(Failure::unavailable)
+        };
+        let bucket = self.connection.get(open).await?;
+        let outcome = bucket.put(name, content).await;
+        if outcome.is_err() {
+            self.connection.discard(&bucket).await;
+        }
+        outcome.map_err(Failure::unavailable)
+    }
+
+    /// Makes one attempt to write an object with a single record.
+    pub async fn send_one(&self, context: &Context, record: &Record) -> Result<(), Failure> {
+        let mut draft = Draft::new(record);
+        draft.push(record);
+        let (name, content) = draft.finish(&context.tables.inputs[0], &record.id);
+        self.put(&name, content).await
+    }
+
+    /// Uploads the draft, if there is one, and moves the checkpoint past it.
+    async fn upload(
+        &self,
+        context: &Context,
+        draft: Option<Draft>,
+        lease: &mut Lease,
+    ) -> Result<(), Interruption> {
+        if let Some(draft) = draft {
+            let (last, records) = (draft.last, draft.records);
+            lease.checkpoint.pending = Some(last);
+            lease.save().await?;
+            let (name, content) = draft.finish(&context.tables.inputs[0], &lease.checkpoint.id);
+            context
+                .problems
+                .retry(|| self.put(&name, content.clone()))
+                .await;
+            context.metrics.delivered.inc_by(records);
+            lease.checkpoint.position = last;
+        }
+        lease.checkpoint.pending = None;
+        Ok(())
+    }
+
+    /// Delivers the records of a shard until it ends or `stop` is cancelled.
+    pub async fn run(
+        &self,
+        context: &Context,
+        mut reader: Reader<'_>,
+        lease: &mut Lease,
+        stop: &CancellationToken,
+    ) -> Result<(), Interruption> {
+        let mut draft: Option<Draft> = None;
+        let mut is_last = false;
+        while !is_last {
+            let (page, _permit) = reader.next().await?;
+            let bytes_max = context.share_of(WORKER_BYTES).min(OBJECT_BYTES);
+            for record in &page.records {
+                if draft.is_none() {
+                    lease.advance_time(record.time_ms);
+                }
+                if record.passes(context.pipeline.filter.as_ref()) {
+                    draft.get_or_insert_with(|| Draft::new(record)).push(record);
+                } else {
+                    context.metrics.filtered.inc();
+                }
+                let is_complete = match lease.checkpoint.pending {
+                    Some(last) => record.sequence >= last,
+                    None => draft
+                        .as_ref()
+                        .is_some_and(|draft| draft.encoder.get_ref().len() >= bytes_max),
+                };
+                if is_complete {
+                    self.upload(context, draft.take(), lease).await?;
+                }
+            }
+            is_last = page.next.is_none() || stop.is_cancelled();
+            let is_due = draft
+                .as_ref()
+                .is_none_or(|draft| is_last || draft.started.elapsed() >= self.interval);
+            if page.next.is_none() || (is_due && lease.checkpoint.pending.is_none()) {
+                self.upload(context, draft.take(), lease).await?;
+                lease.advance(page.progress.sequence_number, page.progress.time_millis);
+                lease.checkpoint.finished = page.next.is_none();
+            }
+            lease.save_if_due().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! Posts records in the event format of AWS Lambda, signed as
+//! [Standard Webhooks](https://www.standardwebhooks.com) specifies.
+
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use kv_pipeline_spec::spec;
+use reqwest::StatusCode;
+use serde_json::Value;
+use sha2::Sha256;
+
+use super::batches::{BatchSink, Failure, Limits};
+use super::connection::Connection;
+use crate::context::now_ms;
+use crate::record::Record;
+use crate::secret::Secret;
+use crate::tls;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Below the limits of Lambda and of common proxies.
+const BATCH_BYTES: usize = 900 << 10;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const BATCH_SIZE_DEFAULT: i32 = 100;
+
+/// A webhook sink.
+pub struct Webhook {
+    spec: spec::Webhook,
+    secret: Secret,
+    connection: Connection<Session>,
+}
+
+struct Session {
+    http: reqwest::Client,
+    signer: Option<Hmac<Sha256>>,
+}
+
+impl Webhook {
+    pub fn new(spec: spec::Webhook, secret: Secret) -> Webhook {
+        Webhook {
+            spec,
+            secret,
+            connection: Connection::default(),
+        }
+    }
+
+    async fn open(&self) -> Result<Session, Failure> {
+        let entry = |name| self.secret.optional(name).map_err(Failure::unavailable);
+        let (key, ca) = (entry("signingKey")?, entry("ca.crt")?);
+        if self.secret.is_set() && key.is_none() && ca.is_none() {
+            return Err(Failure::Unavailable(
+                "the Secret has neither signingKey nor ca.crt".into(),
+            ));
+        }
+        Ok(Session {
+            http: tls::http_client(ca.as_deref(), TIMEOUT).map_err(Failure::unavailable)?,
+            signer: key.as_deref().map(signer).transpose()?,
+        })
+    }
+
+    async fn post(&self, session: &Session, records: &[Record]) -> Result<(), Failure> {
+        let lines: Vec<&str> = records.iter().map(|record| &*record.json).collect();
+        let body = format!(r#"{{"Records":[{}]}}"#, lines.join(","));
+        // Receivers drop repeated IDs, so different batches must not share one.
+        let id = format!("{}-{}", records[0].id, records[records.len() - 1].id);
+        let seconds = now_ms() / 1000;
+        let mut request = session
+            .http
+            .post(&self.spec.url)
+            .header("content-type", "application/json")
+            .header("webhook-id", &id)
+            .header("webhook-timestamp", seconds);
+        if let Some(signer) = &session.signer {
+            request = request.header("webhook-signature", signature(signer, &id, seconds, &body));
+        }
+        // The URL may contain a token.
+        let failed = |error: reqwest::Error| Failure::unavailable(error.without_url());
+        let mut response = request.body(body).send().await.map_err(failed)?;
+        let mut text = Vec::new();
+        while let Some(chunk) = response.chunk().await.map_err(failed)? {
+            text.extend_from_slice(&chunk);
+            if text.len() > RESPONSE_BYTES_MAX {
+                return Err(Failure::Unavailable(
+                    "the webhook's response exceeds 1 MiB".into(),
+                ));
+            }
+        }
+        interpret(response.status(), &text, records)
+    }
+}
+
+impl BatchSink for Webhook {
+    fn limits(&self) -> Limits {
+        Limits {
+            records: self.spec.batch_size.unwrap_or(BATCH_SIZE_DEFAULT) as usize,
+            bytes: BATCH_BYTES,
+            attempts: self
+                .spec
+                .max_attempts
+                .map_or(usize::MAX, |attempts| attempts as usize),
+        }
+    }
+
+    async fn send(&self, _: usize, records: &[Record]) -> Result<(), Failure> {
+        let session = self.connection.get(self.open()).await?;
+        let outcome = self.post(&session, records).await;
+        if let Err(Failure::Unavailable(_)) = outcome {
+            self.connection.discard(&session).await;
+        }
+        outcome
+    }
+}
+
+/// Parses a key, which is either `whsec_` followed by Base64, or plain text.
+fn signer(key: &str) -> Result<Hmac<Sha256>, Failure> {
+    let invalid = || Failure::Unavailable("signingKey must be Base64 after whsec_".into());
+    let bytes = match key.strip_prefix("whsec_") {
+        Some(encoded) => STANDARD.decode(encoded).map_err(|_| invalid())?,
+        None => key.into(),
+    };
+    Hmac::new_from_slice(&bytes).map_err(|_| invalid())
+}
+
+fn signature(signer: &Hmac<Sha256>, id: &str, seconds: u64, body: &str) -> String {
+    let signed = signer
+        .clone()
+        .chain_update(format!("{id}.{seconds}."))
+        .chain_update(body);
+    format!("v1,{}", STANDARD.encode(signed.finalize().into_bytes()))
+}
+
+/// Interprets a response. Status 400 is not a rejection of the content, because proxies and
+/// signature checks return it for every request while they are misconfigured.
+fn interpret(status: StatusCode, body: &[u8], records: &[Record]) -> Result<(), Failure> {
+    if !status.is_success() {
+        let message = format!("the webhook responded with status {status}");
+        return Err(match status.as_u16() {
+            413 | 422 => Failure::Rejected(format!("{message}: {}", String::from_utf8_lossy(body))),
+            _ => Failure::Unavailable(message),
+        });
+    }
+    let response: Value = serde_json::from_slice(body).unwrap_or_default();
+    let index_of = |failure: &Value| {
+        let sequence: u128 = failure["itemIdentifier"].as_str()?.parse().ok()?;
+        records
+            .iter()
+            .position(|record| record.sequence.0 == sequence)
+    };
+    // `None` sorts first, so one invalid entry fails the whole batch, as in Lambda.
+    let first = match &response["batchItemFailures"] {
+        Value::Null => None,
+        Value::Array(failures) => failures.iter().map(index_of).min(),
+        _ => Some(None),
+    };
+    match first {
+        None => Ok(()),
+        Some(Some(index)) => Err(Failure::Partial(index)),
+        Some(None) => Err(Failure::Unavailable(
+            "each itemIdentifier in batchItemFailures must be a SequenceNumber of the batch".into(),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::fixture;
+
+    #[test]
+    fn the_signature_matches_the_example_of_the_reference_libraries() {
+        let signer = signer("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw").unwrap();
+        let (id, body) = ("msg_p5jXN8AQM9LWM0D4loKWxJek", r#"{"test": 2432232314}"#);
+        assert_eq!(
+            signature(&signer, id, 1_614_265_330, body),
+            "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
+        );
+    }
+
+    #[test]
+    fn only_413_and_422_blame_the_records() {
+        let records = [7, 8, 9].map(|sequence| fixture(sequence, "a", ""));
+        for (status, body, expected) in [
+            (200, "thanks", "Ok"),
+            (204, "", "Ok"),
+            (200, r#"{"batchItemFailures": []}"#, "Ok"),
+            (
+                200,
+                r#"{"batchItemFailures": [{"itemIdentifier": "9"}, {"itemIdentifier": "08"}]}"#,
+                "Err(Partial(1))",
+            ),
+            (
+                200,
+                r#"{"batchItemFailures": [{"itemIdentifier": "9"}, {"id": "8"}]}"#,
+                "Err(Unavailable",
+            ),
+            (200, r#"{"batchItemFailures": "all"}"#, "Err(Unavailable"),
+            (302, "", "Err(Unavailable"),
+            (400, "", "Err(Unavailable"),
+            (401, "", "Err(Unavailable"),
+            (500, "", "Err(Unavailable"),
+            (413, "", "Err(Rejected"),
+            (422, "", "Err(Rejected"),
+        ] {
+            let outcome = interpret(
+                StatusCode::from_u16(status).unwrap(),
+                body.as_bytes(),
+                &records,
+            );
+            assert!(
+                format!("{outcome:?}").starts_with(expected),
+                "{status} {body}: {outcome:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! The items of the checkpoint table, whose key is `scope` and `id`.
+//!
+//! ```text
+//!  scope "control"     id "control"   the current generation and its streams; paused; data lost
+//!  scope "workers"     id WORKER      a heartbeat
+//!  scope GENERATION    id SHARD       a checkpoint with its lease
+//! ```
+//!
+//! A start or a reset writes all checkpoints under a new generation, and then switches the control
+//! item to it. Workers therefore never see a partial set.
+
+use std::collections::BTreeMap;
+
+use kv_model::Item;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::client::Error;
+use crate::client::items::{If, item, string};
+use crate::context::Context;
+use crate::plain_json::{from_item, to_item};
+use crate::problems::Problem;
+use crate::record::Sequence;
+
+const CONTROL: &str = "control";
+/// The scope of the heartbeats.
+pub const WORKERS: &str = "workers";
+
+/// The state of the whole pipeline.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct Control {
+    pub revision: u64,
+    /// The immutable fields with which the pipeline was started.
+    pub definition: BTreeMap<String, String>,
+    pub generation: String,
+    /// The ARN of each tier's stream.
+    pub streams: Vec<String>,
+    pub paused: bool,
+    /// Describes changes that expired before they were read. Only a reset clears it.
+    pub lost: Option<String>,
+}
+
+/// The last report of a worker.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct Heartbeat {
+    pub id: String,
+    /// When others may take the worker's leases, in milliseconds since 1970.
+    pub expires_ms: u64,
+    /// The greatest lag of its shards.
+    pub lag_ms: u64,
+    pub problem: Option<Problem>,
+}
+
+/// The progress in one shard, and its lease.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq)]
+#[serde(rename_all = "camelCase")]
+pub struct Checkpoint {
+    /// The generation.
+    pub scope: String,
+    /// The shard.
+    pub id: String,
+    /// The index of the tier, from 0.
+    pub tier: usize,
+    pub parent: Option<String>,
+    /// Every record up to this position was delivered, filtered or dead-lettered.
+    pub position: Sequence,
+    /// No unprocessed record is older than this time, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// The last record of an object that may have been uploaded already.
+    pub pending: Option<Sequence>,
+    pub finished: bool,
+    pub owner: Option<String>,
+    /// Grows with each change of the owner.
+    pub epoch: u64,
+    /// Grows with each write, so that a delayed write cannot replace a later one.
+    pub revision: u64,
+}
+
+fn key(scope: &str, id: &str) -> Item {
+    item([("scope", string(scope)), ("id", string(id))])
+}
+
+/// Returns all items of a scope, ordered by their IDs.
+pub async fn list<T: DeserializeOwned>(context: &Context, scope: &str) -> Result<Vec<T>, Error> {
+    let items = context
+        .client
+        .query(&context.tables.checkpoints, "scope", scope)
+        .await?;
+    Ok(items.iter().map(from_item).collect::<Result<_, _>>()?)
+}
+
+/// Writes an item. Returns `false` if the condition does not hold.
+pub async fn put(
+    context: &Context,
+    (scope, id): (&str, &str),
+    fields: &(impl Serialize + Sync),
+    condition: If,
+) -> Result<bool, Error> {
+    let mut item = to_item(fields)?;
+    item.extend(key(scope, id));
+    context
+        .client
+        .put(&context.tables.checkpoints, &item, condition)
+        .await
+}
+
+pub async fn delete(context: &Context, scope: &str, id: &str) -> Result<(), Error> {
+    context
+        .client
+        .delete(&context.tables.checkpoints, &key(scope, id))
+        .await
+}
+
+impl Checkpoint {
+    /// Writes the checkpoint. Returns `false` if the condition does not hold.
+    pub async fn put(&self, context: &Context, condition: If) -> Result<bool, Error> {
+        put(context, (&self.scope, &self.id), self, condition).await
+    }
+}
+
+impl Control {
+    /// Reads the control item. Returns `None` if the pipeline has never started.
+    pub async fn read(context: &Context) -> Result<Option<Control>, Error> {
+        match context
+            .client
+            .get(&context.tables.checkpoints, &key(CONTROL, CONTROL))
+            .await
+        {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(found?.as_ref().map(from_item).transpose()?),
+        }
+    }
+
+    /// Writes the next revision. Returns `false` if the item has changed since it was read.
+    pub async fn write(mut self, context: &Context) -> Result<bool, Error> {
+        let condition = match self.revision {
+            0 => If::Lacks("revision"),
+            revision => If::Equals("revision", revision),
+        };
+        self.revision += 1;
+        put(context, (CONTROL, CONTROL), &self, condition).await
+    }
+
+    /// Changes the control item. Returns `false` if there is none.
+    pub async fn update(context: &Context, change: impl Fn(&mut Control)) -> Result<bool, Error> {
+        while let Some(before) = Control::read(context).await? {
+            let mut after = before.clone();
+            change(&mut after);
+            if after == before || after.write(context).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Stops the pipeline because changes have expired, unless it has been reset since.
+    pub async fn record_loss(context: &Context, generation: &str, loss: &str) -> Result<(), Error> {
+        let change = |control: &mut Control| {
+            if control.generation == generation {
+                control.lost.get_or_insert_with(|| loss.to_owned());
+            }
+        };
+        Control::update(context, change).await?;
+        tracing::error!(
+            loss,
+            "changes expired before they were read; the pipeline needs a reset"
+        );
+        Ok(())
+    }
+}
