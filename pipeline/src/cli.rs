@@ -104,6 +104,9 @@ struct Target {
     /// environment variables of these names].
     #[arg(long, env = "RINGKV_CREDENTIALS")]
     credentials: Option<PathBuf>,
+    /// Sign with a placeholder key, for a cluster without access keys.
+    #[arg(long, env = "RINGKV_NO_CREDENTIALS", conflicts_with = "credentials")]
+    no_credentials: bool,
     /// File with the CA certificates of an https endpoint [default: those of the system].
     #[arg(long, env = "RINGKV_CA_FILE")]
     ca_file: Option<PathBuf>,
@@ -228,6 +231,7 @@ impl Target {
             endpoints: self.endpoint,
             region: self.region,
             credentials: Secret(self.credentials),
+            is_anonymous: self.no_credentials,
             ca_file: self.ca_file,
         };
         Ok(Context::new(pipeline, options, secret)?)

@@ -71,6 +71,9 @@ struct Run {
         value_delimiter = ','
     )]
     node_pull_secrets: Vec<String>,
+    /// Image of the workers of KvPipelines. It is pulled with the node pull Secrets.
+    #[arg(long, value_name = "IMAGE", env = "PIPELINE_IMAGE", default_value_t = format!("ringkv/kv-pipeline:{}", env!("CARGO_PKG_VERSION")))]
+    pipeline_image: String,
     /// Address on which to serve metrics and health checks.
     #[arg(long, default_value = "0.0.0.0:9090")]
     listen: SocketAddr,
@@ -247,6 +250,7 @@ fn run_controller(arguments: Run) -> Exit {
         namespaces,
         node_image,
         node_pull_secrets,
+        pipeline_image,
         listen,
         lease_namespace,
         lease_name,
@@ -259,6 +263,7 @@ fn run_controller(arguments: Run) -> Exit {
             .collect(),
         node_image,
         node_pull_secrets,
+        pipeline_image,
         listen,
         lease_namespace,
         lease_name,

@@ -29,6 +29,8 @@ pub struct Options {
     pub node_image: String,
     /// The image pull Secrets for specs that name none.
     pub node_pull_secrets: Vec<String>,
+    /// The image of the workers of pipelines. It has the same pull Secrets as the node image.
+    pub pipeline_image: String,
     /// The address of the metrics and health endpoints.
     pub listen: SocketAddr,
     /// The namespace of the lease.
@@ -202,7 +204,7 @@ async fn report_readiness(synced: impl Future, readiness: &Readiness) {
             seconds = SYNC_TIMEOUT.as_secs(),
             "caches have not synced, so nothing is reconciled yet; check that the API server is \
              reachable, that the CRDs are installed, and that the operator may list KvClusters, \
-             KvTables, KvBackups, KvBackupSchedules, KvRestores, StatefulSets, Pods, \
+             KvTables, KvBackups, KvBackupSchedules, KvRestores, KvPipelines, StatefulSets, Pods, \
              PersistentVolumeClaims, Services and PodDisruptionBudgets"
         );
     }

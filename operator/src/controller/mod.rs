@@ -3,6 +3,7 @@
 //! ```text
 //! lease ──► scope ─┬─► cluster: watches KvClusters and the objects that carry their label
 //!                  ├─► table:   watches KvTables
+//!                  ├─► pipeline: watches KvPipelines
 //!                  └─► backup:  watches KvBackups, KvBackupSchedules and KvRestores
 //! ```
 //!
@@ -25,6 +26,7 @@ mod finalizer;
 pub mod http;
 pub mod lease;
 mod manager;
+mod pipeline;
 mod scope;
 mod status;
 mod table;

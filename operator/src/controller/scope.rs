@@ -20,6 +20,7 @@ use crate::admin_client::DataPlane;
 use crate::admin_client::backups::Backups;
 use crate::controller::events::Publisher;
 use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
+use crate::crd::pipeline::KvPipeline;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
@@ -38,6 +39,8 @@ pub struct Scope {
     restores: Controller<KvRestore>,
     /// Signals that each kind has been listed, in the order of the fields above.
     listed: [Synced; 5],
+    pipelines: Controller<KvPipeline>,
+    pipelines_listed: Synced,
 }
 
 impl Scope {
@@ -101,7 +104,19 @@ impl Scope {
             |_| (),
             count_rejections(metrics, "KvRestore"),
         );
+        let (pipelines, pipelines_listed) = watch_custom_resource::<KvPipeline>(
+            api(client, namespace),
+            |metadata| KvPipeline {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvPipeline"),
+        );
         Self {
+            pipelines,
+            pipelines_listed,
             clusters,
             caches: Caches {
                 stateful_sets,
@@ -127,7 +142,9 @@ impl Scope {
     /// Completes once every watch has received its initial list.
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
+        let pipelines_listed = self.pipelines_listed.clone();
         async move {
+            pipelines_listed.wait().await;
             for kind in listed {
                 kind.wait().await;
             }
@@ -144,6 +161,8 @@ impl Scope {
         environment: &Environment<D>,
     ) {
         let Self {
+            pipelines,
+            pipelines_listed: _,
             clusters,
             caches,
             tables,
@@ -163,6 +182,10 @@ impl Scope {
             listed: [clusters_listed.clone(), backups_listed],
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
+            worker_defaults: NodeDefaults {
+                image: options.pipeline_image.clone(),
+                pull_secrets: options.node_pull_secrets.clone(),
+            },
         });
         let context = table::Context {
             client: client.clone(),
@@ -197,6 +220,7 @@ impl Scope {
             tables,
             backup::run(backups, Arc::clone(&for_backups)),
             backup::run(schedules, Arc::clone(&for_backups)),
+            backup::run(pipelines, Arc::clone(&for_backups)),
             backup::run(restores, for_backups),
         );
     }

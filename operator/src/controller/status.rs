@@ -20,6 +20,7 @@ use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use crate::crd::backup::{KvBackupScheduleStatus, KvBackupStatus, KvRestoreStatus};
+use crate::crd::pipeline::KvPipelineStatus;
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
@@ -55,6 +56,7 @@ macro_rules! statuses {
 statuses! {
     KvClusterStatus = "KvCluster",
     KvTableStatus = "KvTable",
+    KvPipelineStatus = "KvPipeline",
     KvBackupStatus = "KvBackup",
     KvBackupScheduleStatus = "KvBackupSchedule",
     KvRestoreStatus = "KvRestore",

@@ -178,6 +178,26 @@ reasons! {
     RestoreFailed,
     /// Ready (table): the table is not created, because a `KvRestore` is to create it.
     WaitingForRestore,
+    /// Ready (pipeline): the workers are processing records.
+    PipelineRunning,
+    /// Ready (pipeline): an administrator has paused the pipeline or scaled it to no workers.
+    PipelinePaused,
+    /// Ready (pipeline): the workers are being started or replaced.
+    WorkersStarting,
+    /// Ready (pipeline): the workers cannot start, or do not respond to the operator.
+    WorkersUnavailable,
+    /// Ready (pipeline): the sink does not accept records.
+    SinkUnavailable,
+    /// Ready (pipeline): the source table or its stream does not exist.
+    SourceUnavailable,
+    /// Ready (pipeline): the workers' requests to the cluster fail.
+    ClusterUnavailable,
+    /// Ready (pipeline): the source's stream was disabled, and all its records are processed.
+    SourceEnded,
+    /// Ready (pipeline): the spec does not fit existing tables or Kubernetes objects.
+    PipelineMisconfigured,
+    /// Ready (pipeline): changes expired before they were read.
+    DataLost,
     /// HotKey: one key overloads its partition, so a split cannot help.
     KeyTooHot,
     /// HotKey: no key overloads its partition.

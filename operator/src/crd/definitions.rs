@@ -6,6 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use kube::CustomResourceExt;
 
 use super::backup::{self, KvBackup, KvBackupSchedule, KvRestore};
+use super::pipeline::{self, KvPipeline};
 use super::{KvCluster, KvTable, rules, table_rules};
 
 /// The API group of every kind.
@@ -38,7 +39,7 @@ impl Definition {
 
 /// Returns the definitions of all kinds.
 #[must_use]
-pub fn definitions() -> [Definition; 5] {
+pub fn definitions() -> [Definition; 6] {
     let table_rules = table_rules::RULES.iter().map(rules::Rule::to_cel).collect();
     [
         Definition {
@@ -65,6 +66,14 @@ pub fn definitions() -> [Definition; 5] {
         Definition {
             file_name: "ringkv.dev_kvrestores.yaml",
             crd: with_kstatus(KvRestore::crd(), None, backup::rules::RESTORE),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvpipelines.yaml",
+            crd: with_rules(
+                with_kstatus::<()>(KvPipeline::crd(), None, &[]),
+                Some(rules::name_rule()),
+                pipeline::cel_rules(),
+            ),
         },
     ]
 }
@@ -313,7 +322,7 @@ mod tests {
             let is_unbounded = match schema.type_.as_deref() {
                 Some("array") => schema.max_items.is_none(),
                 Some("string") => schema.max_length.is_none() && schema.enum_.is_none(),
-                _ => schema.additional_properties.is_some(),
+                _ => schema.additional_properties.is_some() && schema.max_properties.is_none(),
             };
             if is_unbounded {
                 unbounded.push(path.to_owned());

@@ -3,6 +3,7 @@
 //! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - `capacity`: the capacity settings of both.
+//! - [`pipeline`]: `KvPipeline`, with its rules.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
@@ -14,6 +15,7 @@ mod capacity;
 pub mod condition;
 mod definitions;
 pub mod manifest;
+pub mod pipeline;
 pub mod regions;
 pub mod rules;
 mod spec;

@@ -393,6 +393,11 @@ pub(crate) fn is_match(pattern: &str, text: &str) -> bool {
     Regex::new(&format!("^({pattern})$")).is_ok_and(|regex| regex.is_match(text))
 }
 
+/// Returns whether a Secret can have this name.
+pub fn is_secret_name(name: &str) -> bool {
+    is_match(SECRET, name)
+}
+
 /// Returns CEL that tests whether `root` has a value at `path`.
 fn is_present(root: &str, path: &str) -> String {
     let ends = path

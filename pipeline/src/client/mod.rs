@@ -40,6 +40,8 @@ pub struct Options {
     pub region: String,
     /// The access key. Without a Secret, it comes from the environment.
     pub credentials: Secret,
+    /// Whether to sign with a placeholder instead.
+    pub is_anonymous: bool,
     pub ca_file: Option<PathBuf>,
 }
 
@@ -98,6 +100,7 @@ impl Session {
     fn load(options: &Options, previous: Option<&Session>) -> Result<Session, Error> {
         let [key_id, secret_key] = KEY_ENTRIES.map(|name| match options.credentials.is_set() {
             true => Ok(options.credentials.required(name)?),
+            false if options.is_anonymous => Ok("anonymous".to_owned()),
             false => std::env::var(name).map_err(|_| Error::NoKey),
         });
         let key = AwsCredential {

@@ -120,6 +120,7 @@ fn options(identity: &str) -> Options {
     Options {
         namespaces: Vec::new(),
         node_image: "nodes:1".to_owned(),
+        pipeline_image: "workers:1".to_owned(),
         node_pull_secrets: vec!["registry".to_owned()],
         listen: ([127, 0, 0, 1], 0).into(),
         lease_namespace: NAMESPACE.to_owned(),

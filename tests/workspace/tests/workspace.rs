@@ -109,6 +109,9 @@ fn crates_have_no_forbidden_dependencies() {
         ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),
         ("kv-grpc", &["kv-core", "rocksdb", "kube"]),
         ("kv-bucket", &["kv-core", "kv-api", "rocksdb", "kube"]),
+        // A pipeline uses only the public API.
+        ("kv-pipeline", &["kv-core", "kv-api", "kv-proto", "kube"]),
+        ("kv-pipeline-spec", &["tokio", "kube"]),
         ("kv-transfer", &["kv-core", "tokio", "object_store"]),
         ("kv-disk", &["tokio", "rocksdb", "raft-engine"]),
         (
@@ -149,6 +152,7 @@ fn licenses_are_compatible() {
     let metadata = metadata();
     let mut shipped = closure(&metadata, "kv-node");
     shipped.extend(closure(&metadata, "kv-operator"));
+    shipped.extend(closure(&metadata, "kv-pipeline"));
     let known = [
         "MIT",
         "MIT-0",
@@ -213,7 +217,10 @@ fn shipped_programs_have_no_test_only_features() {
         ("kv-operator", "mutants"),
     ];
     // The selections of `scripts/build` and of a plain `cargo build`.
-    let selections: [&[&str]; 2] = [&["-p", "kv-node", "-p", "kv-operator"], &[]];
+    let selections: [&[&str]; 2] = [
+        &["-p", "kv-node", "-p", "kv-operator", "-p", "kv-pipeline"],
+        &[],
+    ];
     for selection in selections {
         let options = ["tree", "--locked", "--edges=normal", "--prefix=none"];
         let tree = cargo(&[&options[..], &["--format={f} {p}"], selection].concat());
@@ -264,6 +271,7 @@ fn documents_name_files_that_exist() {
         "docs/architecture/operator.md",
         "docs/architecture/overview.md",
         "docs/architecture/partitions.md",
+        "docs/architecture/pipelines.md",
         "docs/architecture/replication.md",
         "docs/architecture/ring.md",
         "docs/architecture/scheduler.md",

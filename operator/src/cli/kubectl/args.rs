@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
-use super::{Error, Options, handlers};
+use super::{Error, Options, handlers, pipeline};
 use crate::cli::args::{
     AdminCommand, AdminRequest, Conflicts, Cost, NoArgs, Output, RegionsCommand, Top,
 };
@@ -87,6 +87,9 @@ enum KubectlCommand {
         #[command(flatten)]
         cost: Cost,
     },
+    /// Inspect, pause, resume, reset or redrive a KvPipeline.
+    #[command(subcommand)]
+    Pipeline(pipeline::Command),
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
     #[command(flatten)]
@@ -124,6 +127,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
             name,
             format: Output { output },
         } => handlers::status(&options, name.as_deref(), output).await?,
+        KubectlCommand::Pipeline(command) => pipeline::run(&options, command).await?,
         KubectlCommand::Plan {
             file,
             format: Output { output },

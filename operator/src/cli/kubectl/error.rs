@@ -156,6 +156,24 @@ pub enum Error {
         /// The number of attempts.
         attempts: usize,
     },
+    /// A pipeline has no pod in which a command could run.
+    #[error(
+        "KvPipeline {name} has no ready worker in namespace {namespace}; see `kubectl get kvpipeline`"
+    )]
+    NoWorker {
+        /// The pipeline's name.
+        name: String,
+        /// The namespace.
+        namespace: String,
+    },
+    /// A command failed in a pipeline's pod.
+    #[error("the command failed in pod {pod}: {cause}")]
+    Worker {
+        /// The pod's name.
+        pod: String,
+        /// The error output of the command.
+        cause: String,
+    },
     /// The async runtime cannot be started.
     #[error("cannot start the async runtime")]
     Runtime(#[source] std::io::Error),
@@ -175,6 +193,8 @@ impl Error {
             | Self::Api { .. }
             | Self::Timeout { .. }
             | Self::NotInstalled
+            | Self::NoWorker { .. }
+            | Self::Worker { .. }
             | Self::NotCreated { .. }
             | Self::Orphaned { .. } => Exit::Unavailable,
             Self::Ambiguous { .. } | Self::ConflictingNames { .. } => Exit::Usage,

@@ -13,6 +13,7 @@
 //! - `server`, `proxy`: the connection to the API server. `select`: selects the cluster.
 //! - `observe`, `forward`: observe the cluster through port-forwards.
 //! - `operations`: writes the annotation.
+//! - `pipeline`: the commands for a `KvPipeline`.
 
 pub(super) mod args;
 mod error;
@@ -20,6 +21,7 @@ mod forward;
 pub mod handlers;
 mod observe;
 mod operations;
+mod pipeline;
 mod proxy;
 mod select;
 mod server;

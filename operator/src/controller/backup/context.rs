@@ -15,6 +15,7 @@ use crate::crd::condition::Reason;
 use crate::crd::{KvCluster, NodeState};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::call;
+use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::watches::Synced;
 use crate::platform::kubernetes::{Error, names};
 
@@ -30,6 +31,8 @@ pub struct Context<D> {
     pub listed: [Synced; 2],
     pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
     pub now: fn() -> Timestamp,
+    /// The image of the workers of pipelines, and its pull Secrets.
+    pub worker_defaults: NodeDefaults,
 }
 
 /// The serving nodes of a cluster. Each reconcile has its own connections, because a call can wait

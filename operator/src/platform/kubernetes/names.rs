@@ -74,6 +74,11 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The name of the node's container. Admission may add other containers, in any order.
 pub const CONTAINER: &str = "node";
 
+/// Label: the `KvPipeline` that an object belongs to.
+pub const PIPELINE: &str = "ringkv.dev/pipeline";
+/// The name of the container of a pipeline's worker.
+pub const PIPELINE_CONTAINER: &str = "worker";
+
 /// The ports on which every node listens.
 pub mod port {
     /// The DynamoDB API.

@@ -63,8 +63,16 @@ pub static SCHEDULE: Kind = kind(
     true,
 );
 pub static RESTORE: Kind = kind("kvrestores", "KvRestore", "ringkv.dev/v1alpha1", true, true);
+pub static PIPELINE: Kind = kind(
+    "kvpipelines",
+    "KvPipeline",
+    "ringkv.dev/v1alpha1",
+    true,
+    true,
+);
 
-static ALL: [&Kind; 14] = [
+static ALL: [&Kind; 15] = [
+    &PIPELINE,
     &CONFIG_MAP,
     &SECRET,
     &SERVICE,

@@ -87,6 +87,7 @@ impl Run {
         let options = ControllerOptions {
             namespaces: vec![NAMESPACE.to_owned()],
             node_image: format!("nodes:{}", self.image),
+            pipeline_image: "workers:1".to_owned(),
             node_pull_secrets: Vec::new(),
             listen: ([127, 0, 0, 1], 0).into(),
             lease_namespace: NAMESPACE.to_owned(),

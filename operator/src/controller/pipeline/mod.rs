@@ -1,0 +1,17 @@
+//! The controller for `KvPipeline`s. It uses the reconcile loop of the backup resources.
+//!
+//! ```text
+//! KvPipeline ──► Deployment of kv-pipeline, and a Service
+//!      ▲                                          │
+//!      └──────────── status ◄──── GET /status ────┘
+//! ```
+//!
+//! The workers coordinate through tables in the cluster, and do not depend on the operator.
+//!
+//! - `reconcile`: applies the objects and asks a worker for the status.
+//! - `objects`: builds the Deployment and the Service. It is pure.
+//! - `report`: turns their state into conditions. It is pure.
+
+mod objects;
+mod reconcile;
+mod report;

@@ -1,0 +1,314 @@
+//! Builds the Deployment and the Service of a pipeline.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{LocalObjectReference, PodTemplateSpec, Service};
+use kube::{Resource, ResourceExt};
+use serde_json::{Value, json};
+
+use crate::crd::pipeline::KvPipeline;
+use crate::crd::{AuthMode, GROUP, KvCluster, Pod, PullSecret, VERSION};
+use crate::platform::kubernetes::desired::NodeDefaults;
+use crate::platform::kubernetes::names::{self, port};
+
+/// The port at which an HTTP source accepts events.
+pub const EVENTS_PORT: i32 = 8080;
+const CREDENTIALS_DIR: &str = "/etc/ringkv/credentials";
+const SECRETS_DIR: &str = "/etc/ringkv/secrets";
+/// The conventional non-root ID, which is also the user of the image.
+const USER: i64 = 65532;
+
+/// How the workers reach their cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Access {
+    /// The URL of the DynamoDB API.
+    pub endpoint: String,
+    /// The Secret with the access key, or `None` if the cluster accepts any key.
+    pub secret_name: Option<String>,
+}
+
+impl Access {
+    pub fn of(pipeline: &KvPipeline, cluster: &KvCluster) -> Access {
+        let (name, namespace) = (cluster.name_any(), cluster.namespace().unwrap_or_default());
+        let of_cluster = match &cluster.spec.auth {
+            Some(auth) if auth.mode == AuthMode::None => None,
+            Some(auth) if auth.secret_name.is_some() => auth.secret_name.clone(),
+            _ => Some(names::credentials(&name)),
+        };
+        Access {
+            endpoint: format!("http://{name}.{namespace}.svc:{}", port::DYNAMO),
+            secret_name: pipeline.spec.credentials_secret_name.clone().or(of_cluster),
+        }
+    }
+}
+
+/// Returns the name of the Deployment and of the Service.
+pub fn name(pipeline: &KvPipeline) -> String {
+    format!("{}-pipeline", pipeline.name_any())
+}
+
+/// Returns the DNS name of the Service.
+pub fn host(pipeline: &KvPipeline) -> String {
+    format!(
+        "{}.{}.svc",
+        name(pipeline),
+        pipeline.namespace().unwrap_or_default()
+    )
+}
+
+fn selector(pipeline: &KvPipeline) -> BTreeMap<String, String> {
+    [(names::PIPELINE.to_owned(), pipeline.name_any())].into()
+}
+
+/// The objects lack the cluster's label, because the cluster's controller would take them for its
+/// own.
+fn labels(pipeline: &KvPipeline) -> Value {
+    json!({
+        "app.kubernetes.io/name": "ringkv-pipeline",
+        (names::COMPONENT): "pipeline",
+        (names::MANAGED_BY): names::OPERATOR,
+        (names::PIPELINE): pipeline.name_any(),
+    })
+}
+
+fn metadata(pipeline: &KvPipeline) -> Value {
+    json!({
+        "name": name(pipeline),
+        "namespace": pipeline.namespace(),
+        "labels": labels(pipeline),
+        // Without `blockOwnerDeletion`, which needs the right to update the owner's finalizers.
+        "ownerReferences": [{
+            "apiVersion": KvPipeline::api_version(&()),
+            "kind": KvPipeline::kind(&()),
+            "name": pipeline.name_any(),
+            "uid": pipeline.uid().unwrap_or_default(),
+            "controller": true,
+        }],
+    })
+}
+
+/// Returns the name and the number of each port of a worker.
+fn ports(pipeline: &KvPipeline) -> impl Iterator<Item = (&'static str, i32)> {
+    let events = pipeline
+        .spec
+        .source
+        .http
+        .as_ref()
+        .map(|_| ("events", EVENTS_PORT));
+    std::iter::once(("metrics", port::METRICS)).chain(events)
+}
+
+/// Builds the Service through which the operator and the clients of an HTTP source reach a worker.
+pub fn service(pipeline: &KvPipeline) -> serde_json::Result<Service> {
+    let ports =
+        ports(pipeline).map(|(name, port)| json!({"name": name, "port": port, "targetPort": name}));
+    serde_json::from_value(json!({
+        "metadata": metadata(pipeline),
+        "spec": {"selector": selector(pipeline), "ports": ports.collect::<Value>()},
+    }))
+}
+
+/// Builds the Deployment of the workers.
+pub fn deployment(
+    pipeline: &KvPipeline,
+    access: &Access,
+    defaults: &NodeDefaults,
+) -> serde_json::Result<Deployment> {
+    let mut pod = pipeline.spec.pod.clone().unwrap_or_default();
+    if pod.image_pull_secrets.is_none() && !defaults.pull_secrets.is_empty() {
+        let names = defaults.pull_secrets.iter().cloned();
+        pod.image_pull_secrets = Some(names.map(|name| PullSecret { name }).collect());
+    }
+    let mut template = template(pipeline, access, &defaults.image)?;
+    apply_settings(&mut template, &pod)?;
+    serde_json::from_value(json!({
+        "metadata": metadata(pipeline),
+        "spec": {
+            "replicas": pipeline.spec.replicas,
+            "revisionHistoryLimit": 1,
+            "progressDeadlineSeconds": 300,
+            "selector": {"matchLabels": selector(pipeline)},
+            "template": template,
+        },
+    }))
+}
+
+/// Builds the pod template. The settings are environment variables, so that the commands that
+/// `kubectl ringkv pipeline` runs in the container have them too.
+fn template(
+    pipeline: &KvPipeline,
+    access: &Access,
+    image: &str,
+) -> serde_json::Result<PodTemplateSpec> {
+    let spec = pipeline.spec.for_workers();
+    let manifest = json!({
+        "apiVersion": format!("{GROUP}/{VERSION}"),
+        "kind": "KvPipeline",
+        "metadata": {"name": pipeline.name_any()},
+        "spec": spec,
+    });
+    let mut env = vec![
+        // Kubernetes would replace `$(NAME)` with a variable.
+        (
+            "RINGKV_PIPELINE_MANIFEST",
+            manifest.to_string().replace('$', "$$"),
+        ),
+        ("RINGKV_ENDPOINT", access.endpoint.clone()),
+        ("RINGKV_SECRETS", SECRETS_DIR.to_owned()),
+    ];
+    let mut secrets = Vec::new();
+    if let Some(name) = &access.secret_name {
+        env.push(("RINGKV_CREDENTIALS", CREDENTIALS_DIR.to_owned()));
+        secrets.push((
+            "ringkv-credentials",
+            name.as_str(),
+            CREDENTIALS_DIR.to_owned(),
+        ));
+    } else {
+        env.push(("RINGKV_NO_CREDENTIALS", "true".to_owned()));
+    }
+    secrets.extend(
+        spec.secret_name()
+            .map(|name| ("ringkv-secret", name, format!("{SECRETS_DIR}/{name}"))),
+    );
+    let volumes = secrets
+        .iter()
+        .map(|(volume, name, _)| json!({"name": volume, "secret": {"secretName": name}}));
+    let mounts = secrets
+        .iter()
+        .map(|(volume, _, path)| json!({"name": volume, "mountPath": path, "readOnly": true}));
+    let env = env
+        .iter()
+        .map(|(name, value)| json!({"name": name, "value": value}));
+    let ports = ports(pipeline).map(|(name, port)| json!({"name": name, "containerPort": port}));
+    let probe = |path: &str, period: i32| json!({"httpGet": {"path": path, "port": "metrics"}, "periodSeconds": period, "timeoutSeconds": 5});
+    let container = json!({
+        "name": names::PIPELINE_CONTAINER,
+        "image": image,
+        "args": ["run", format!("--listen=[::]:{EVENTS_PORT}"), format!("--metrics-listen=[::]:{}", port::METRICS)],
+        "env": env.collect::<Value>(),
+        "ports": ports.collect::<Value>(),
+        "volumeMounts": mounts.collect::<Value>(),
+        "resources": pipeline.spec.resources,
+        "livenessProbe": probe("/healthz", 20),
+        "readinessProbe": probe("/readyz", 5),
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+    });
+    serde_json::from_value(json!({
+        "metadata": {"labels": labels(pipeline)},
+        "spec": {"containers": [container], "volumes": volumes.collect::<Value>()},
+    }))
+}
+
+/// Adds `spec.pod` and the restricted security contexts to a template.
+fn apply_settings(template: &mut PodTemplateSpec, pod: &Pod) -> serde_json::Result<()> {
+    let Pod {
+        image_pull_secrets,
+        labels,
+        annotations,
+        node_selector,
+        tolerations,
+        affinity,
+        priority_class_name,
+        service_account_name,
+    } = pod.clone();
+    let meta = template.metadata.get_or_insert_default();
+    let own = meta.labels.take().into_iter().flatten();
+    meta.labels = Some(labels.into_iter().flatten().chain(own).collect());
+    meta.annotations = annotations;
+    let spec = template.spec.get_or_insert_default();
+    let reference = |PullSecret { name }| LocalObjectReference { name };
+    spec.image_pull_secrets =
+        image_pull_secrets.map(|all| all.into_iter().map(reference).collect());
+    spec.node_selector = node_selector;
+    spec.tolerations = tolerations;
+    spec.affinity = affinity;
+    spec.priority_class_name = priority_class_name;
+    spec.service_account_name = service_account_name;
+    spec.automount_service_account_token = Some(false);
+    spec.enable_service_links = Some(false);
+    spec.security_context = serde_json::from_value(json!({
+        "runAsNonRoot": true,
+        "runAsUser": USER,
+        "runAsGroup": USER,
+        "fsGroup": USER,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    }))?;
+    for container in &mut spec.containers {
+        container.security_context = serde_json::from_value(json!({
+            "allowPrivilegeEscalation": false,
+            "readOnlyRootFilesystem": true,
+            "capabilities": {"drop": ["ALL"]},
+        }))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn build(spec: Value, auth: Value) -> (Value, Value) {
+        let object = |kind: &str, name: &str, spec: Value| {
+            let metadata = json!({"name": name, "namespace": "there", "uid": "u"});
+            json!({"apiVersion": "ringkv.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
+        };
+        let pipeline = serde_json::from_value(object("KvPipeline", "feed", spec)).expect("valid");
+        let cluster = object("KvCluster", "rides", json!({"nodes": 3, "auth": auth}));
+        let access = Access::of(&pipeline, &serde_json::from_value(cluster).expect("valid"));
+        let defaults = NodeDefaults {
+            image: "workers:1".into(),
+            pull_secrets: vec!["registry".into()],
+        };
+        let deployment = deployment(&pipeline, &access, &defaults).expect("a Deployment");
+        (
+            json!(deployment),
+            json!(service(&pipeline).expect("a Service")),
+        )
+    }
+
+    #[test]
+    fn workers_get_the_manifest_and_both_secrets() {
+        let sink = json!({"webhook": {"url": "http://a/$(HOME)", "secretName": "hook"}});
+        let labels = json!({"team": "a", (names::PIPELINE): "other"});
+        let spec = json!({"clusterName": "rides", "source": {"table": "bookings"}, "sink": sink, "pod": {"labels": labels}});
+        let (deployment, service) = build(spec, Value::Null);
+        let template = &deployment["spec"]["template"];
+        let (labels, pod) = (&template["metadata"]["labels"], &template["spec"]);
+        assert_eq!(
+            (&labels["team"], &labels[names::PIPELINE]),
+            (&json!("a"), &json!("feed"))
+        );
+        assert_eq!(labels.get(names::CLUSTER), None);
+        assert_eq!(
+            pod["volumes"][0]["secret"]["secretName"],
+            "rides-credentials"
+        );
+        assert_eq!(pod["imagePullSecrets"], json!([{"name": "registry"}]));
+        let container = &pod["containers"][0];
+        assert_eq!(
+            container["volumeMounts"][1]["mountPath"],
+            "/etc/ringkv/secrets/hook"
+        );
+        let manifest = container["env"][0]["value"].as_str().expect("text");
+        assert!(manifest.contains("http://a/$$(HOME)"), "{manifest}");
+        assert_eq!(container["env"][1]["value"], "http://rides.there.svc:8000");
+        assert_eq!(service["spec"]["ports"].as_array().map(Vec::len), Some(1));
+    }
+
+    #[test]
+    fn an_http_source_has_a_port_and_scaling_replaces_no_worker() {
+        let mut spec = json!({"clusterName": "rides", "source": {"http": {}}, "aggregate": {"values": {"n": "count"}}, "sink": {"table": "totals"}});
+        let (one, service) = build(spec.clone(), json!({"mode": "None"}));
+        assert_eq!(service["spec"]["ports"][1]["port"], EVENTS_PORT);
+        assert_eq!(one["spec"]["template"]["spec"]["volumes"], json!([]));
+        spec["replicas"] = 3.into();
+        let (three, _) = build(spec, json!({"mode": "None"}));
+        assert_eq!(
+            [&one["spec"]["replicas"], &three["spec"]["replicas"]],
+            [1, 3]
+        );
+        assert_eq!(one["spec"]["template"], three["spec"]["template"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Reconciles a `KvPipeline`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Service;
+use kube::ResourceExt;
+use kv_pipeline_spec::status::Status;
+
+use super::objects::{self, Access, EVENTS_PORT};
+use super::report;
+use crate::controller::backup::{Context, Health, NodeClient, Progress, Reconciled, Report};
+use crate::crd::condition::Reason;
+use crate::crd::pipeline::{KvPipeline, KvPipelineStatus};
+use crate::error_chain::chain;
+use crate::platform::kubernetes::api::{Kind, Writer, call};
+use crate::platform::kubernetes::error::Class;
+use crate::platform::kubernetes::names::port;
+use crate::platform::kubernetes::{Error, names};
+
+/// How often a pipeline is reconciled, and how often while it is on its way. No watch covers its
+/// objects, because the status has to be polled anyway.
+const INTERVAL: Duration = Duration::from_secs(15);
+const SHORT_INTERVAL: Duration = Duration::from_secs(3);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const STATUS_BYTES_MAX: usize = 16 << 10;
+
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+impl Reconciled for KvPipeline {
+    fn cluster_name(&self) -> &str {
+        &self.spec.cluster_name
+    }
+
+    fn set_observed(&self, status: &mut KvPipelineStatus) {
+        status.observed_generation = self.metadata.generation;
+    }
+
+    async fn advance<D: NodeClient>(
+        &self,
+        context: &Context<D>,
+        progress: &mut Progress<'_, KvPipelineStatus>,
+    ) -> Result<Report, Error> {
+        let blocker = match apply(self, context).await {
+            Err(Error::Foreign { kind, name }) => {
+                let message = format!(
+                    "{kind} {name} does not belong to this pipeline; delete it, or use another name for the KvPipeline"
+                );
+                Some(Health::Stalled.because(Reason::PipelineMisconfigured, message))
+            }
+            Err(error) if error.class() == Class::Rejected => {
+                Some(Health::Stalled.because(Reason::PipelineMisconfigured, error.to_string()))
+            }
+            other => other?,
+        };
+        // Workers of an earlier spec may be running although this one is blocked.
+        let deployment = get::<Deployment, D>(self, context)
+            .await?
+            .unwrap_or_default();
+        let host = objects::host(self);
+        let status = &mut progress.status;
+        status.replicas = report::available(&deployment);
+        let reported = match status.replicas {
+            0 => Err("none is available".to_owned()),
+            _ => ask_worker(&host).await.map_err(|error| chain(&*error)),
+        };
+        let known = reported
+            .as_ref()
+            .ok()
+            .filter(|reported| reported.workers > 0);
+        status.lag_seconds = known.and_then(|known| known.lag_seconds.try_into().ok());
+        status.shards = known.map(|known| known.shards.into());
+        status.selector = Some(format!("{}={}", names::PIPELINE, self.name_any()));
+        let http = self.spec.source.http.as_ref();
+        status.events_url = http.map(|_| format!("http://{host}:{EVENTS_PORT}/events"));
+        let report = blocker
+            .unwrap_or_else(|| report::of(&deployment, reported.as_ref().map_err(Clone::clone)));
+        progress.interval = Some(match report.reason {
+            Reason::WorkersStarting | Reason::ClusterMissing => SHORT_INTERVAL,
+            _ => INTERVAL,
+        });
+        Ok(report)
+    }
+}
+
+async fn get<K: Kind, D: NodeClient>(
+    pipeline: &KvPipeline,
+    context: &Context<D>,
+) -> Result<Option<K>, Error> {
+    let (api, name) = (context.api::<K>(pipeline), objects::name(pipeline));
+    let kind = <K as k8s_openapi::Resource>::KIND;
+    call(&context.metrics, "get", kind, &name, api.get_opt(&name)).await
+}
+
+/// Applies the Service and the Deployment. Returns a report if something keeps it from that.
+async fn apply<D: NodeClient>(
+    pipeline: &KvPipeline,
+    context: &Context<D>,
+) -> Result<Option<Report>, Error> {
+    if let Some(invalid) = Report::invalid(&pipeline.spec.violations(&pipeline.name_any())) {
+        return Ok(Some(invalid));
+    }
+    let access = match context.cluster(pipeline, pipeline.cluster_name()) {
+        Ok(cluster) => Access::of(pipeline, &cluster),
+        Err(missing) => return Ok(Some(missing)),
+    };
+    let namespace = pipeline.namespace().unwrap_or_default();
+    let mut writer = Writer::new(context.client.clone(), &namespace, context.metrics.clone());
+    // The workers send what they read to an address of the author's choice. The cluster's own key
+    // is therefore checked like any Secret that the spec names.
+    let spec = pipeline.spec.for_workers();
+    for name in [access.secret_name.as_deref(), spec.secret_name()]
+        .into_iter()
+        .flatten()
+    {
+        if writer.reader().user_secret(name).await?.is_none() {
+            let message = format!("waiting for Secret {name}");
+            return Ok(Some(
+                Health::Reconciling.because(Reason::WorkersStarting, message),
+            ));
+        }
+    }
+    let invalid = |kind| move |source| Error::Json { kind, source };
+    let service = objects::service(pipeline).map_err(invalid("Service"))?;
+    writer
+        .apply(
+            &service,
+            get::<Service, D>(pipeline, context).await?.as_ref(),
+        )
+        .await?;
+    let deployment = objects::deployment(pipeline, &access, &context.worker_defaults)
+        .map_err(invalid("Deployment"))?;
+    writer
+        .apply(
+            &deployment,
+            get::<Deployment, D>(pipeline, context).await?.as_ref(),
+        )
+        .await?;
+    Ok(None)
+}
+
+/// Asks any worker for the status of the whole pipeline.
+async fn ask_worker(host: &str) -> Result<Status, BoxError> {
+    let uri: hyper::Uri = format!("http://{host}:{}/status", port::METRICS).parse()?;
+    let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
+    let response = tokio::time::timeout(STATUS_TIMEOUT, client.get(uri)).await??;
+    let body = Limited::new(response.into_body(), STATUS_BYTES_MAX).collect();
+    let body = tokio::time::timeout(STATUS_TIMEOUT, body).await??;
+    Ok(serde_json::from_slice(&body.to_bytes())?)
+}
