@@ -14,7 +14,7 @@ help: ## Show this list
 setup: ## Install the Debian packages that the build needs
 	@scripts/setup build
 
-build: setup ## Build kv-node and kv-operator
+build: setup ## Build kv-node, kv-operator and kv-pipeline
 	scripts/build programs
 
 run: build ## Run the three nodes of examples/cluster.yaml on this machine until Ctrl-C
@@ -54,7 +54,7 @@ advisories: ## Check the dependencies against the RustSec advisory database
 bench: setup ## Run the benchmarks against DynamoDB Local and etcd (ONLY=name; see scripts/bench)
 	scripts/bench $(ONLY)
 
-images: build ## Pack both programs into OCI archives in the target directory
+images: build ## Pack the programs into OCI archives in the target directory
 	scripts/images
 	@echo "To install the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
 

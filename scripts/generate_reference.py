@@ -2,7 +2,7 @@
 
 Usage: generate_reference.py DIRECTORY
 
-DIRECTORY holds kv-node and kv-operator. The script replaces the text between the two markers of
+DIRECTORY holds the three programs. The script replaces the text between the two markers of
 each page, and leaves the rest as it is. `make generate` runs it, and tests/e2e/test_docs.py fails
 if a page is out of date.
 """
@@ -126,6 +126,7 @@ def cli(programs):
     yield from command_help(programs / "kv-node", "kv-node")
     yield from command_help(programs / "kv-operator", "kv-operator")
     yield from command_help(programs / "kv-operator", "kubectl ringkv")
+    yield from command_help(programs / "kv-pipeline", "kv-pipeline")
 
 
 # Metrics
@@ -258,9 +259,20 @@ def scrape_operator(programs, folder):
         return scrape(lambda: address)
 
 
+def scrape_pipeline(programs):
+    """A worker serves its metrics while it waits for a cluster. Nothing listens on port 1."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        address = f"127.0.0.1:{free.getsockname()[1]}"
+    manifest = ROOT / "examples/pipelines/webhook.yaml"
+    options = ("--endpoint=http://127.0.0.1:1", "--no-credentials", "--metrics-listen", address)
+    with running(programs / "kv-pipeline", "run", "-f", manifest, *options):
+        return scrape(lambda: address)
+
+
 def metrics(programs):
     with tempfile.TemporaryDirectory() as folder:
         text = scrape_node(programs, Path(folder)) + scrape_operator(programs, Path(folder))
+    text += scrape_pipeline(programs)
     found = {}
     for name, description, kind in re.findall(r"^# HELP (\S+) (.*)\n# TYPE \S+ (\S+)", text, re.M):
         series = re.findall(rf"^{name}(?:_total|_count)?\{{(.*)\}}", text, re.M)
@@ -274,11 +286,12 @@ def metrics(programs):
     missing = [name for name, description in registered.items() if description not in descriptions]
     assert not missing, f"a scrape lacks {missing}; rebuild, or add them to ABSENT_AT_START"
 
-    for title, of_operator in (("Node metrics", False), ("Operator metrics", True)):
+    others = {"operator": "Operator metrics", "pipeline": "Pipeline metrics"}
+    for title in ("Node metrics", *others.values()):
         rows = [
             (f"`{name}{'_total' * (kind == 'counter')}`", kind, code(sorted(labels)), description)
             for name, (kind, labels, description) in sorted(found.items())
-            if name.startswith("ringkv_operator_") == of_operator
+            if others.get(name.split("_")[1], "Node metrics") == title
         ]
         yield f"## {title}"
         yield table(("Metric", "Type", "Labels", "Description"), rows)

@@ -25,6 +25,12 @@ nodeImage:
   # A pod that has pull Secrets does not use those of its ServiceAccount.
   pullSecrets: []
 
+# The image of the workers of KvPipelines. It is pulled with nodeImage.pullSecrets. Changing it
+# replaces all workers.
+pipelineImage:
+  repository: ringkv/kv-pipeline
+  tag: ""
+
 crds:
   # Install and upgrade the CRDs with the chart. Uninstalling the chart keeps them, because deleting
   # them would delete every KvCluster. Set this to false for a second release in the same Kubernetes
@@ -63,7 +69,8 @@ serviceMonitor:
   labels: {}
 
 podMonitor:
-  # Scrape the metrics of the nodes of all KvClusters. Requires the Prometheus Operator.
+  # Scrape the nodes of all KvClusters and the workers of all KvPipelines. Requires the Prometheus
+  # Operator.
   enabled: false
   interval: 30s
   # See serviceMonitor.labels.

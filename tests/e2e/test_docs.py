@@ -23,6 +23,7 @@ TUTORIALS = [
     "docs/getting-started/regions.md",
     "docs/getting-started/recovery.md",
     "docs/data-modelling.md",
+    "docs/operations/aggregation.md",
 ]
 #: In namespaces of their own, pages can use fixed ports, and no process outlives the shell.
 ISOLATED = ("unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")

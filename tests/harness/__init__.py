@@ -4,6 +4,7 @@
   (paired clusters).
 - Clients: `client` (boto3 and raw HTTP), `grpc` and `suites` (SDK tests in other languages).
 - Backups: `s3` (an S3 server), `backups` (requests and waits) and `ledger` (checked transfers).
+- Pipelines: `pipelines` (workers, a webhook and a model) and `kafka` (a broker).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
 - Fault injection: `disk`, `netns`, `cgroup`, `shim` and `proxy` (a slow link that can be cut).
 - Inspection: `metrics`, `certificates` and `markdown` (the commands in the documentation).

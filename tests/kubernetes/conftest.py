@@ -183,6 +183,7 @@ def save_diagnostics(kind, namespace, folder):
         files["objects"] = kind.kubectl("get", "kvcluster,sts,pods,pvc,pdb,svc", "-n", namespace, "-o", "wide", check=False)
         files["kvtables"] = kind.kubectl("get", "kvtable", "-n", namespace, "-o", "yaml", check=False)
         files["backups"] = kind.kubectl("get", "kvbackupschedule,kvbackup,kvrestore", "-n", namespace, "-o", "yaml", check=False)
+        files["kvpipelines"] = kind.kubectl("get", "kvpipeline", "-n", namespace, "-o", "yaml", check=False)
         files["kvclusters"] = kind.kubectl("get", "kvcluster", "-n", namespace, "-o", "yaml", check=False)
         files["pods"] = kind.kubectl("describe", "pods", "-n", namespace, check=False)
         files["events"] = kind.kubectl("get", "events", "-n", namespace, "--sort-by=.lastTimestamp", check=False)

@@ -19,9 +19,12 @@ VALUES = ROOT / "tests/kubernetes/values"
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
 METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer"}
+#: The labels of the workers of pipelines, from their PodMonitor and from their metrics.
+PIPELINE_LABELS = {"pipeline", "state"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
+    "ringkv_pipeline_": ["pipeline/src/metrics.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/dynamo/src/metrics.rs"],
     "ringkv_kv_": ["node/dynamo/src/metrics.rs"],
@@ -44,7 +47,8 @@ def kinds(*values):
 
 
 def only(kind, *values):
-    (found,) = [one for one in objects(*values) if one["kind"] == kind]
+    """Returns the object of a kind. test_pipelines.py checks the PodMonitor of pipelines."""
+    (found,) = [one for one in objects(*values) if one["kind"] == kind and not one["metadata"]["name"].endswith("-pipelines")]
     return found
 
 
@@ -86,7 +90,7 @@ def test_defaults_watch_all_namespaces():
     assert deployment["spec"]["replicas"] == 2 and pod["securityContext"]["runAsNonRoot"] is True
     assert pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"] is True
     definitions = {one["metadata"]["name"]: one for one in found if one["kind"] == "CustomResourceDefinition"}
-    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores")}
+    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores", "kvpipelines")}
     for definition in definitions.values():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
@@ -171,7 +175,7 @@ def test_privileges_are_minimal():
                 assert set(rule["verbs"]) == {"get", "list", "watch"}, "a spec is never written"
             if "kvtables" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch", "patch"}, "the finalizer is patched"
-            if {"kvbackupschedules", "kvrestores"} & set(rule["resources"]):
+            if {"kvbackupschedules", "kvrestores", "kvpipelines"} & set(rule["resources"]):
                 assert not {"create", "update", "delete"} & set(rule["verbs"]), "only users create and delete these"
 
 
@@ -219,7 +223,7 @@ def test_optional_integrations_are_off_by_default():
 
 def test_all_features_enabled():
     found = kinds("all.yaml")
-    for kind, count in {"ServiceMonitor": 1, "PodMonitor": 1, "PrometheusRule": 1, "ConfigMap": 2, "NetworkPolicy": 3, "Deployment": 1}.items():
+    for kind, count in {"ServiceMonitor": 1, "PodMonitor": 2, "PrometheusRule": 1, "ConfigMap": 3, "NetworkPolicy": 3, "Deployment": 1}.items():
         assert found.count(kind) == count, found
     for one in objects("all.yaml"):
         assert one["metadata"].get("namespace") or one["kind"] in ("ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition"), one
@@ -243,7 +247,7 @@ def test_monitors_add_the_labels_that_rules_use():
     # The operator's metrics describe clusters in other namespaces than its own.
     assert operator["spec"]["endpoints"][0]["honorLabels"] is True
     jobs = set(re.findall(r'job="([^"]*)"', " ".join(expression for _, expression in expressions())))
-    assert jobs == {"ringkv-node", "ringkv-operator"}
+    assert jobs == {"ringkv-node", "ringkv-operator", "ringkv-pipeline"}
     assert only("PodMonitor", "namespaced.yaml")["spec"]["namespaceSelector"] == {"matchNames": ["rides", "shops"]}
     assert nodes["metadata"]["labels"]["release"] == "prometheus" and nodes["metadata"]["labels"]["app.kubernetes.io/name"] == "ringkv-operator"
 
@@ -435,7 +439,7 @@ def test_alert_and_dashboard_names_are_unique():
     names = [rule["alert"] for _, rule in alerts()]
     assert len(names) == len(set(names))
     all_dashboards = dashboards()
-    assert set(all_dashboards) == {"nodes.json", "operator.json"}
+    assert set(all_dashboards) == {"nodes.json", "operator.json", "pipelines.json"}
     for key in ("uid", "title"):
         assert len({dashboard[key] for dashboard in all_dashboards.values()}) == len(all_dashboards)
 
@@ -483,7 +487,7 @@ def test_expressions_use_existing_metrics_and_labels(where, expression):
     queried = selectors(expression)
     assert queried, where
     for metric, labels in queried:
-        assert labels <= TARGET_LABELS | METRIC_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
+        assert labels <= TARGET_LABELS | METRIC_LABELS | PIPELINE_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
         assert metric == "up" or is_registered(metric), f"{where}: nothing registers {metric}"
 
 

@@ -48,3 +48,9 @@ def test_node_image_serves_as_non_root_on_read_only_file_system(build):
 def test_operator_image_starts(build):
     output = run("docker", "run", "--rm", "--read-only", "--cap-drop=ALL", build("kv-operator"), "--version")
     assert output.startswith("kv-operator "), output
+
+
+@pytest.mark.kind
+def test_pipeline_image_starts(build):
+    output = run("docker", "run", "--rm", "--read-only", "--cap-drop=ALL", build("kv-pipeline"), "--version")
+    assert output.startswith("kv-pipeline "), output

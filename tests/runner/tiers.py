@@ -152,11 +152,13 @@ PARTS = {
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
+    "pipelines": [BUILD_PROGRAMS, pytest("pipelines", "e2e", "pipelines")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
     "kubernetes-backup": on_kind("kubernetes-backup"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
+    "kubernetes-pipelines": on_kind("kubernetes-pipelines"),
     "kubernetes-regions": on_kind("kubernetes-regions"),
     "thousand-clusters": [
         BUILD_PROGRAMS,

@@ -42,6 +42,7 @@ spec:
         # clusters.
         - {name: LEASE_NAME, value: {{ include "ringkv.name" . }}}
         - {name: NODE_IMAGE, value: {{ include "ringkv.image" (list . .Values.nodeImage) | quote }}}
+        - {name: PIPELINE_IMAGE, value: {{ include "ringkv.image" (list . .Values.pipelineImage) | quote }}}
         {{- $secrets := list }}
         {{- range .Values.nodeImage.pullSecrets }}
         {{- $secrets = append $secrets .name }}

@@ -92,6 +92,8 @@ enum Part {
     Spread,
     /// The lag of indexes and streams behind writes.
     Lag,
+    /// The delay and the throughput of a webhook, and the writes and the memory of an aggregation.
+    Pipeline,
     /// The lag, the write latency and the catch-up of a global table in two regions.
     Regions,
     /// Throughput limits, fairness between tables, and the CPU time of admission.
@@ -123,6 +125,9 @@ pub struct Setup {
     /// The number of items of 1 KB in the table that is backed up.
     #[arg(long, default_value_t = 1_050_000)]
     backup_items: u64,
+    /// The number of distinct keys with which the memory of a pipeline is measured.
+    #[arg(long, default_value_t = 10_000_000)]
+    pipeline_keys: u64,
     /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
@@ -269,6 +274,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
     }
     if setup.wants(Part::Lag) {
         cases::lag::run(setup, &mut report).await.context("lag")?;
+    }
+    if setup.wants(Part::Pipeline) {
+        cases::pipeline::run(setup, &mut report)
+            .await
+            .context("pipeline")?;
     }
     if setup.wants(Part::Regions) {
         cases::regions::run(setup, &mut report)

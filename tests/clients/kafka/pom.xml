@@ -1,6 +1,7 @@
-<project xmlns="http://maven.apache.org/POM/4.0.0">
+<!-- Apache Kafka: the broker and its Java client. `jars.sha256` as in ../java. -->
+<project>
   <modelVersion>4.0.0</modelVersion>
-  <groupId>dev.ringkv</groupId><artifactId>kafka-tests</artifactId><version>1</version>
+  <groupId>dev.ringkv</groupId><artifactId>kafka</artifactId><version>1</version><packaging>pom</packaging>
   <dependencies>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>4.1.1</version></dependency>
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>

@@ -127,7 +127,7 @@ class Operator:
 
 def images(folder):
     """Returns the paths of the archives that `scripts/images --next` wrote."""
-    return [os.path.join(folder, f"{name}.tar") for name in ("kv-node", "kv-operator", "kv-node-next")]
+    return [os.path.join(folder, f"{name}.tar") for name in ("kv-node", "kv-operator", "kv-pipeline", "kv-node-next")]
 
 
 def next_image():

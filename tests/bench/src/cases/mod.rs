@@ -7,6 +7,7 @@
 //! - Limits and fairness: [`capacity`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Backups, restores and imports: [`backup`].
+//! - Change data capture and aggregation: [`pipeline`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
 
 pub mod backfill;
@@ -24,6 +25,7 @@ pub mod lag;
 pub mod local;
 pub mod moves;
 pub mod parse;
+pub mod pipeline;
 pub mod put;
 pub mod query;
 pub mod regions;

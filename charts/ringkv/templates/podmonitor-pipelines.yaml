@@ -1,0 +1,27 @@
+{{- if .Values.podMonitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ include "ringkv.name" . }}-pipelines
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "ringkv.monitoringLabels" (list . .Values.podMonitor.labels) | nindent 4 }}
+spec:
+  namespaceSelector:
+    {{- if .Values.watchNamespaces }}
+    matchNames: {{- toYaml .Values.watchNamespaces | nindent 4 }}
+    {{- else }}
+    any: true
+    {{- end }}
+  selector:
+    matchLabels:
+      app.kubernetes.io/component: pipeline
+      app.kubernetes.io/managed-by: ringkv-operator
+  podMetricsEndpoints:
+  - port: metrics
+    interval: {{ .Values.podMonitor.interval }}
+    # The alerts and the dashboard use these labels.
+    relabelings:
+    - {targetLabel: job, replacement: ringkv-pipeline}
+    - {sourceLabels: [__meta_kubernetes_pod_label_ringkv_dev_pipeline], targetLabel: pipeline}
+{{- end }}

@@ -1,0 +1,198 @@
+"""Workers of `kv-pipeline`, a webhook that records its requests, and a sequential model."""
+
+import json
+import random
+import re
+import threading
+import time
+import urllib.error
+import urllib.request
+from collections import defaultdict
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import yaml
+
+from .binaries import binary, clean_environment, run
+from .client import RawClient
+from .process import STARTED, Process
+from .wait import eventually
+
+KEY = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "any"}
+LEASE_SECONDS = 3
+
+
+def create_source(client, name, view="NEW_AND_OLD_IMAGES", keys=(("id", "S"),)):
+    """Creates a table with a stream, and waits until it is active."""
+    client.create_table(
+        TableName=name,
+        AttributeDefinitions=[{"AttributeName": key, "AttributeType": kind} for key, kind in keys],
+        KeySchema=[{"AttributeName": key, "KeyType": role} for (key, _), role in zip(keys, ("HASH", "RANGE"))],
+        BillingMode="PAY_PER_REQUEST",
+        StreamSpecification={"StreamEnabled": True, "StreamViewType": view},
+    )
+    eventually(f"table {name} is active", lambda: client.describe_table(TableName=name)["Table"]["TableStatus"] == "ACTIVE")
+
+
+def scan(client, table):
+    return [item for page in client.get_paginator("scan").paginate(TableName=table, ConsistentRead=True) for item in page["Items"]]
+
+
+class Worker(Process):
+    """A `kv-pipeline run` process on free ports."""
+
+    def address(self, purpose):
+        return re.search(r'http://[^"]+', self.wait_for_line(f"serving {purpose} at"))[0]
+
+    def page(self, path):
+        with urllib.request.urlopen(self.address("metrics") + path, timeout=10) as response:
+            return response.read().decode()
+
+    def status(self):
+        return json.loads(self.page("/status"))
+
+    def wait_for_state(self, state, seconds=60):
+        """Waits for a state of the pipeline, and returns its message."""
+        return eventually(lambda: f"{state}, not {self.status()}", lambda: (now := self.status())["state"] == state and now, seconds, every=0.1)["message"]
+
+    def metric(self, series):
+        return float(re.search(rf"^ringkv_pipeline_{re.escape(series)} (\S+)$", self.page("/metrics"), re.M)[1])
+
+    def post(self, body, key=None, seconds=20, **headers):
+        """Posts events, which are bytes or a list. Returns (status, parsed response)."""
+        body = body if isinstance(body, bytes) else json.dumps(body).encode()
+        request = urllib.request.Request(self.address("events") + "/events", body, headers | ({"Idempotency-Key": key} if key else {}))
+        try:
+            with urllib.request.urlopen(request, timeout=seconds) as response:
+                return response.status, json.load(response)
+        except urllib.error.HTTPError as error:
+            return error.code, json.load(error)
+
+
+class Pipeline:
+    """A manifest with its Secrets, from which workers and commands are run."""
+
+    def __init__(self, folder, endpoints, name="feed", env=KEY, **spec):
+        self.folder, self.endpoints, self.name, self.env, self.spec = folder / name, list(endpoints), name, env, {}
+        self.folder.mkdir(exist_ok=True)
+        self.write(**spec)
+
+    def write(self, **spec):
+        self.spec |= spec
+        manifest = {"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvPipeline", "metadata": {"name": self.name}, "spec": self.spec}
+        (self.folder / "pipeline.yaml").write_text(yaml.safe_dump(manifest))
+
+    def set_secret(self, name, entries):
+        folder = self.folder / "secrets" / name
+        folder.mkdir(parents=True, exist_ok=True)
+        for entry, text in entries.items():
+            (folder / "new").write_text(text)
+            (folder / "new").replace(folder / entry)
+
+    def _command(self, verb):
+        return binary("kv-pipeline"), verb, "-f", self.folder / "pipeline.yaml", "--endpoint", ",".join(self.endpoints), "--secrets", self.folder / "secrets"
+
+    def start(self):
+        options = ("--listen", "127.0.0.1:0", "--metrics-listen", "127.0.0.1:0", "--lease-timeout", LEASE_SECONDS)
+        return Worker((*self._command("run"), *options), self.folder / f"worker-{time.monotonic_ns()}.log", env=self.env)
+
+    def try_run(self, verb, *arguments):
+        """Runs a command, and returns (exit status, stdout, stderr)."""
+        return run(*self._command(verb), *arguments, env=clean_environment(**self.env))
+
+    def run(self, verb, *arguments):
+        status, out, err = self.try_run(verb, *arguments)
+        assert status == 0, err
+        return out
+
+    def dead_letters(self, client):
+        """Returns (reason, parsed record) for each dead letter."""
+        chunks = defaultdict(list)
+        for item in scan(client, f"pipeline.{self.name}.dead-letters"):
+            chunks[item["id"]["S"]].append(item)
+        whole = [items for items in chunks.values() if "reason" in items[0]]
+        return [(items[0]["reason"]["S"], json.loads("".join(item["record"]["S"] for item in items))) for items in whole]
+
+    def checkpoints(self, client):
+        """Returns the checkpoints of the unfinished shards."""
+        return [item for item in scan(client, f"pipeline.{self.name}.checkpoints") if item.get("finished") == {"BOOL": False}]
+
+
+class Webhook:
+    """An endpoint that keeps the records that it accepts, in the order of their arrival.
+
+    `respond(records, headers, body)` returns the status and the response. The records count as
+    accepted if the status is 200, up to the first one that the response reports as failed.
+    """
+
+    def __init__(self, address="127.0.0.1"):
+        self.records, self.respond = [], lambda records, headers, body: (200, {})
+        webhook = self
+
+        class Handler(BaseHTTPRequestHandler):
+            protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+
+            def do_POST(self):
+                body = self.rfile.read(int(self.headers["Content-Length"]))
+                records = json.loads(body)["Records"]
+                status, response = webhook.respond(records, self.headers, body)
+                failed = {failure["itemIdentifier"] for failure in response.get("batchItemFailures", ())}
+                count = next((n for n, record in enumerate(records) if record["dynamodb"]["SequenceNumber"] in failed), len(records))
+                webhook.records.extend(records[:count] if status == 200 else ())
+                text = json.dumps(response).encode()
+                self.send_response(status)
+                self.send_header("Content-Length", str(len(text)))
+                self.end_headers()
+                self.wfile.write(text)
+
+            def log_message(self, *_):
+                pass
+
+        self.server = ThreadingHTTPServer((address, 0), Handler)
+        # A killed worker resets its connections.
+        self.server.handle_error = lambda *_: None
+        self.url = f"http://{address}:{self.server.server_port}/changes"
+        threading.Thread(target=self.server.serve_forever, args=(0.05,), daemon=True).start()
+        STARTED.append(self)
+
+    def close(self):
+        self.server.shutdown()
+        self.server.server_close()
+        STARTED.remove(self)
+
+    def logs(self):
+        return {}
+
+
+class Changes:
+    """Writes and deletes items one at a time, and remembers the history of each item."""
+
+    def __init__(self, url, table, seed, items=40):
+        self.client, self.table, self.random = RawClient(url), table, random.Random(seed)
+        self.keys, self.values, self.history, self.count = [f"item-{n}" for n in range(items)], {}, defaultdict(list), 0
+
+    def write(self, count):
+        for _ in range(count):
+            key, self.count = self.random.choice(self.keys), self.count + 1
+            if key in self.values and self.random.random() < 0.2:
+                self.client.call("DeleteItem", TableName=self.table, Key={"id": {"S": key}})
+                self.history[key].append(("REMOVE", self.values.pop(key)))
+            else:
+                self.client.put(self.table, key, self.count)
+                self.history[key].append(("MODIFY" if key in self.values else "INSERT", self.count))
+                self.values[key] = self.count
+
+    def is_delivered(self, records):
+        return len({record["eventID"] for record in records}) >= self.count
+
+    def check(self, records):
+        """Asserts that the first deliveries are exactly each item's history, in order."""
+        first, found, last = {}, defaultdict(list), defaultdict(int)
+        for record in records:
+            assert first.setdefault(record["eventID"], record) == record, "a duplicate differs from the original"
+        for record in first.values():
+            change = record["dynamodb"]
+            key, sequence = change["Keys"]["id"]["S"], int(change["SequenceNumber"])
+            assert sequence > last[key], f"the sequence numbers of {key} do not grow"
+            last[key] = sequence
+            found[key].append((record["eventName"], int(change.get("NewImage", change.get("OldImage"))["v"]["N"])))
+        assert found == self.history
