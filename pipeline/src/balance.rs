@@ -56,11 +56,11 @@ impl View {
         for tier in 0..self.control.streams.len() {
             let shards = ready.iter().copied().filter(|shard| shard.tier == tier);
             let (mine, others): (Vec<_>, Vec<_>) = shards.partition(|shard| is_mine(shard));
-            let seats = dealt..dealt + mine.len() + others.len();
-            dealt = seats.end;
+            let numbers = dealt..dealt + mine.len() + others.len();
+            dealt = numbers.end;
             let quota = match rank.filter(|_| !is_stopped) {
-                Some(rank) => seats
-                    .filter(|seat| seat % self.workers.len() == rank)
+                Some(rank) => numbers
+                    .filter(|number| number % self.workers.len() == rank)
                     .count(),
                 None => 0,
             };

@@ -37,7 +37,7 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// Gives a shard to `owner`, or to nobody. Returns `None` if its checkpoint is no longer `seen`.
+    /// Sets or clears the owner of a shard. Returns `None` if its checkpoint is no longer `seen`.
     pub async fn transfer(
         context: &Arc<Context>,
         seen: &Checkpoint,
