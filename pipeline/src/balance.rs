@@ -35,7 +35,9 @@ impl View {
         let parent = |child: &Checkpoint| by_id.get(child.parent.as_ref()?).copied();
         let is_ready = |shard: &&Checkpoint| {
             let ancestors = std::iter::successors(parent(shard), |one| parent(one));
-            !shard.finished && ancestors.take(by_id.len()).all(|one| one.finished)
+            // A read of the table is not atomic, and may have missed a new parent.
+            let has_parent = shard.parent.is_none() || parent(shard).is_some();
+            !shard.finished && has_parent && ancestors.take(by_id.len()).all(|one| one.finished)
         };
         self.checkpoints.iter().filter(is_ready).collect()
     }
@@ -202,13 +204,15 @@ mod tests {
     fn a_shard_waits_for_all_its_ancestors() {
         let mut view = view(0);
         view.checkpoints = vec![
-            shard("a", Some("expired"), false),
+            shard("a", None, false),
             shard("b", Some("a"), true),
             shard("c", Some("b"), false),
         ];
         assert_eq!(view.ready(), [&view.checkpoints[0]]);
         view.checkpoints[0].finished = true;
         assert_eq!(view.ready(), [&view.checkpoints[2]]);
+        view.checkpoints.remove(1);
+        assert!(view.ready().is_empty());
     }
 
     #[test]

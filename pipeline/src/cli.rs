@@ -1,5 +1,6 @@
 //! The command line, the manifest and the process.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -186,8 +187,7 @@ struct Metadata {
 }
 
 fn parse(text: &str) -> Result<Pipeline, Error> {
-    let outline: Manifest<std::collections::BTreeMap<String, IgnoredAny>> =
-        serde_yaml::from_str(text)?;
+    let outline: Manifest<BTreeMap<String, IgnoredAny>> = serde_yaml::from_str(text)?;
     if (&*outline.api_version, &*outline.kind) != ("ringkv.dev/v1alpha1", "KvPipeline") {
         return Err(Error::Invalid(
             "it must have apiVersion ringkv.dev/v1alpha1 and kind KvPipeline".into(),
@@ -334,6 +334,10 @@ async fn run(options: Run) -> Result<(), Error> {
     let id = format!("{host}-{:012x}", uuid::Uuid::new_v4().as_u128() >> 80);
     let worker = Worker::new(context, id, Duration::from_secs(options.lease_timeout));
     if worker.context.pipeline.input == Input::Http {
+        let secret = &worker.context.secret;
+        if secret.is_set() {
+            secret.required("token").map_err(client::Error::from)?;
+        }
         tokio::spawn(ingest::serve(
             listen(options.listen, "events").await?,
             worker.clone(),

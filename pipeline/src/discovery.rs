@@ -83,7 +83,10 @@ pub async fn start_generation(
         // Later tiers skip what they have already counted, and must not skip anything else.
         let start = if tier == 0 { start } else { Start::Oldest };
         for shard in &shards {
-            let first = first_checkpoint(&after.generation, tier, shard);
+            let mut first = first_checkpoint(&after.generation, tier, shard);
+            first
+                .parent
+                .take_if(|parent| shards.iter().all(|other| other.shard_id != *parent));
             checkpoints.push(position_at(context, &arn, first, start).await?);
         }
         after.streams.push(arn);
@@ -176,7 +179,7 @@ async fn position_at(
 #[derive(Debug, Default)]
 struct Changes<'a> {
     new: Vec<&'a Shard>,
-    /// Finished shards that the stream no longer lists.
+    /// Finished shards that the stream no longer lists, and whose children are finished too.
     expired: Vec<&'a str>,
 }
 
@@ -208,8 +211,13 @@ fn compare<'a>(checkpoints: &[&'a Checkpoint], shards: &'a [Shard]) -> Result<Ch
         }
         changes.new.push(shard);
     }
-    // A parent's checkpoint must exist before its child's, or the child would seem ready.
-    changes.new.sort_by_key(|shard| &shard.shard_id);
+    let waiting = checkpoints
+        .iter()
+        .filter(|one| !one.finished)
+        .map(|one| &one.parent);
+    let waiting = waiting.chain(changes.new.iter().map(|shard| &shard.parent_shard_id));
+    let needed: BTreeSet<String> = waiting.flatten().cloned().collect();
+    changes.expired.retain(|id| !needed.contains(*id));
     Ok(changes)
 }
 
@@ -304,7 +312,10 @@ mod tests {
                 .contains("shard a")
         );
         root.finished = true;
-        assert_eq!(compare(&[&root], &all[1..]).unwrap().expired, ["a"]);
+        assert!(compare(&[&root], &all[1..]).unwrap().expired.is_empty());
+        let mut child = first_checkpoint("g", 0, &all[1]);
+        child.finished = true;
+        assert_eq!(compare(&[&root, &child], &all[1..]).unwrap().expired, ["a"]);
         assert!(
             compare(&[&root], &all[2..])
                 .unwrap_err()

@@ -24,6 +24,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::aggregate::{PAYLOAD, PAYLOAD_BYTES_MAX, summarize_post};
+use crate::client;
 use crate::client::items::{If, item, number, string, text_in};
 use crate::context::{Context, now_ms};
 use crate::problems::describe;
@@ -212,7 +213,7 @@ fn summarize(context: &Context, key: &str, body: &[u8]) -> Result<Summary, Rejec
 
 async fn store(context: &Context, key: &str, body: &[u8]) -> Result<serde_json::Value, Rejection> {
     let (client, journal) = (&context.client, &context.tables.inputs[0]);
-    let failed = |error| unavailable(&describe(&error));
+    let failed = |error: client::Error| unavailable(&describe(&error));
     let digest = hex::encode(Sha256::digest(body));
     let summary = summarize(context, key, body);
     if let Ok(Summary {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::client;
 use crate::client::items::If;
 use crate::context::{Context, now_ms};
 use crate::record::Sequence;
@@ -42,7 +43,7 @@ impl Lease {
         context: &Arc<Context>,
         seen: &Checkpoint,
         owner: Option<&str>,
-    ) -> Result<Option<Lease>, crate::client::Error> {
+    ) -> Result<Option<Lease>, client::Error> {
         let checkpoint = Checkpoint {
             owner: owner.map(str::to_owned),
             epoch: seen.epoch + 1,

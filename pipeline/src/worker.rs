@@ -1,7 +1,7 @@
 //! A worker: it reports that it is alive, takes its share of the shards, and runs one task for
 //! each. Clocks decide only when a lease may be taken over, never whether a write is safe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -198,11 +198,9 @@ impl Worker {
         let context = &self.context;
         let (view, expired) = read_view(context).await?;
         let status = view.status(now_ms());
-        if std::mem::replace(&mut *self.status.lock(), (status.clone(), Instant::now()))
-            .0
-            .state
-            != status.state
-        {
+        let (before, _) =
+            std::mem::replace(&mut *self.status.lock(), (status.clone(), Instant::now()));
+        if before.state != status.state {
             tracing::info!(
                 state = status.state.name(),
                 detail = status.message,
@@ -230,8 +228,7 @@ impl Worker {
     /// Stops the tasks that should not run. Returns the leases to transfer, with their new owner.
     fn plan<'a>(&'a self, view: &'a View) -> Vec<(&'a Checkpoint, Option<&'a str>)> {
         let mut tasks = self.tasks.lock();
-        let current: std::collections::BTreeSet<LeaseId> =
-            view.checkpoints.iter().map(lease_id).collect();
+        let current: BTreeSet<LeaseId> = view.checkpoints.iter().map(lease_id).collect();
         tasks.retain(|id, task| {
             if !current.contains(id) {
                 tracing::info!(shard = id.1, "lost a lease");

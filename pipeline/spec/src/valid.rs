@@ -229,7 +229,7 @@ fn aggregation(aggregate: Aggregate, table: String) -> Option<Aggregation> {
 }
 
 fn total((name, text): (String, String)) -> Option<Total> {
-    let (function, attribute) = text.split_once('(').unwrap_or((&text, ")"));
+    let (function, attribute) = text.split_once('(').unwrap_or((text.as_str(), ")"));
     let function = match function {
         "count" => Function::Count,
         "sum" => Function::Sum,

@@ -10,8 +10,9 @@ use kv_pipeline_spec::status::State;
 use kv_pipeline_spec::valid::{Aggregation, Input};
 
 use super::batch::Batch;
-use super::event;
+use super::event::{self, Group};
 use super::marks::{self, Decision, Marks, Span};
+use super::partial::Partial;
 use super::target;
 use super::tier::{self, PAYLOAD, PAYLOAD_BYTES_MAX, Payload};
 use crate::client::items::{If, KEYS_MAX, Put, string};
@@ -26,6 +27,9 @@ use crate::record::{Record, Sequence};
 const WRITES_MAX: usize = 32;
 /// Bounds the pause after a conflict, which doubles each time.
 const CONFLICT_PAUSE_MS_MAX: u64 = 64;
+
+/// An entry of a batch.
+type Entry = (Group, (Partial, Span));
 
 /// One attempt to write a batch that ends at `end`.
 pub struct Flush<'a> {
@@ -180,8 +184,6 @@ impl Flush<'_> {
         Ok(decision)
     }
 }
-
-type Entry = (event::Group, (super::partial::Partial, Span));
 
 /// Counts the event of a dead letter, however late it is. One transaction updates the target item
 /// and removes the letter. Returns the reason if the event is still invalid.

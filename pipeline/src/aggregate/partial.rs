@@ -75,8 +75,8 @@ impl Partial {
         {
             match total.function {
                 Function::Sum | Function::Average => *mine += theirs,
-                Function::Min if theirs < mine => mine.clone_from(theirs),
-                Function::Max if theirs > mine => mine.clone_from(theirs),
+                Function::Min if *theirs < *mine => mine.clone_from(theirs),
+                Function::Max if *theirs > *mine => mine.clone_from(theirs),
                 Function::Count | Function::Min | Function::Max => {}
             }
         }
@@ -90,7 +90,7 @@ impl Partial {
         totals.iter().zip(&self.1).map(|(total, Decimal(value))| {
             let result = match total.function {
                 Function::Count => self.0.get().into(),
-                Function::Average => rounded(&(value / BigDecimal::from(self.0.get()))),
+                Function::Average => rounded(&(value / &BigDecimal::from(self.0.get()))),
                 Function::Sum | Function::Min | Function::Max => rounded(value),
             };
             (&total.name, result)

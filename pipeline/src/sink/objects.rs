@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use kv_bucket::{Access, AccessKey, Bucket};
+use kv_bucket::{Access, AccessKey, Bucket, BucketUrl};
 use kv_pipeline_spec::spec::ObjectStore;
 use tokio_util::sync::CancellationToken;
 
@@ -109,7 +109,7 @@ impl Objects {
 
     async fn put(&self, name: &str, content: Bytes) -> Result<(), Failure> {
         let open = async {
-            let url = self.spec.url.parse().map_err(Failure::unavailable)?;
+            let url: BucketUrl = self.spec.url.parse().map_err(Failure::unavailable)?;
             let access = self.access().map_err(Failure::unavailable)?;
             Bucket::open(&url, &access).map_err(Failure::unavailable)
         };

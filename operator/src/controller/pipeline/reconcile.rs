@@ -113,10 +113,8 @@ async fn apply<D: NodeClient>(
     // The workers send what they read to an address of the author's choice. The cluster's own key
     // is therefore checked like any Secret that the spec names.
     let spec = pipeline.spec.for_workers();
-    for name in [access.secret_name.as_deref(), spec.secret_name()]
-        .into_iter()
-        .flatten()
-    {
+    for name in [access.secret_name.as_deref(), spec.secret_name()] {
+        let Some(name) = name else { continue };
         if writer.reader().user_secret(name).await?.is_none() {
             let message = format!("waiting for Secret {name}");
             return Ok(Some(

@@ -1,6 +1,6 @@
 //! The conditions of a pipeline, from its Deployment and the report of a worker.
 
-use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus};
 use kv_pipeline_spec::status::{State, Status};
 
 use crate::controller::backup::{Health, Report};
@@ -17,18 +17,13 @@ pub fn available(deployment: &Deployment) -> i32 {
 /// Returns a report unless exactly the desired workers are available.
 fn of_rollout(deployment: &Deployment) -> Option<Report> {
     let name = deployment.metadata.name.as_deref().unwrap_or_default();
-    let wanted = deployment
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.replicas)
-        .unwrap_or(1);
+    let wanted = deployment.spec.replicas.unwrap_or(1);
     let starting = || {
         let message = format!("waiting for the pods of Deployment {name}");
         Some(Health::Reconciling.because(Reason::WorkersStarting, message))
     };
-    let is_current = |status: &&k8s_openapi::api::apps::v1::DeploymentStatus| {
-        status.observed_generation >= deployment.metadata.generation
-    };
+    let is_current =
+        |status: &&DeploymentStatus| status.observed_generation >= deployment.metadata.generation;
     let Some(status) = deployment.status.as_ref().filter(is_current) else {
         return starting();
     };
