@@ -15,6 +15,7 @@ use crate::platform::kubernetes::names::{self, port};
 /// The port at which an HTTP source accepts events.
 pub const EVENTS_PORT: i32 = 8080;
 const CREDENTIALS_DIR: &str = "/etc/ringkv/credentials";
+const CA_DIR: &str = "/etc/ringkv/ca";
 const SECRETS_DIR: &str = "/etc/ringkv/secrets";
 /// The conventional non-root ID, which is also the user of the image.
 const USER: i64 = 65532;
@@ -26,6 +27,8 @@ pub struct Access {
     pub endpoint: String,
     /// The Secret with the access key, or `None` if the cluster accepts any key.
     pub secret_name: Option<String>,
+    /// The Secret whose entry `ca.crt` verifies an `https` endpoint that has a private CA.
+    pub ca_secret_name: Option<String>,
 }
 
 impl Access {
@@ -39,6 +42,7 @@ impl Access {
         Access {
             endpoint: format!("http://{name}.{namespace}.svc:{}", port::DYNAMO),
             secret_name: pipeline.spec.credentials_secret_name.clone().or(of_cluster),
+            ca_secret_name: None,
         }
     }
 }
@@ -172,6 +176,10 @@ fn template(
         spec.secret_name()
             .map(|name| ("ringkv-secret", name, format!("{SECRETS_DIR}/{name}"))),
     );
+    if let Some(name) = &access.ca_secret_name {
+        env.push(("RINGKV_CA_FILE", format!("{CA_DIR}/ca.crt")));
+        secrets.push(("ringkv-ca", name, CA_DIR.to_owned()));
+    }
     let volumes = secrets
         .iter()
         .map(|(volume, name, _)| json!({"name": volume, "secret": {"secretName": name}}));
@@ -182,11 +190,15 @@ fn template(
         .iter()
         .map(|(name, value)| json!({"name": name, "value": value}));
     let ports = ports(pipeline).map(|(name, port)| json!({"name": name, "containerPort": port}));
-    let probe = |path: &str, period: i32| json!({"httpGet": {"path": path, "port": "metrics"}, "periodSeconds": period, "timeoutSeconds": 5});
+    let probe = |path: &str, period: i32| {
+        let get = json!({"path": path, "port": "metrics"});
+        json!({"httpGet": get, "periodSeconds": period, "timeoutSeconds": 5})
+    };
+    let listen = format!("--listen=[::]:{EVENTS_PORT}");
     let container = json!({
         "name": names::PIPELINE_CONTAINER,
         "image": image,
-        "args": ["run", format!("--listen=[::]:{EVENTS_PORT}"), format!("--metrics-listen=[::]:{}", port::METRICS)],
+        "args": ["run", listen, format!("--metrics-listen=[::]:{}", port::METRICS)],
         "env": env.collect::<Value>(),
         "ports": ports.collect::<Value>(),
         "volumeMounts": mounts.collect::<Value>(),

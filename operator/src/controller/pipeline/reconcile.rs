@@ -48,7 +48,8 @@ impl Reconciled for KvPipeline {
         let blocker = match apply(self, context).await {
             Err(Error::Foreign { kind, name }) => {
                 let message = format!(
-                    "{kind} {name} does not belong to this pipeline; delete it, or use another name for the KvPipeline"
+                    "{kind} {name} does not belong to this pipeline; delete it, or use another \
+                    name for the KvPipeline"
                 );
                 Some(Health::Stalled.because(Reason::PipelineMisconfigured, message))
             }
