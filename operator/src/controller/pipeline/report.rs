@@ -38,8 +38,8 @@ fn of_rollout(deployment: &Deployment) -> Option<Report> {
     }
     let failure = status.conditions.iter().flatten().find(|one| {
         matches!(
-            (&*one.type_, &*one.status),
-            ("ReplicaFailure", "True") | ("Progressing", "False")
+            (one.type_.as_deref(), one.status.as_deref()),
+            (Some("ReplicaFailure"), Some("True")) | (Some("Progressing"), Some("False"))
         )
     });
     failure.map_or_else(starting, |failure| {
