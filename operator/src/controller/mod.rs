@@ -4,6 +4,7 @@
 //! lease ──► scope ─┬─► cluster: watches KvClusters and the objects that carry their label
 //!                  ├─► table:   watches KvTables
 //!                  ├─► access_key: watches KvAccessKeys, and queues their clusters
+//!                  ├─► pipeline: watches KvPipelines
 //!                  └─► backup:  watches KvBackups, KvBackupSchedules and KvRestores
 //! ```
 //!
@@ -27,6 +28,7 @@ mod finalizer;
 pub mod http;
 pub mod lease;
 mod manager;
+mod pipeline;
 mod scope;
 mod status;
 mod table;

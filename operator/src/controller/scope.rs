@@ -22,6 +22,7 @@ use crate::admin_client::backups::Backups;
 use crate::controller::events::Publisher;
 use crate::crd::access::KvAccessKey;
 use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
+use crate::crd::pipeline::KvPipeline;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
@@ -42,6 +43,8 @@ pub struct Scope {
     listed: [Synced; 5],
     keys: Controller<KvAccessKey>,
     keys_listed: Synced,
+    pipelines: Controller<KvPipeline>,
+    pipelines_listed: Synced,
 }
 
 impl Scope {
@@ -106,7 +109,19 @@ impl Scope {
             count_rejections(metrics, "KvRestore"),
         );
         let (clusters, keys, keys_listed) = watch_keys(clusters, api(client, namespace), metrics);
+        let (pipelines, pipelines_listed) = watch_custom_resource::<KvPipeline>(
+            api(client, namespace),
+            |metadata| KvPipeline {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvPipeline"),
+        );
         Self {
+            pipelines,
+            pipelines_listed,
             keys,
             keys_listed,
             clusters,
@@ -135,7 +150,9 @@ impl Scope {
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
         let keys_listed = self.keys_listed.clone();
+        let pipelines_listed = self.pipelines_listed.clone();
         async move {
+            pipelines_listed.wait().await;
             keys_listed.wait().await;
             for kind in listed {
                 kind.wait().await;
@@ -155,6 +172,8 @@ impl Scope {
         let Self {
             keys,
             keys_listed,
+            pipelines,
+            pipelines_listed: _,
             clusters,
             caches,
             tables,
@@ -174,6 +193,10 @@ impl Scope {
             listed: [clusters_listed.clone(), backups_listed],
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
+            worker_defaults: NodeDefaults {
+                image: options.pipeline_image.clone(),
+                pull_secrets: options.node_pull_secrets.clone(),
+            },
         });
         let for_keys = access_key::Context {
             client: client.clone(),
@@ -218,6 +241,7 @@ impl Scope {
             access_key::run(keys, for_keys),
             backup::run(backups, Arc::clone(&for_backups)),
             backup::run(schedules, Arc::clone(&for_backups)),
+            backup::run(pipelines, Arc::clone(&for_backups)),
             backup::run(restores, for_backups),
         );
     }

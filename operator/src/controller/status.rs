@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::crd::access::KvAccessKeyStatus;
 use crate::crd::backup::{KvBackupScheduleStatus, KvBackupStatus, KvRestoreStatus};
+use crate::crd::pipeline::KvPipelineStatus;
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
@@ -57,6 +58,7 @@ statuses! {
     KvClusterStatus = "KvCluster",
     KvTableStatus = "KvTable",
     KvAccessKeyStatus = "KvAccessKey",
+    KvPipelineStatus = "KvPipeline",
     KvBackupStatus = "KvBackup",
     KvBackupScheduleStatus = "KvBackupSchedule",
     KvRestoreStatus = "KvRestore",

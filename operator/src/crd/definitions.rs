@@ -7,6 +7,7 @@ use kube::CustomResourceExt;
 
 use super::access::KvAccessKey;
 use super::backup::{self, KvBackup, KvBackupSchedule, KvRestore};
+use super::pipeline::{self, KvPipeline};
 use super::{
     KvCluster, KvTable, access_rules, bounds, kstatus, pod_rules, rules, table_rules,
     table_settings_rules,
@@ -42,7 +43,7 @@ impl Definition {
 
 /// Returns the definitions of all kinds.
 #[must_use]
-pub fn definitions() -> [Definition; 6] {
+pub fn definitions() -> [Definition; 7] {
     let table_rules = table_rules::RULES.iter().chain(table_settings_rules::RULES);
     let table_rules = table_rules.map(rules::Rule::to_cel).collect();
     [
@@ -78,6 +79,14 @@ pub fn definitions() -> [Definition; 6] {
                 KvAccessKey::crd(),
                 Some(rules::name_rule()),
                 access_rules::KEY,
+            ),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvpipelines.yaml",
+            crd: with_rules(
+                KvPipeline::crd(),
+                Some(rules::name_rule()),
+                pipeline::cel_rules(),
             ),
         },
     ]

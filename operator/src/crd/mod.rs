@@ -5,6 +5,7 @@
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - [`table_settings`], [`table_settings_rules`]: the indexes and optional settings of a table.
 //! - `capacity`: the capacity settings of both.
+//! - [`pipeline`]: `KvPipeline`, with its rules.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
@@ -23,6 +24,7 @@ pub mod condition;
 mod definitions;
 pub mod kstatus;
 pub mod manifest;
+pub mod pipeline;
 mod pod;
 pub mod pod_rules;
 mod quantity;

@@ -70,8 +70,16 @@ pub static ACCESS_KEY: Kind = kind(
     true,
     true,
 );
+pub static PIPELINE: Kind = kind(
+    "kvpipelines",
+    "KvPipeline",
+    "ringkv.dev/v1alpha1",
+    true,
+    true,
+);
 
-static ALL: [&Kind; 15] = [
+static ALL: [&Kind; 16] = [
+    &PIPELINE,
     &CONFIG_MAP,
     &SECRET,
     &SERVICE,
