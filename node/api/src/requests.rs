@@ -13,6 +13,7 @@ use prost::Message;
 use crate::Error;
 use crate::change_log::Consumer;
 use crate::counts::Count;
+use crate::leaderless::{Causality, QuorumOptions};
 
 /// An item fetched from the base table is charged in units of this size, rounded up.
 pub const FETCH_UNIT_BYTES: u64 = 4096;
@@ -175,6 +176,9 @@ pub struct Write {
     /// the transaction.
     #[prost(bool, tag = "23")]
     pub skip_size_limit: bool,
+    /// Set only for a leaderless table.
+    #[prost(message, optional, boxed, tag = "142")]
+    pub quorum: Option<Box<QuorumOptions>>,
 }
 
 impl Write {
@@ -241,6 +245,9 @@ pub struct WriteResponse {
     /// A lower bound on the size of the item collection, in bytes. Set only for large collections.
     #[prost(uint64, tag = "21")]
     pub collection_bytes: u64,
+    /// Set if the write had [`Write::quorum`] and has left no other sibling.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub causality: Option<Box<Causality>>,
 }
 
 impl WriteResponse {
@@ -266,6 +273,9 @@ pub struct Get {
     /// Returns only the version. Applies to transactional reads.
     #[prost(bool, tag = "21")]
     pub version_only: bool,
+    /// Set only for a leaderless table.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub quorum: Option<Box<QuorumOptions>>,
 }
 
 /// The response to a [`Get`].
@@ -278,6 +288,9 @@ pub struct GetResponse {
     /// two reads whenever the item may have existed between them.
     #[prost(uint64, tag = "2")]
     pub version: u64,
+    /// Set if the request had [`Get::quorum`].
+    #[prost(message, optional, boxed, tag = "3")]
+    pub causality: Option<Box<Causality>>,
 }
 
 /// A request for one page of a query or scan: the items in the row range `[start, end)`, in
@@ -315,6 +328,9 @@ pub struct Page {
     /// Returns the base table's items instead of the local index entries.
     #[prost(bool, tag = "21")]
     pub fetch: bool,
+    /// Set only for a leaderless table.
+    #[prost(message, optional, boxed, tag = "22")]
+    pub quorum: Option<Box<QuorumOptions>>,
 }
 
 impl Page {
@@ -350,7 +366,7 @@ pub struct PageResponse {
     /// partition was split after the request was routed.
     #[prost(bytes = "bytes", optional, tag = "50")]
     pub split_boundary: Option<Bytes>,
-    /// The number of tombstones of a global table that were skipped.
+    /// The number of tombstones of a global or leaderless table that were skipped.
     #[prost(uint64, tag = "141")]
     pub tombstones: u64,
 }
@@ -429,6 +445,9 @@ pub struct Rows {
     pub expired: Option<TtlFilter>,
     #[prost(enumeration = "Consistency", tag = "8")]
     pub consistency: i32,
+    /// Reads backwards from `end`.
+    #[prost(bool, tag = "9")]
+    pub reverse: bool,
 }
 
 /// Selects items whose TTL attribute is greater than `after_s` and less than `before_s`. Times are

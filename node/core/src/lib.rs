@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | [`reactor`] | The event loop, one per core. It decides which component runs when. |
 //! | `reporting` | Reports of load, size and health to the metadata leader. |
+//! | [`leaderless`] | Quorum reads and writes, hints and anti-entropy, for leaderless tables. |
 //! | `replica` | The lifecycle of replicas: splits, snapshots, membership and log truncation. |
 //! | `changefeed` | The consumers of the change log (indexes and streams), and TTL. |
 //! | [`regions`] | Replication between regions, for global tables. |
@@ -42,6 +43,7 @@ pub mod events;
 mod gateway;
 pub mod heat;
 pub mod ids;
+pub mod leaderless;
 pub mod lease_read;
 pub mod meta;
 mod meta_client;

@@ -158,6 +158,34 @@ mutants! {
     StopsWithoutLeader,
     /// Every node uses the whole rate while no metadata leader responds.
     FullRateWithoutLeader,
+    /// A replica returns a new dot before it has synced it.
+    SendsDotBeforeSync,
+    /// Numbers dots per row, so that the numbers start again after a purge.
+    CounterRestartsAfterPurge,
+    /// A write replaces siblings only if it has seen all of them, as with plain version vectors.
+    VectorsWithoutDots,
+    /// A write that starts again reads a new context.
+    RetryRereadsContext,
+    /// The response to a write has a context although other siblings remain.
+    ReplyCoversUnseen,
+    /// Counts hints towards a strict quorum.
+    HintCountsInStrictQuorum,
+    /// Purges the tombstones of a leaderless table after a fixed time instead of at the horizon.
+    PurgesRowsByAge,
+    /// An absent row accepts dots below the horizon.
+    AcceptsDotsBelowHorizon,
+    /// Purges a row whose latest sibling is a tombstone, although another one is an item.
+    PurgesTombstoneBesideValue,
+    /// Advances the horizon after a member has left, although hints may hold its dots.
+    HorizonPassesHints,
+    /// Delivers hints to a replica that is being filled.
+    NewcomerTakesHints,
+    /// Needs a quorum only among the old members during a move.
+    MovesWithoutJointQuorum,
+    /// A replica accepts requests of an earlier epoch after a new replica has copied from it.
+    CopiesBeforeEpoch,
+    /// A replica leaves its tombstones out of a page, before the pages are merged.
+    FiltersBeforeMerge,
 }
 
 /// Whether this build includes the mutants.

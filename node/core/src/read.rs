@@ -45,16 +45,11 @@ pub fn get(reader: &(impl Reader + ?Sized), get: &Get) -> Result<GetResponse, st
     };
     let record = Record::parse(&row).map_err(|error| corrupt(&get.row, &error))?;
     let version = record.clock;
-    match payload(&record, &get.row)? {
-        Some(item) => Ok(GetResponse {
-            item: Some(row.slice_ref(item)),
-            version,
-        }),
-        None => Ok(GetResponse {
-            item: None,
-            version,
-        }),
-    }
+    Ok(GetResponse {
+        item: payload(&record, &get.row)?.map(|item| row.slice_ref(item)),
+        version,
+        causality: None,
+    })
 }
 
 /// Returns the encoded item of a row, or `None` for a tombstone.
@@ -230,7 +225,7 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
     };
     let mut read = RowsResponse::default();
     let mut bytes = 0;
-    reader.scan(&range, false, &mut |key, value| {
+    reader.scan(&range, rows.reverse, &mut |key, value| {
         bytes += (key.len() + value.len()) as u64;
         let wanted = rows.expired.as_ref();
         if wanted.is_none_or(|expired| has_expired(key, value, expired)) {
@@ -256,7 +251,12 @@ fn has_expired(key: &[u8], value: &[u8], expired: &TtlFilter) -> bool {
     let Some(record) = record.filter(|record| is_item && !record.intent) else {
         return false;
     };
-    match item::get(record.payload, &expired.attribute) {
+    is_expired(record.payload, expired)
+}
+
+/// Whether the TTL of an encoded item has expired.
+pub(crate) fn is_expired(encoded: &[u8], expired: &TtlFilter) -> bool {
+    match item::get(encoded, &expired.attribute) {
         Ok(Some(AttributeValue::N(number))) => number
             .to_string()
             .split('.')

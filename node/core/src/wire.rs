@@ -17,11 +17,13 @@
 //! never a panic.
 //!
 //! The `heartbeats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
-//! [`capacity`] has the messages of global admission control.
+//! [`capacity`] has the messages of global admission control. [`quorum`] has those of leaderless
+//! tables.
 
 pub mod capacity;
 pub(crate) mod codec;
 mod heartbeats;
+pub mod quorum;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message as _;
@@ -301,6 +303,10 @@ pub enum PeerMessage {
     CapacityRequest(CapacityRequest),
     #[prost(message, tag = "27")]
     CapacityResponse(CapacityResponse),
+    #[prost(message, tag = "28")]
+    ReplicaRequest(quorum::ReplicaRequest),
+    #[prost(message, tag = "29")]
+    ReplicaResponse(quorum::ReplicaResponse),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -310,7 +316,7 @@ struct Body {
     wall_ms: u64,
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 26, 27"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 26, 27, 28, 29"
     )]
     kind: Option<PeerMessage>,
 }
@@ -474,6 +480,8 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(15)) => "region-report",
         (_, Some(26)) => "capacity-request",
         (_, Some(27)) => "capacity-response",
+        (_, Some(28)) => "replica-request",
+        (_, Some(29)) => "replica-response",
         _ => "unknown",
     }
 }

@@ -40,7 +40,7 @@ mod fixtures;
 pub mod index;
 mod stream;
 mod tasks;
-mod ttl;
+pub mod ttl;
 mod worker;
 
 pub use self::tasks::ChangefeedWorker;

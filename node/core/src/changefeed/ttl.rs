@@ -25,7 +25,7 @@ const FULL_PACE_SCANS: usize = 10;
 /// The maximum number of expired items that are deleted per page.
 const EXPIRE_ROWS: u32 = 100;
 /// As in DynamoDB, an item that expired more than five years ago is not deleted.
-const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
+pub(crate) const EXPIRE_AGE_S: u64 = 5 * 365 * 24 * 3600;
 
 impl ChangefeedWorker {
     /// Continues the scan of a partition if TTL is enabled, and otherwise ends it.

@@ -71,6 +71,7 @@ pub struct Tuning {
     /// How long a node initially rejects learners after it was low on disk space, in µs.
     pub low_space_backoff_us: u64,
     pub regions: RegionTuning,
+    pub leaderless: LeaderlessTuning,
 }
 
 impl Default for Tuning {
@@ -88,6 +89,7 @@ impl Default for Tuning {
             balance_delay_us: BALANCE_DELAY_US,
             low_space_backoff_us: 300_000_000,
             regions: RegionTuning::default(),
+            leaderless: LeaderlessTuning::default(),
         }
     }
 }
@@ -112,6 +114,27 @@ impl Default for RegionTuning {
             interval_us: 5_000_000,
             silence_us: 60_000_000,
             compare_interval_ms: 24 * 3600 * 1000,
+            page_bytes: 256 << 10,
+        }
+    }
+}
+
+/// The intervals and sizes of leaderless tables.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaderlessTuning {
+    /// The pause between two rounds of anti-entropy of a replica, in µs.
+    pub repair_interval_us: u64,
+    /// The minimum retention of tombstones, in ms. It must be the same on all nodes.
+    pub tombstone_ms: u64,
+    /// The size of a page of anti-entropy or of hints, in bytes.
+    pub page_bytes: u64,
+}
+
+impl Default for LeaderlessTuning {
+    fn default() -> LeaderlessTuning {
+        LeaderlessTuning {
+            repair_interval_us: 10_000_000,
+            tombstone_ms: 600_000,
             page_bytes: 256 << 10,
         }
     }

@@ -169,7 +169,7 @@ impl Edit<'_> {
                 index.id = cluster.next_table;
                 cluster.next_table += 1;
                 let partitions = cluster.partitions_per_table;
-                self.create_keyspace(cluster, index.id, partitions)?;
+                self.create_keyspace(cluster, index.id, partitions, None)?;
             }
             indexes.push(index);
         }

@@ -6,6 +6,7 @@ use kv_ring::{Token, initial_placement_token};
 use super::records::{Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Role};
 use super::state::{Edit, MetaState, Result, reject, table_end, table_start, token_row};
 use super::wire::MetaRejection;
+use crate::api::leaderless::N_TAG;
 
 impl MetaState {
     /// Adds nodes to a new partition while the ring has too few. This happens when a node is
@@ -32,12 +33,14 @@ impl MetaState {
 }
 
 impl Edit<'_> {
-    /// Creates the partitions of a keyspace, spread evenly over the ring.
+    /// Creates the partitions of a keyspace, spread evenly over the ring. `leaderless` is the
+    /// number of replicas of a leaderless table.
     pub(super) fn create_keyspace(
         &mut self,
         cluster: &mut Cluster,
         id: u64,
         partitions: u32,
+        leaderless: Option<u32>,
     ) -> Result<()> {
         let ring = match self.state.ring() {
             Ok(ring) => ring,
@@ -48,7 +51,7 @@ impl Edit<'_> {
                 );
             }
         };
-        let replicas = cluster.replication_factor as usize;
+        let replicas = leaderless.unwrap_or(cluster.replication_factor) as usize;
         let starts = Token::evenly_spaced(partitions);
         for (i, &start) in starts.iter().enumerate() {
             let position = initial_placement_token(start, id);
@@ -62,6 +65,13 @@ impl Edit<'_> {
                 );
             }
             self.state.add_fallback_nodes(&mut nodes, replicas);
+            if leaderless.is_some() && nodes.len() < replicas {
+                let message = format!(
+                    "A leaderless table with N = {replicas} needs {replicas} nodes, but the cluster has {}. Add nodes, or lower the tag {N_TAG}.",
+                    nodes.len()
+                );
+                return reject(MetaRejection::Invalid, message);
+            }
             let mut members = Vec::with_capacity(nodes.len());
             for node in nodes {
                 members.push(Member {
@@ -87,6 +97,7 @@ impl Edit<'_> {
                 member_version: 1,
                 members,
                 placement_token: Bytes::copy_from_slice(&position.0.to_be_bytes()),
+                root: leaderless.map_or(0, |_| cluster.next_group),
                 ..Default::default()
             }));
             cluster.next_group += 1;

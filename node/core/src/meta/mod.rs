@@ -6,6 +6,7 @@
 //! - [`state`] is the deterministic state machine. Its commands are also implemented in
 //!   [`deletion`], [`indexes`], [`splits`], `auto_scaling`, `keyspaces` and `topology`.
 //! - [`regions`] holds the records and commands of global tables.
+//! - [`leaderless`] has those of leaderless tables.
 //! - [`backup`] has the records and commands of backups and restores.
 //! - [`capacity`] limits the number of replicas per node.
 //! - [`voters`] chooses the voters of the metadata group.
@@ -21,6 +22,7 @@ pub mod deletion;
 pub(crate) mod fixtures;
 pub mod indexes;
 mod keyspaces;
+pub mod leaderless;
 pub mod records;
 pub mod regions;
 pub mod shared;

@@ -6,6 +6,7 @@ pub use kv_api::tables::StreamView;
 use prost::Message;
 
 use super::backup::{Archive, Job, TableBackup, Task};
+use super::leaderless::LeaderlessTable;
 use super::regions::{GlobalTable, Regions};
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 use crate::tables::TableSettings;
@@ -259,6 +260,9 @@ pub struct Table {
     /// It has no effect while billing is on demand.
     #[prost(message, optional, tag = "84")]
     pub auto_scaling: Option<AutoScaling>,
+    /// Set if the table is leaderless.
+    #[prost(message, optional, boxed, tag = "142")]
+    pub leaderless: Option<Box<LeaderlessTable>>,
 }
 
 /// The auto scaling of a table and each of its global indexes. A direction without a policy keeps
@@ -448,6 +452,10 @@ pub struct GroupRecord {
     /// The pending split.
     #[prost(message, optional, tag = "10")]
     pub split: Option<Split>,
+    /// In a leaderless table, the initial partition from which this one was split, or its own ID.
+    /// 0 for a Raft group.
+    #[prost(uint64, tag = "11")]
+    pub root: u64,
 }
 
 /// A split that a group's leader should propose.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use kv_model::encoding::key::collection_start;
 use kv_ring::{Token, initial_placement_token};
 
+use super::leaderless::{leaf_of, leaf_start};
 use super::records::{GroupRecord, Member, Record, Split, TableState};
 use super::state::{Edit, MetaState, Result, reject};
 use super::topology::is_ahead;
@@ -77,7 +78,11 @@ impl MetaState {
 
     /// Returns the split key to use for the proposed row, or `None` if one side would be empty.
     pub fn split_point(&self, group: &GroupRecord, picked: &[u8]) -> Option<Bytes> {
+        let leaf = group
+            .is_leaderless()
+            .then(|| leaf_start(group.table, leaf_of(group.table, picked)));
         let at = match self.may_split_collections(group.table) {
+            _ if leaf.is_some() => leaf.as_deref()?,
             true => picked,
             false => collection_start(picked),
         };
@@ -156,7 +161,8 @@ impl Edit<'_> {
             );
         }
         let nodes: BTreeSet<u64> = group.members.iter().map(|m| m.node).collect();
-        if nodes.len() != group.members.len() {
+        let is_moving = group.is_leaderless() && !group.target.is_empty();
+        if nodes.len() != group.members.len() || is_moving {
             return reject(
                 MetaRejection::InUse,
                 format!(
@@ -192,7 +198,11 @@ impl Edit<'_> {
             member_version: group.member_version,
         });
         self.set(Record::Cluster(cluster));
-        self.set(Record::Group(group));
+        match group.is_leaderless() {
+            // There is no log that would have to apply the split first.
+            true => self.divide(group),
+            false => self.set(Record::Group(group)),
+        }
         Ok(child)
     }
 
@@ -203,12 +213,13 @@ impl Edit<'_> {
             Some(group) => Some(group),
             None => self.state.parent_of(report.group),
         };
-        let Some(mut parent) = parent
-            .filter(|parent| is_split(parent, report.range_version))
-            .cloned()
-        else {
-            return;
-        };
+        if let Some(parent) = parent.filter(|parent| is_split(parent, report.range_version)) {
+            self.divide(parent.clone());
+        }
+    }
+
+    /// Replaces a group's record with the two that its pending split describes.
+    fn divide(&mut self, mut parent: GroupRecord) {
         let Some(split) = parent.split.take() else {
             return;
         };
@@ -221,6 +232,7 @@ impl Edit<'_> {
             member_version: split.member_version,
             members: split.members,
             placement_token: split.placement_token,
+            root: parent.root,
             ..Default::default()
         };
         parent.range_version = child.range_version;

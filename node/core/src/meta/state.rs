@@ -14,6 +14,7 @@ use prost::Message;
 
 use super::backup::{Archive, Job, Task};
 use super::indexes::prune_index_settings;
+use super::leaderless;
 use super::records::{
     Cluster, GroupRecord, Key, Member, Node, NodeState, Record, Reply, Role, Table, TableState,
 };
@@ -388,6 +389,8 @@ impl MetaState {
             Some(Change::Backup(c)) => edit.atomically(|edit| edit.change_backup(c)),
             Some(Change::SetAutoScaling(c)) => edit.set_auto_scaling(c),
             Some(Change::ScaleUnits(c)) => edit.scale_units(c),
+            Some(Change::FinishMove(c)) => edit.finish_move(c),
+            Some(Change::RequestRepair(c)) => edit.request_repair(c),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the metadata command: upgrade all nodes first",
@@ -585,10 +588,12 @@ impl Edit<'_> {
             apply_settings(&mut settings, change).map(|()| settings)
         });
         let settings = settings.transpose()?;
+        let leaderless = leaderless::for_new_table(new, settings.as_ref())?;
         let mut cluster = self.state.cluster.clone();
         let id = cluster.next_table;
         cluster.next_table += 1;
-        self.create_keyspace(&mut cluster, id, partitions)?;
+        let replicas = leaderless.as_ref().map(|table| table.replication.n);
+        self.create_keyspace(&mut cluster, id, partitions, replicas)?;
         let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
         // Transactions on existing tables must keep working at the limit.
         if new.table.account != super::records::TRANSACTIONS_ACCOUNT {
@@ -622,6 +627,7 @@ impl Edit<'_> {
             global: None,
             backup: None,
             auto_scaling: None,
+            leaderless,
         }));
         Ok(id)
     }
@@ -680,6 +686,7 @@ impl Edit<'_> {
         if let Some(settings) = &change.settings {
             apply_settings(table.settings.get_or_insert_default(), settings)?;
         }
+        leaderless::on_update(&mut table, change)?;
         if let Some(index) = &change.index {
             self.change_indexes(&mut table, index)?;
         }

@@ -36,6 +36,7 @@ impl MetaState {
                 ),
             );
         }
+        self.check_leaderless_fit(node.id, left)?;
         let all = |n: &&Node| n.id == node.id || stays(n);
         let before = zones(&mut self.nodes.values().filter(all));
         let after = zones(&mut self.nodes.values().filter(stays));
@@ -297,11 +298,13 @@ impl Edit<'_> {
                     }
                 })
                 .collect();
-            group.target = if matches_target(&group.members, &target) {
+            let target = if matches_target(&group.members, &target) {
                 Vec::new()
             } else {
                 target
             };
+            group.member_version += u64::from(group.is_leaderless() && group.target != target);
+            group.target = target;
             set += 1;
             self.set(Record::Cluster(cluster));
             self.set(Record::Group(group));

@@ -34,6 +34,8 @@ pub struct View {
     pub splitting: Vec<GroupId>,
     /// The tables that are being created or updated, or that have an index backfill in progress.
     pub pending_tables: Vec<u64>,
+    /// The partitions of leaderless tables.
+    pub leaderless: Arc<Vec<Arc<GroupRecord>>>,
 }
 
 impl View {
@@ -79,6 +81,8 @@ impl View {
         self.moving = moving.map(|group| group.group()).collect();
         let splitting = groups().filter(|group| group.split.is_some());
         self.splitting = splitting.map(|group| group.group()).collect();
+        let leaderless = groups().filter(|group| group.is_leaderless());
+        self.leaderless = Arc::new(leaderless.cloned().collect());
     }
 
     /// Returns the same view with another metadata leader.

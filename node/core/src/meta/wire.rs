@@ -79,6 +79,11 @@ pub enum Change {
     SetAutoScaling(SetAutoScaling),
     #[prost(message, tag = "85")]
     ScaleUnits(ScaleUnits),
+    #[prost(message, tag = "142")]
+    FinishMove(FinishMove),
+    /// Starts a round of anti-entropy in every replica of a leaderless table.
+    #[prost(message, tag = "143")]
+    RequestRepair(TableName),
 }
 
 /// Reserves a node id for a name. Repeating the command returns the same id.
@@ -146,6 +151,9 @@ pub struct CreateTable {
     pub settings: Option<TableSettingsChange>,
     #[prost(message, optional, tag = "41")]
     pub ttl: Option<TtlSettings>,
+    /// A random secret for the causal contexts, in case the table is leaderless.
+    #[prost(bytes = "bytes", tag = "42")]
+    pub context_key: Bytes,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -290,7 +298,7 @@ pub struct MetaRequest {
     pub proposed_by: u64,
     #[prost(
         oneof = "Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80, 84, 85, 141"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80, 84, 85, 141, 142, 143"
     )]
     pub change: Option<Change>,
 }
@@ -599,6 +607,12 @@ pub struct NodeReport {
     #[cfg(feature = "next")]
     #[prost(uint32, tag = "100")]
     pub version: u32,
+    /// The reporting reactor's replicas of leaderless tables.
+    #[prost(message, repeated, tag = "31")]
+    pub replicas: Vec<ReplicaReport>,
+    /// The ID of the reporting node if it holds hints. Otherwise 0.
+    #[prost(uint64, tag = "32")]
+    pub hint_holder: u64,
 }
 
 /// A leader's report on its group.
@@ -690,4 +704,26 @@ pub struct Heat {
     /// Like `cut`, but leaves a third of the load in the right part.
     #[prost(bytes = "bytes", tag = "10")]
     pub third_split_key: Bytes,
+}
+
+/// Reports that a replica of a leaderless partition serves requests.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ReplicaReport {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint64, tag = "2")]
+    pub replica: u64,
+    /// The approximate size of its rows, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+
+/// Reports that the new replica of a leaderless partition has copied the data of all members.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct FinishMove {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// The quorum epoch of the copy. The command has no effect at any other.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
 }

@@ -25,6 +25,10 @@ pub struct Parsed {
 }
 
 impl Parsed {
+    pub fn update(&self) -> Option<&Update> {
+        self.update.as_ref()
+    }
+
     /// Parses the expressions of `write`.
     ///
     /// # Errors

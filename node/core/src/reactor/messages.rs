@@ -103,6 +103,18 @@ impl Reactor {
             PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
             PeerMessage::CapacityRequest(request) => self.on_capacity_request(from, &request),
             PeerMessage::CapacityResponse(response) => self.on_capacity_response(&response),
+            PeerMessage::ReplicaRequest(request) => {
+                let (reactor, sequence) = (request.reply_reactor, request.sequence);
+                let incarnation = request.call.operation.origin & 0xffff_ffff;
+                match sequence == 0 || self.replays.admit(from, reactor, incarnation, sequence) {
+                    true => self.leaderless.on_request(&mut self.cx, from, request),
+                    false => self.cx.counts.replays += 1,
+                }
+            }
+            PeerMessage::ReplicaResponse(response) => {
+                let (cx, meta_client) = (&mut self.cx, &mut self.meta_client);
+                self.leaderless.on_response(cx, meta_client, from, response);
+            }
         }
     }
 

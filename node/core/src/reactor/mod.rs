@@ -34,7 +34,7 @@ mod tick;
 mod views;
 
 pub use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
-pub use crate::context::config::{Config, RegionTuning, Tuning};
+pub use crate::context::config::{Config, LeaderlessTuning, RegionTuning, Tuning};
 pub use crate::context::counts::Counts;
 pub use crate::context::io::{self, Fatal, Input, Lane, MetaError, Output, Request};
 pub use crate::context::reservations::RangeReservations;
@@ -46,6 +46,7 @@ pub use crate::replica::recover::Error as RecoverError;
 use crate::changefeed::ChangefeedWorker;
 use crate::context::Context;
 use crate::gateway::ReplayFilter;
+use crate::leaderless::Leaderless;
 use crate::meta_client::MetadataClient;
 use crate::regions::Replicator;
 use crate::replica::flush::FlushPolicy;
@@ -69,6 +70,7 @@ pub struct Reactor {
     pub(crate) coordinator: Coordinator,
     pub(crate) changefeed: ChangefeedWorker,
     pub(crate) regions: Replicator,
+    pub(crate) leaderless: Leaderless,
     pub(crate) meta_client: MetadataClient,
     pub(crate) reporter: Reporter,
     replays: ReplayFilter,
@@ -99,6 +101,7 @@ impl Reactor {
             coordinator: Coordinator::default(),
             changefeed: ChangefeedWorker::default(),
             regions: Replicator::default(),
+            leaderless: Leaderless::default(),
             meta_client: MetadataClient::default(),
             reporter: Reporter::default(),
             replays: ReplayFilter::default(),
@@ -107,6 +110,10 @@ impl Reactor {
         };
         delete_catch_up_logs(&mut reactor.cx, store)?;
         reactor.lifecycle.recover(&mut reactor.cx, store, logs)?;
+        reactor
+            .leaderless
+            .replicas
+            .recover(&mut reactor.cx, store, logs)?;
         reactor.publish_own_metadata();
         // A sole voter need not wait for an election timeout.
         for replica in reactor.cx.replicas.values_mut() {

@@ -218,6 +218,7 @@ impl Reactor {
     }
 
     pub(crate) fn on_appended(&mut self, number: u64) {
+        self.leaderless.replicas.on_appended(&mut self.cx, number);
         for id in self.cx.log.on_appended(number) {
             let Some(replica) = self.cx.replicas.get_mut(&id) else {
                 continue;

@@ -8,10 +8,13 @@ use crate::consensus::RaftGroup;
 use crate::context::counts::Counts;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId};
+use crate::leaderless;
 use crate::meta::View;
+use crate::meta::records::GroupRecord;
 use crate::meta_replica::{IndexBuild, SchedulerStatus};
 use crate::partition::command::ReplicaState;
 use crate::regions::{PeerCounts, RegionStatus};
+use crate::store::KeyRange;
 
 impl Reactor {
     /// The event counters.
@@ -47,7 +50,8 @@ impl Reactor {
         let leaderless = partitions()
             .filter(|r| r.group.is_leaderless(self.cx.now))
             .count();
-        (partitions().count() as u64, led as u64, leaderless as u64)
+        let all = partitions().count() + self.leaderless.serving().count();
+        (all as u64, led as u64, leaderless as u64)
     }
 
     /// The scheduler's status of all groups, or `None` unless this reactor leads the metadata.
@@ -64,6 +68,21 @@ impl Reactor {
     /// What this reactor has received from each peer, by region.
     pub fn region_counts(&self) -> &BTreeMap<String, PeerCounts> {
         self.regions.counts()
+    }
+
+    /// The counters and gauges of the local leaderless replicas.
+    pub fn leaderless_status(&self) -> leaderless::Status {
+        self.leaderless.status(&self.cx)
+    }
+
+    /// The leaderless partitions whose local replicas serve requests.
+    pub fn leaderless_replicas(&self) -> impl Iterator<Item = &GroupRecord> {
+        self.leaderless.serving()
+    }
+
+    /// The ranges of the engine that hold leaderless replicas and hints, for invariant checks.
+    pub fn leaderless_ranges(&self) -> Vec<KeyRange> {
+        self.leaderless.replicas.owned_ranges()
     }
 
     /// The progress of all index builds. The list is empty unless this reactor leads the metadata.
@@ -109,6 +128,7 @@ impl Reactor {
     pub fn memory(&self) -> (usize, usize, usize) {
         let (mut log, mut dedup_entry) = (0, 0);
         let mut load = self.cx.gateway.len() + self.coordinator.len();
+        load += self.leaderless.gateway.in_flight() + self.leaderless.replicas.in_flight();
         for replica in self.cx.replicas.values() {
             log += replica.group.log().bytes();
             if let Some(partition) = replica.partition() {

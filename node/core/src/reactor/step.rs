@@ -4,6 +4,7 @@ use super::Reactor;
 use crate::context::io::{Input, Output};
 use crate::gateway::{GATEWAY_STEP_US, Requester};
 use crate::ids::{GroupId, NodeId};
+use crate::leaderless;
 use crate::partition::split::SplitInit;
 use crate::replica::metadata::bootstrap;
 use crate::replica::snapshot::install::finish_install;
@@ -44,6 +45,7 @@ impl Reactor {
         let mut actions = Vec::new();
         self.cx.gateway.on_time(&self.cx.view, now, &mut actions);
         self.execute_gateway_actions(actions);
+        self.leaderless.on_time(&mut self.cx);
         loop {
             if let Some(kind) = self.cx.outbox.local.pop_front() {
                 self.on_peer_message(self.cx.config.node, kind);
@@ -55,6 +57,7 @@ impl Reactor {
                 break;
             }
         }
+        self.leaderless.replicas.end_step(&mut self.cx);
         self.cx.outbox.send_raft_frames(now);
         self.cx.outbox.outputs.extend(self.cx.log.finish());
         std::mem::take(&mut self.cx.outbox.outputs)
@@ -63,7 +66,11 @@ impl Reactor {
     /// The time by which the reactor needs a step even without input, in monotonic µs.
     pub fn next_time(&self) -> u64 {
         let tick = self.last_tick + TICK_US;
-        let gateway = self.cx.gateway.next_time();
+        let gateways = [
+            self.cx.gateway.next_time(),
+            self.leaderless.gateway.next_time(),
+        ];
+        let gateway = gateways.into_iter().flatten().min();
         let gateway = gateway.map(|at| at.max(self.cx.now.mono_us + GATEWAY_STEP_US / 10));
         let others = gateway
             .into_iter()
@@ -91,6 +98,11 @@ impl Reactor {
         match input {
             Input::Tick => self.on_tick(),
             Input::Frame(from, frame) => self.on_frame(from, &frame),
+            Input::Request(request)
+                if leaderless::table_of(&self.cx.view, &request.operation).is_some() =>
+            {
+                self.leaderless.start(&mut self.cx, request);
+            }
             Input::Request(request) => {
                 let token = request.token;
                 if let Some(result) = self.cx.start_request(Requester::Client, request, None) {
@@ -118,6 +130,9 @@ impl Reactor {
             Input::Read { id, result, .. } if self.regions.is_read(id) => {
                 self.regions.on_read(&mut self.cx, id, result);
             }
+            Input::Read { id, result, .. } if self.leaderless.replicas.is_read(id) => {
+                self.leaderless.replicas.on_read(&mut self.cx, id, result);
+            }
             Input::Read { id, group, result } => {
                 meter_read_result(&self.cx, group, &result);
                 self.with_partition(group, |partition, group, now, fx| {
@@ -125,6 +140,7 @@ impl Reactor {
                 });
             }
             Input::Flushed(number) => {
+                self.leaderless.replicas.on_flushed(&mut self.cx, number);
                 if let Some(applied) = self.flush.on_flushed(&mut self.cx, &self.snapshots, number)
                     && self.lifecycle.splits_flushed(&applied)
                 {
@@ -141,7 +157,10 @@ impl Reactor {
                 .on_snapshot_piece(&mut self.cx, transfer, pairs, done),
             Input::Installed(group) => self.on_installed(group),
             Input::View(view) => self.on_view(view),
-            Input::Cancel(tokens) => self.cx.gateway.cancel(&tokens),
+            Input::Cancel(tokens) => {
+                self.cx.gateway.cancel(&tokens);
+                self.leaderless.gateway.cancel(&tokens);
+            }
             Input::Suspects(suspects) => self.cx.gateway.suspects = suspects,
             Input::RejectWrites(reject) => {
                 self.cx.admission.reject_writes = reject;
@@ -198,7 +217,10 @@ impl Reactor {
                 self.regions
                     .change_replicas(cx, meta_client, token, &table, &change, uuid);
             }
-            Input::VolumeBytes(bytes) => self.regions.volume_bytes = bytes,
+            Input::VolumeBytes(bytes) => {
+                self.regions.volume_bytes = bytes;
+                self.leaderless.replicas.volume_bytes = bytes;
+            }
             Input::CpuUsage(us) => self.reporter.cpu_us = us,
             Input::Bootstrap(state) => bootstrap(&mut self.cx, *state),
             Input::SplitInit(split_init) => self.on_split_init(*split_init),

@@ -51,6 +51,7 @@ impl Reactor {
         }
         self.changefeed.tick(&mut self.cx);
         self.regions.tick(&mut self.cx, &mut self.meta_client);
+        self.leaderless.tick(&mut self.cx, &mut self.meta_client);
         self.coordinator.tick(&mut self.cx);
         self.cx.expire_dedup_entries();
         tick_backpressure(&mut self.cx);
@@ -64,6 +65,9 @@ impl Reactor {
         self.cx.emit_raft_warnings();
         self.flush
             .maybe_flush(&mut self.cx, self.lifecycle.waits_for_flush());
+        if let Some(number) = self.flush.running() {
+            self.leaderless.replicas.on_flush(number);
+        }
     }
 
     /// Runs the metadata client, the metadata leader's control loops and the reports.

@@ -77,6 +77,7 @@ impl Reactor {
         self.lifecycle.reconcile(&mut self.cx, &mut self.snapshots);
         self.cx.gateway.on_view(&view);
         self.regions.on_view(&mut self.cx);
+        self.leaderless.on_view(&self.cx);
         drive_splits(&mut self.cx);
     }
 

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use super::wire::{Digest, Failure, RemoveReplica, Request, Response, TableAddress};
 use super::{REQUEST_TIMEOUT_US, send};
+use crate::api::leaderless::Unsupported;
 use crate::api::regions::ReplicaChange;
 use crate::context::Context;
 use crate::context::io::Output;
@@ -171,6 +172,9 @@ fn check_creation(
     region: &str,
 ) -> Result<(), Failure> {
     let name = &table.name;
+    if table.leaderless.is_some() {
+        return invalid(Unsupported::Regions.message(name));
+    }
     if region == state.regions.name || global.peer_in(region).is_some() {
         return invalid(format!(
             "The table {name} already has a replica in the region {region}."

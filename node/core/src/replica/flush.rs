@@ -63,6 +63,11 @@ impl FlushPolicy {
         }
     }
 
+    /// The number of the flush that is running.
+    pub fn running(&self) -> Option<u64> {
+        self.running.as_ref().map(|(number, _)| *number)
+    }
+
     /// Notes that a flush would free disk space.
     pub fn request(&mut self) {
         self.is_requested = true;

@@ -24,6 +24,7 @@ impl Lifecycle {
         for group in view.state.groups.values() {
             let id = group.group();
             if id == GroupId::META
+                || group.is_leaderless()
                 || !cx.owns(id)
                 || cx.replicas.contains_key(&id)
                 || self.destroying.contains_key(&id)

@@ -44,7 +44,7 @@ impl Lifecycle {
         logs: &[RecoveredLog],
     ) -> Result<(), Error> {
         let mut states = read_states(store)?;
-        for log in logs {
+        for log in raft_logs(logs) {
             if log.base == store::LEFT {
                 self.metadata_tombstone = self.metadata_tombstone.max(Some(log.replica));
                 continue;
@@ -127,6 +127,11 @@ impl Lifecycle {
     }
 }
 
+fn raft_logs(logs: &[RecoveredLog]) -> impl Iterator<Item = &RecoveredLog> {
+    logs.iter()
+        .filter(|log| store::root_of_log(log.replica).is_none())
+}
+
 /// Recovers a replica that has both a log and state in the engine.
 fn resume(
     cx: &mut Context,
@@ -207,7 +212,7 @@ impl RangeReservations {
         logs: &[RecoveredLog],
     ) -> Result<RangeReservations, Error> {
         let mut ranges = BTreeMap::new();
-        for log in logs {
+        for log in raft_logs(logs) {
             let first = log.entries.first().filter(|entry| entry.index == 1);
             let command = first.and_then(|entry| Command::decode_entry(&entry.data));
             if let Some(CommandKind::Bootstrap(state)) = command.and_then(|command| command.kind) {

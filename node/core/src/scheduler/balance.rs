@@ -305,7 +305,7 @@ fn holders(group: &GroupRecord) -> Vec<u64> {
 /// Whether a group has the wrong number of replicas, or one on a node that is leaving.
 fn must_move(state: &MetaState, group: &GroupRecord) -> bool {
     let stays = |id| state.nodes.get(&id).is_some_and(voters::is_staying);
-    holders(group).len() != state.cluster.replication_factor as usize
+    holders(group).len() != state.replication_factor_of(group)
         || !group.members.iter().all(|member| stays(member.node))
 }
 
@@ -344,6 +344,8 @@ fn partitions(
 ) -> Option<Vec<Partition<u64>>> {
     let replicas = state.cluster.replication_factor as usize;
     let groups = state.groups.values().filter(|group| group.table > 0);
+    // A plan has one replication factor. Leaderless tables with another one only follow the ring.
+    let groups = groups.filter(|group| state.replication_factor_of(group) == replicas);
     let measured = groups.map(|group| {
         let (_, report) = reports.fresh(group.id, now_us)?;
         let desired = desired(ring, group, replicas);

@@ -203,7 +203,7 @@ impl LoadScheduler {
         let led: Vec<(&GroupRecord, u64, &GroupReport)> = state
             .groups
             .values()
-            .filter(|group| group.id != GroupId::META.0)
+            .filter(|group| group.id != GroupId::META.0 && !group.is_leaderless())
             .filter_map(|group| {
                 let (node, report) = reports.fresh(group.id, now_us)?;
                 Some((group, node, report))

@@ -104,9 +104,9 @@ pub fn pending_count(state: &MetaState, ring: &Ring) -> u64 {
 
 /// Returns the partitions that are moving or are not placed as desired.
 pub fn pending<'a>(state: &'a MetaState, ring: &'a Ring) -> impl Iterator<Item = &'a GroupRecord> {
-    let rf = state.cluster.replication_factor as usize;
     let off = move |group: &&GroupRecord| {
         !group.target.is_empty() || {
+            let rf = state.replication_factor_of(group);
             let desired = desired(ring, group, rf);
             // Moves that wait for disk space count too.
             !partition_swap(state, group, &desired, rf, |node| is_up(state, node)).is_empty()
@@ -130,7 +130,7 @@ pub fn in_progress(state: &MetaState) -> impl Iterator<Item = &GroupRecord> {
 /// Returns whether a group needs repair: it has too few replicas, or one on a lost node.
 pub fn needs_repair(state: &MetaState, group: &GroupRecord) -> bool {
     let nodes: Vec<u64> = group.members.iter().map(|member| member.node).collect();
-    change_priority(state, &voters_of(group), &nodes) == 1
+    change_priority(state, group, &nodes) == 1
 }
 
 /// Returns the target replicas that are not voters yet.
@@ -190,8 +190,8 @@ fn node_priority(node: Option<&Node>) -> u32 {
 
 /// Returns the priority of a change that removes the voters `out`, on the scale of
 /// [`node_priority`]. A group with too few voters has priority 1.
-fn change_priority(state: &MetaState, voters: &[u64], out: &[u64]) -> u32 {
-    if voters.len() < state.cluster.replication_factor as usize {
+fn change_priority(state: &MetaState, group: &GroupRecord, out: &[u64]) -> u32 {
+    if voters_of(group).len() < state.replication_factor_of(group) {
         return 1;
     }
     let priorities = out.iter().map(|node| node_priority(state.nodes.get(node)));
@@ -209,7 +209,7 @@ fn partition_target(
     if group.valid_split().is_some() {
         return None;
     }
-    let rf = state.cluster.replication_factor as usize;
+    let rf = state.replication_factor_of(group);
     let desired = desired(ring, group, rf);
     let target = |nodes: Vec<u64>| Target {
         group: group.id,
@@ -235,7 +235,7 @@ fn partition_target(
         return None;
     }
     let Swap { out, new } = swap;
-    let priority = change_priority(state, &voters, &out);
+    let priority = change_priority(state, group, &out);
     let paused = state
         .cluster
         .settings
@@ -259,14 +259,14 @@ fn swap_with_space(
     group: &GroupRecord,
     reports: &Reports,
 ) -> Swap {
-    let rf = state.cluster.replication_factor as usize;
+    let rf = state.replication_factor_of(group);
     let has_space = |node| is_up(state, node) && !reports.low_space(node);
     let swap = partition_swap(state, group, desired, rf, has_space);
     let Some(fallback_ring) = fallback_ring.filter(|_| swap.is_empty()) else {
         return swap;
     };
     let voters = voters_of(group);
-    if change_priority(state, &voters, &voters) > 2 {
+    if change_priority(state, group, &voters) > 2 {
         return swap;
     }
     let fallbacks = fallback_nodes(state, fallback_ring, group, desired, reports);
@@ -285,7 +285,7 @@ fn should_cancel(
     let voters = voters_of(group);
     let mut out = voters.clone();
     out.retain(|node| !group.target.iter().any(|m| m.node == *node));
-    let priority = change_priority(state, &voters, &out);
+    let priority = change_priority(state, group, &out);
     let timeout_ms = state.cluster.repair_after_ms().min(LEARNER_DOWN_MS);
     let is_added = |new: &Member| group.members.iter().any(|m| m.replica == new.replica);
     let is_fallback = |node: &u64| {

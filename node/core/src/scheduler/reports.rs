@@ -5,13 +5,16 @@ use std::collections::BTreeMap;
 
 use super::load::request_load;
 use crate::meta::MetaState;
-use crate::meta::records::Role;
-use crate::meta::wire::{GroupReport, NodeReport};
+use crate::meta::records::{Member, Role};
+use crate::meta::wire::{GroupReport, NodeReport, ReplicaReport};
 
 /// A node that has not reported for this long is down, in microseconds.
 pub const DOWN_US: u64 = 5_000_000;
 /// A report older than this is stale, in microseconds.
 pub const FRESH_US: u64 = 3_500_000;
+
+/// A leaderless replica is healthy for this long after its report, in microseconds.
+const HEALTHY_US: u64 = 2_500_000;
 
 /// The time and contents of a node's latest report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +39,10 @@ pub struct Reports {
     groups: BTreeMap<u64, (u64, u64, GroupReport)>,
     /// The time of the last report that may justify a leader transfer or a split, in microseconds.
     last_activity_us: u64,
+    /// For each leaderless partition, the time and the size that each replica has last reported.
+    replicas: BTreeMap<u64, BTreeMap<u64, (u64, u64)>>,
+    /// When each node last reported that it holds hints, in microseconds.
+    hints_at_us: BTreeMap<u64, u64>,
 }
 
 impl Reports {
@@ -59,6 +66,12 @@ impl Reports {
                 },
             );
         }
+        if state.nodes.contains_key(&report.hint_holder) {
+            self.hints_at_us.insert(report.hint_holder, now_us);
+        }
+        for replica in &report.replicas {
+            self.record_replica(replica, state, now_us);
+        }
         for mut group in report.groups {
             let known = self.groups.get(&group.group).map(|(_, _, known)| known);
             let later = known.is_none_or(|known| known.term <= group.term);
@@ -81,10 +94,48 @@ impl Reports {
         }
     }
 
+    /// Combines the reports of a leaderless partition's replicas into the report that a leader
+    /// would send.
+    fn record_replica(&mut self, report: &ReplicaReport, state: &MetaState, now_us: u64) {
+        let Some(group) = state.groups.get(&report.group) else {
+            return;
+        };
+        let known = self.replicas.entry(group.id).or_default();
+        known.retain(|_, (at_us, _)| now_us < *at_us + HEALTHY_US);
+        known.insert(report.replica, (now_us, report.bytes));
+        let bytes = |member: &Member| known.get(&member.replica).map(|(_, bytes)| *bytes);
+        let healthy = || group.members.iter().filter(|it| bytes(it).is_some());
+        let Some(first) = healthy().next() else {
+            return;
+        };
+        let new = group.target.iter().filter(|it| !group.members.contains(it));
+        let moving_bytes = new.filter_map(bytes).sum();
+        let combined = GroupReport {
+            group: group.id,
+            range_version: group.range_version,
+            member_version: group.member_version,
+            members: group.members.clone(),
+            healthy: healthy().map(|member| member.replica).collect(),
+            bytes: healthy().filter_map(bytes).max().unwrap_or(0),
+            measured: true,
+            moved_bytes: moving_bytes,
+            moving_bytes,
+            ..GroupReport::default()
+        };
+        self.groups.insert(group.id, (now_us, first.node, combined));
+    }
+
+    /// Whether a node has recently reported hints that it has not delivered.
+    pub fn holds_hints(&self, node: u64, now_us: u64) -> bool {
+        let at_us = self.hints_at_us.get(&node);
+        at_us.is_some_and(|at_us| now_us < at_us + FRESH_US)
+    }
+
     /// Drops the reports of groups and nodes that no longer exist.
     pub fn retain(&mut self, state: &MetaState) {
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
         self.groups.retain(|id, _| state.groups.contains_key(id));
+        self.replicas.retain(|id, _| state.groups.contains_key(id));
     }
 
     /// Returns when a group last reported load, move progress or a new leader, in microseconds.
@@ -140,7 +191,9 @@ impl Reports {
     pub fn leaders(&self) -> BTreeMap<u64, u64> {
         let mut leaders = BTreeMap::new();
         for (_, node, report) in self.groups.values() {
-            if report.group != crate::ids::GroupId::META.0 {
+            if report.group != crate::ids::GroupId::META.0
+                && !self.replicas.contains_key(&report.group)
+            {
                 *leaders.entry(*node).or_default() += 1;
             }
         }

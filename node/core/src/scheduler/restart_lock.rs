@@ -27,6 +27,16 @@ pub enum Error {
     Changing(u64),
     #[error("node {node} still holds a replica of {}", describe(*.group))]
     Holds { group: u64, node: u64 },
+    #[error(
+        "the leaderless table {table} would have {left} of the {quorum} replicas that its R and W require"
+    )]
+    Table {
+        table: String,
+        left: usize,
+        quorum: usize,
+    },
+    #[error("node {0} still holds hints for replicas that are unreachable")]
+    Hints(u64),
 }
 
 /// Describes a group in an error message.
@@ -54,7 +64,7 @@ pub fn check_can_stop(
     groups.try_for_each(|group| {
         let report = reports.fresh(group.id, now_us);
         let (_, report) = report.ok_or(Error::Unknown(group.id))?;
-        check_stop(group, report, node)
+        check_stop(state, group, report, node)
     })
 }
 
@@ -64,7 +74,7 @@ pub fn unstoppable_nodes(state: &MetaState, reports: &Reports, now_us: u64) -> B
     for group in state.groups.values() {
         let report = reports.fresh(group.id, now_us).map(|(_, report)| report);
         for node in members_and_target(group).map(|m| m.node) {
-            let can_stop = report.is_some_and(|r| check_stop(group, r, node).is_ok());
+            let can_stop = report.is_some_and(|r| check_stop(state, group, r, node).is_ok());
             if !can_stop {
                 needed.insert(node);
             }
@@ -79,7 +89,12 @@ fn members_and_target(group: &GroupRecord) -> impl Iterator<Item = &Member> {
 
 /// Checks that a group keeps a quorum of healthy voters without `node`, both with its current
 /// members and with its target, because a move may complete at any moment.
-fn check_stop(group: &GroupRecord, report: &GroupReport, node: u64) -> Result<(), Error> {
+fn check_stop(
+    state: &MetaState,
+    group: &GroupRecord,
+    report: &GroupReport,
+    node: u64,
+) -> Result<(), Error> {
     if report.joint {
         return Err(Error::Changing(group.id));
     }
@@ -90,6 +105,23 @@ fn check_stop(group: &GroupRecord, report: &GroupReport, node: u64) -> Result<()
     let is_healthy = |m: &Member| report.healthy.contains(&m.replica);
     // A learner is promoted only once it has caught up.
     let will_be = |m: &Member| is_healthy(m) || !votes(m.replica);
+    if let Some(table) = state.tables.get(&group.table)
+        && let Some(leaderless) = &table.leaderless
+    {
+        let quorum = leaderless.replication.r.max(leaderless.replication.w) as usize;
+        let sets = [&group.members, &group.target].into_iter();
+        let stays = |m: &&Member| m.node != node && will_be(m);
+        let left = sets.filter(|set| !set.is_empty());
+        let left = left.map(|set| set.iter().filter(stays).count()).min();
+        return match left.filter(|left| *left < quorum) {
+            Some(left) => Err(Error::Table {
+                table: table.name.clone(),
+                left,
+                quorum,
+            }),
+            None => Ok(()),
+        };
+    }
     keeps_quorum(group.id, &report.members, node, is_healthy)?;
     keeps_quorum(group.id, &group.target, node, will_be)
 }
@@ -151,6 +183,9 @@ pub fn check_no_replicas(
 ) -> Result<(), Error> {
     if state.nodes.get(&node).is_none_or(|n| n.incarnation == 0) {
         return Ok(());
+    }
+    if reports.holds_hints(node, now_us) && !state.nodes[&node].failed {
+        return Err(Error::Hints(node));
     }
     for group in state.groups.values().map(|group| group.id) {
         let (_, report) = reports.fresh(group, now_us).ok_or(Error::Unknown(group))?;

@@ -230,6 +230,15 @@ pub const LEFT: (u64, u64) = (1 << 62, 0);
 /// Like [`LEFT`], for a partition replica that was cancelled before it received anything.
 pub const CANCELLED: (u64, u64) = (1 << 62, 1);
 
+/// The bit that marks a log as the journal of leaderless replicas. The other bits of its ID are
+/// those of the replicas' root partition.
+pub const JOURNAL_BIT: u64 = 1 << 60;
+
+/// Returns the root partition of a journal, or `None` for a Raft log.
+pub fn root_of_log(log: ReplicaId) -> Option<u64> {
+    (log.0 & JOURNAL_BIT != 0).then_some(log.0 & !JOURNAL_BIT)
+}
+
 /// The changes that one append makes to one replica's log. They apply in this order: reset,
 /// entries, hard state, truncation. `remove` is not combined with the others.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -15,6 +15,7 @@ use super::{
     JobKind, JobState, JobTable, OpenArchive, Phase, RECOVERY_DAYS_MAX, SetRecovery, TableArchive,
     Totals, shortened,
 };
+use crate::api::leaderless::Unsupported;
 use crate::api::regions::ReplicaStatus;
 use crate::meta::records::{Key, Record, Table, TableState};
 use crate::meta::state::{Edit, Result, reject};
@@ -36,10 +37,11 @@ impl Table {
     }
 
     /// Returns the definition that a backup keeps. It has no replicas, because a restored table is
-    /// regional.
+    /// regional. A leaderless table keeps its settings in its tags, and its secret is left out.
     pub fn saved_definition(&self) -> Table {
         Table {
             global: None,
+            leaderless: None,
             ..self.clone()
         }
     }
@@ -136,6 +138,10 @@ impl Edit<'_> {
             let message =
                 format!("table {name} is being created or deleted: retry when it is active");
             return reject(MetaRejection::InUse, message);
+        }
+        if table.leaderless.is_some() && set.days > 0 {
+            let message = Unsupported::PointInTimeRecovery.message(&table.name);
+            return reject(MetaRejection::Invalid, message);
         }
         if table.recovery_days() == set.days {
             return Ok(table.id);

@@ -15,6 +15,7 @@ use super::{
     AdvanceJob, ArchiveState, CloseArchive, Failure, Job, JobKind, JobState, JobTable, Phase,
     RECOVERY_DAYS_MAX, ReportTask, StartJob, Task, shortened,
 };
+use crate::api::leaderless::Unsupported;
 use crate::meta::records::{Key, Record, TableState};
 use crate::meta::state::{Edit, Result, reject};
 use crate::meta::wire::{CreateTable, MetaRejection};
@@ -182,6 +183,10 @@ impl Edit<'_> {
 
     fn create_target(&mut self, job: u64, table: &mut JobTable, new: &CreateTable) -> Result<()> {
         table.target = self.create_table(new)?;
+        if table.recovery_days > 0 && self.state.leaderless(table.target).is_some() {
+            let message = Unsupported::PointInTimeRecovery.message(&new.table.name);
+            return reject(MetaRejection::Invalid, message);
+        }
         table.target_name = new.table.name.clone();
         self.edit_table_backup(table.target, |backup| {
             (backup.loading, backup.created_by) = (true, job);

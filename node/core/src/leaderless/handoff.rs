@@ -1,0 +1,125 @@
+//! Delivers the hints of one partition to its members.
+//!
+//! Invariant: a hint is deleted only after all members of one epoch have merged it. No hint is
+//! delivered during a move, because a replica that is being filled has no horizon yet that would
+//! reject the hint's obsolete versions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::gateway::Shared;
+use super::peers::{call, nodes_of};
+use super::repair::scan;
+use crate::context::Context;
+use crate::ids::{NodeId, RequestId};
+use crate::meta::records::GroupRecord;
+use crate::wire::quorum::{CallId, ReplicaCall, ReplicaResponse, RowList};
+
+/// A handoff ends if a step takes longer than this, in µs. The next one starts over.
+const TIMEOUT_US: u64 = 2_000_000;
+
+#[derive(Debug)]
+enum Stage {
+    Scan,
+    /// The members are merging these hints.
+    Deliver(RowList),
+    Delete,
+}
+
+/// One pass over the hints of a partition.
+#[derive(Debug)]
+pub struct Handoff {
+    pub id: RequestId,
+    group: Arc<GroupRecord>,
+    /// The nodes that get the hints. If a member is missing, the hints are kept.
+    receivers: Vec<NodeId>,
+    stage: Stage,
+    step: u32,
+    awaited: Vec<NodeId>,
+    /// The start of the next page, or `None` after the last one.
+    next: Option<Bytes>,
+    until_us: u64,
+}
+
+/// The replicas of a partition that are likely to respond.
+pub fn reachable(cx: &Context, shared: &Shared, group: &GroupRecord) -> Vec<NodeId> {
+    let new = nodes_of(&group.target).filter(|node| group.replica_on(*node).is_none());
+    let nodes = nodes_of(&group.members).chain(new);
+    nodes
+        .filter(|it| !shared.liveness.is_down(cx, *it))
+        .collect()
+}
+
+impl Handoff {
+    pub fn start(cx: &mut Context, group: Arc<GroupRecord>, receivers: Vec<NodeId>) -> Handoff {
+        let mut handoff = Handoff {
+            id: cx.request_id(),
+            next: Some(group.start.clone()),
+            group,
+            receivers,
+            stage: Stage::Scan,
+            step: 0,
+            awaited: Vec::new(),
+            until_us: 0,
+        };
+        handoff.next_page(cx);
+        handoff
+    }
+
+    pub fn is_over(&self, cx: &Context) -> bool {
+        cx.now.mono_us >= self.until_us
+    }
+
+    fn ask(&mut self, cx: &mut Context, stage: Stage, nodes: Vec<NodeId>, request: &ReplicaCall) {
+        (self.stage, self.step) = (stage, self.step + 1);
+        self.until_us = cx.now.mono_us + TIMEOUT_US;
+        let id = CallId {
+            operation: self.id,
+            step: self.step,
+        };
+        for node in &nodes {
+            call(cx, *node, &self.group, id, request.clone());
+        }
+        self.awaited = nodes;
+    }
+
+    fn next_page(&mut self, cx: &mut Context) {
+        let Some(start) = self.next.take().filter(|it| *it < self.group.end) else {
+            self.until_us = 0;
+            return;
+        };
+        let request = ReplicaCall::ScanHints(scan(cx, start, self.group.end.clone()));
+        self.ask(cx, Stage::Scan, vec![cx.config.node], &request);
+    }
+
+    pub fn on_response(&mut self, cx: &mut Context, from: NodeId, response: ReplicaResponse) {
+        if response.call.step != self.step || !self.awaited.contains(&from) {
+            return;
+        }
+        if response.rejection.is_some() {
+            self.until_us = 0;
+            return;
+        }
+        self.awaited.retain(|node| *node != from);
+        if !self.awaited.is_empty() {
+            return;
+        }
+        let has_all = nodes_of(&self.group.members).all(|it| self.receivers.contains(&it));
+        match std::mem::replace(&mut self.stage, Stage::Scan) {
+            Stage::Scan if !response.rows.is_empty() => {
+                self.next = response.last.map(|last| [&last[..], &[0]].concat().into());
+                let rows = RowList {
+                    rows: response.rows,
+                };
+                let request = ReplicaCall::Merge(rows.clone());
+                self.ask(cx, Stage::Deliver(rows), self.receivers.clone(), &request);
+            }
+            Stage::Deliver(rows) if has_all => {
+                let request = ReplicaCall::DeleteHints(rows);
+                self.ask(cx, Stage::Delete, vec![cx.config.node], &request);
+            }
+            Stage::Scan | Stage::Deliver(_) | Stage::Delete => self.next_page(cx),
+        }
+    }
+}

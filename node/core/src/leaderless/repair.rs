@@ -1,0 +1,516 @@
+//! One round of anti-entropy for one local replica. The same round fills a new replica.
+//!
+//! ```text
+//!   [Hints] ─► for each member: Promise ─► Blocks ─► Leaves ─► Own ─► [Digest] ─► Fetch ─► Merge
+//!           ─► Advance ─► Sweep
+//! ```
+//! A round has one request in flight. It pulls the rows that differ, and sends none. It reaches the
+//! local replica through the same requests as the other members.
+//!
+//! Invariant: `pulled` advances only after complete pulls from all members under one epoch, and
+//! only to the earliest clock that they had promised before. The replica then has every dot up to
+//! that clock. The horizon is the earliest `pulled` of all members.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::gateway::Shared;
+use super::peers::{call, nodes_of};
+use super::replica::{FANOUT, LocalReplica, expires_items};
+use crate::context::Context;
+use crate::ids::{NodeId, RequestId};
+use crate::meta::leaderless::{leaf_of, leaf_start};
+use crate::meta::records::GroupRecord;
+use crate::mutants::{Mutant, active};
+use crate::wire::quorum::{
+    CallId, ReplicaCall, ReplicaResponse, RowList, ScanOutput, ScanRows, TreeNode, Watermarks,
+};
+
+/// The timeout of a request, in µs. It doubles with each attempt.
+const TIMEOUT_US: u64 = 500_000;
+/// The pause after a rejection, in µs.
+const BACK_OFF_US: u64 = 100_000;
+const ATTEMPTS_MAX: u32 = 4;
+/// The maximum number of rows in a page.
+const PAGE_ROWS: u32 = 512;
+/// If more leaves of a block differ, all rows between them are compared in one pass.
+const SEPARATE_LEAVES_MAX: usize = 16;
+/// The longest pause between two pages, in µs.
+const PAUSE_MAX_US: u64 = 5_000_000;
+/// Shorter pauses are added up, because they end only at a tick.
+const PAUSE_MIN_US: u64 = 100_000;
+/// Tombstones are looked for this often per period of their retention.
+const SWEEPS_PER_RETENTION: u64 = 5;
+
+/// The request in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Asks a node whether it has hints for the partition.
+    Hints,
+    Promise,
+    Blocks,
+    Leaves(u32),
+    /// Reads the hashes of the next page of local rows.
+    Own,
+    /// Asks whether that page differs. It is used in leaves that have more than one page.
+    Digest,
+    Fetch,
+    Merge,
+    Advance,
+    Sweep,
+}
+
+/// What a partition's rounds pass on to each other.
+#[derive(Clone, Debug, Default)]
+pub struct Memory {
+    /// The epoch under which no node was found to have hints.
+    hintless_epoch: u64,
+    /// The row at which the sweep continues.
+    sweep_from: Option<Bytes>,
+    /// When the last sweep reached the end of the partition, in monotonic µs.
+    swept_at_us: Option<u64>,
+}
+
+#[derive(Debug)]
+pub struct Round {
+    id: RequestId,
+    pub group: Arc<GroupRecord>,
+    pub memory: Memory,
+    /// Whether every pull so far has succeeded.
+    pub is_complete: bool,
+    pub is_done: bool,
+    /// Whether the round may advance `pulled` and the horizon.
+    advances: bool,
+    stage: Stage,
+    request: (NodeId, ReplicaCall),
+    step: u32,
+    attempts: u32,
+    /// When the request is sent again, or for the first time after a pause, in monotonic µs.
+    until_us: u64,
+    /// The start of the work since the last pause, and the size of the rows that it has fetched.
+    busy: (u64, u64),
+    hint_nodes: Vec<NodeId>,
+    /// The members that are left. The last one is the current source.
+    sources: Vec<NodeId>,
+    promises: Vec<Watermarks>,
+    blocks: Vec<u32>,
+    /// The ranges of rows that may differ. `page_end` is within the first.
+    spans: VecDeque<Range<Bytes>>,
+    page_end: Bytes,
+    known: Vec<u64>,
+    sweep_until_us: u64,
+}
+
+/// The arguments of every step of a round.
+pub struct Env<'a> {
+    pub cx: &'a mut Context,
+    pub shared: &'a mut Shared,
+    pub replica: &'a LocalReplica,
+}
+
+fn after(row: &[u8]) -> Bytes {
+    [row, &[0]].concat().into()
+}
+
+impl Round {
+    pub fn start(env: &mut Env, group: Arc<GroupRecord>, memory: Memory) -> Round {
+        let (id, me) = (env.cx.request_id(), env.cx.config.node);
+        let state = &env.cx.view.state;
+        let table = state.tables.get(&group.table);
+        let advances = group.target.is_empty() && table.is_some_and(|it| !it.is_loading());
+        // A member that has left may have issued dots that only hints hold.
+        let checks_hints = advances
+            && group.member_version > 1
+            && memory.hintless_epoch != group.quorum_epoch()
+            && { state.leaderless(group.table) }.is_some_and(|it| it.may_have_hints)
+            && !active(Mutant::HorizonPassesHints);
+        let nodes = state.nodes.values();
+        let nodes = nodes.filter(|node| checks_hints && node.incarnation > 0 && !node.is_lost());
+        let mut sources: Vec<NodeId> = nodes_of(&group.members).collect();
+        if group.replica_on(me).is_none() {
+            // A copy of the leaving replica takes its place in every quorum. If that replica is
+            // lost, only all the others together have what it had.
+            sources.retain(|id| env.cx.view.node(*id).is_some_and(|node| !node.is_lost()));
+            if let Some(leaving) = sources
+                .iter()
+                .find(|it| group.target_replica_on(**it).is_none())
+            {
+                sources = vec![*leaving];
+            }
+        }
+        let mut sources = env.shared.liveness.order(env.cx, sources, id.number);
+        sources.reverse();
+        let mut round = Round {
+            id,
+            is_complete: !sources.is_empty(),
+            is_done: false,
+            advances,
+            stage: Stage::Hints,
+            request: (me, ReplicaCall::Promise(true)),
+            step: 0,
+            attempts: 0,
+            until_us: 0,
+            busy: (env.cx.now.mono_us, 0),
+            hint_nodes: nodes.map(|node| NodeId(node.id)).collect(),
+            sources,
+            promises: Vec::new(),
+            blocks: Vec::new(),
+            spans: VecDeque::new(),
+            page_end: Bytes::new(),
+            known: Vec::new(),
+            sweep_until_us: 0,
+            group,
+            memory,
+        };
+        round.next_hint_node(env);
+        round
+    }
+
+    pub fn id(&self) -> RequestId {
+        self.id
+    }
+
+    /// Whether the local replica is being filled, and is not a member yet.
+    pub fn is_filling(&self, cx: &Context) -> bool {
+        self.group.replica_on(cx.config.node).is_none()
+    }
+
+    fn source(&self, env: &Env) -> NodeId {
+        self.sources.last().copied().unwrap_or(env.cx.config.node)
+    }
+
+    fn ask(&mut self, env: &mut Env, stage: Stage, to: NodeId, request: ReplicaCall) {
+        (self.stage, self.request) = (stage, (to, request));
+        (self.step, self.attempts) = (self.step + 1, 0);
+        let pauses = matches!(stage, Stage::Own | Stage::Fetch | Stage::Sweep);
+        match self.pause_us(env.cx) {
+            pause_us if pauses && pause_us >= PAUSE_MIN_US => {
+                self.until_us = env.cx.now.mono_us + pause_us.min(PAUSE_MAX_US);
+                self.busy = (self.until_us, 0);
+            }
+            _ => self.send(env),
+        }
+    }
+
+    /// The pause that keeps the round within the share of background work, and a move within its
+    /// part of the bandwidth, in µs.
+    fn pause_us(&self, cx: &Context) -> u64 {
+        let (busy_us, bytes) = (cx.now.mono_us.saturating_sub(self.busy.0), self.busy.1);
+        let share = u64::from(cx.background.share_percent().clamp(1, 100));
+        let settings = cx.view.state.cluster.settings.as_ref();
+        let limited = settings.filter(|it| it.move_bytes_per_second > 0 && self.is_filling(cx));
+        let sending_us = limited.map_or(0, |it| {
+            bytes * 1_000_000 * u64::from(it.moves_per_node.max(2)) / it.move_bytes_per_second
+        });
+        (busy_us * 100 / share).max(sending_us) - busy_us
+    }
+
+    fn send(&mut self, env: &mut Env) {
+        let (to, request) = self.request.clone();
+        if self.attempts == ATTEMPTS_MAX || env.shared.liveness.is_down(env.cx, to) {
+            return self.on_failure(env);
+        }
+        self.until_us = env.cx.now.mono_us + (TIMEOUT_US << self.attempts);
+        self.attempts += 1;
+        if to != env.cx.config.node {
+            env.shared.counts.repair_bytes += request.encoded_len() as u64;
+        }
+        let id = CallId {
+            operation: self.id,
+            step: self.step,
+        };
+        call(env.cx, to, &self.group, id, request);
+    }
+
+    pub fn tick(&mut self, env: &mut Env) {
+        if env.cx.now.mono_us >= self.until_us {
+            self.send(env);
+        }
+    }
+
+    fn on_failure(&mut self, env: &mut Env) {
+        self.busy = (env.cx.now.mono_us, 0);
+        match self.stage {
+            Stage::Hints => {
+                self.advances = false;
+                self.next_source(env);
+            }
+            Stage::Advance => (self.is_complete, self.is_done) = (false, true),
+            Stage::Sweep => self.is_done = true,
+            _ => {
+                self.is_complete = false;
+                self.sources.pop();
+                self.next_source(env);
+            }
+        }
+    }
+
+    pub fn on_response(&mut self, env: &mut Env, from: NodeId, response: ReplicaResponse) {
+        if response.call.step != self.step || from != self.request.0 || self.is_done {
+            return;
+        }
+        if response.rejection.is_some() {
+            self.until_us = self.until_us.min(env.cx.now.mono_us + BACK_OFF_US);
+            return;
+        }
+        if from != env.cx.config.node {
+            env.shared.counts.repair_bytes += response.encoded_len() as u64;
+        }
+        match self.stage {
+            Stage::Hints if response.rows.is_empty() && response.count == 0 => {
+                self.next_hint_node(env);
+            }
+            Stage::Hints => self.on_failure(env),
+            Stage::Promise => self.on_promise(env, &response),
+            Stage::Blocks => {
+                self.blocks = differing(env.replica, None, &response.hashes);
+                self.next_page(env);
+            }
+            Stage::Leaves(block) => {
+                self.add_spans(
+                    block,
+                    &differing(env.replica, Some(block), &response.hashes),
+                );
+                self.next_page(env);
+            }
+            Stage::Own => self.on_own_page(env, response),
+            Stage::Digest => {
+                let digest = self.known.iter().fold(0, |a, b| a ^ b);
+                match response.last.is_none() && response.hashes == [digest] {
+                    true => self.end_page(env, None),
+                    false => self.fetch(env),
+                }
+            }
+            Stage::Fetch if response.rows.is_empty() => self.end_page(env, response.last),
+            Stage::Fetch => {
+                self.busy.1 += response.encoded_len() as u64;
+                self.page_end = response
+                    .last
+                    .as_deref()
+                    .map_or(self.page_end.clone(), after);
+                let (me, rows) = (env.cx.config.node, response.rows);
+                self.ask(env, Stage::Merge, me, ReplicaCall::Merge(RowList { rows }));
+            }
+            Stage::Merge => {
+                if !self.is_filling(env.cx) {
+                    env.shared.counts.repaired_rows += response.count;
+                }
+                self.end_page(env, None);
+            }
+            Stage::Advance => self.begin_sweep(env),
+            Stage::Sweep => {
+                let next = response
+                    .last
+                    .as_deref()
+                    .map_or(self.page_end.clone(), after);
+                self.memory.sweep_from = Some(next);
+                self.sweep(env);
+            }
+        }
+    }
+
+    fn next_hint_node(&mut self, env: &mut Env) {
+        let Some(node) = self.hint_nodes.pop() else {
+            if self.advances {
+                self.memory.hintless_epoch = self.group.quorum_epoch();
+            }
+            return self.next_source(env);
+        };
+        let scan = ScanRows {
+            max_rows: 1,
+            ..scan(env.cx, self.group.start.clone(), self.group.end.clone())
+        };
+        self.ask(env, Stage::Hints, node, ReplicaCall::ScanHints(scan));
+    }
+
+    fn next_source(&mut self, env: &mut Env) {
+        self.blocks.clear();
+        self.spans.clear();
+        match self.sources.last() {
+            Some(node) => self.ask(env, Stage::Promise, *node, ReplicaCall::Promise(true)),
+            None => self.advance(env),
+        }
+    }
+
+    fn on_promise(&mut self, env: &mut Env, response: &ReplicaResponse) {
+        self.promises.push(response.watermarks.unwrap_or_default());
+        self.busy = (env.cx.now.mono_us, 0);
+        let source = self.source(env);
+        if source == env.cx.config.node || response.hashes == [env.replica.tree.root().hash] {
+            return self.next_page(env);
+        }
+        let root = ReplicaCall::Hashes(TreeNode { block: None });
+        self.ask(env, Stage::Blocks, source, root);
+    }
+
+    fn add_spans(&mut self, block: u32, leaves: &[u32]) {
+        let mut runs: Vec<Range<u32>> = Vec::new();
+        for leaf in leaves.iter().map(|leaf| block * FANOUT + leaf) {
+            match runs.last_mut() {
+                Some(run) if run.end == leaf || leaves.len() > SEPARATE_LEAVES_MAX => {
+                    run.end = leaf + 1;
+                }
+                _ => runs.push(leaf..leaf + 1),
+            }
+        }
+        let spans = runs.into_iter().map(|run| rows_of(&self.group, run));
+        self.spans.extend(spans.filter(|it| it.start < it.end));
+    }
+
+    /// Continues with the next page, block or source.
+    fn next_page(&mut self, env: &mut Env) {
+        if let Some(span) = self.spans.front() {
+            let own = ScanRows {
+                output: ScanOutput::Hashes as i32,
+                ..scan(env.cx, span.start.clone(), span.end.clone())
+            };
+            let me = env.cx.config.node;
+            self.ask(env, Stage::Own, me, ReplicaCall::Scan(own));
+        } else if let Some(block) = self.blocks.pop() {
+            let leaves = ReplicaCall::Hashes(TreeNode { block: Some(block) });
+            self.ask(env, Stage::Leaves(block), self.source(env), leaves);
+        } else {
+            self.sources.pop();
+            self.next_source(env);
+        }
+    }
+
+    fn on_own_page(&mut self, env: &mut Env, response: ReplicaResponse) {
+        let Some(span) = self.spans.front().cloned() else {
+            return self.next_page(env);
+        };
+        self.page_end = response.last.as_deref().map_or(span.end, after);
+        self.known = response.hashes;
+        if response.last.is_none() {
+            return self.fetch(env);
+        }
+        let mut digest = scan(env.cx, span.start, self.page_end.clone());
+        // An equal page must not end at a limit.
+        (digest.max_rows, digest.max_bytes) = (2 * digest.max_rows, 2 * digest.max_bytes);
+        digest.set_output(ScanOutput::Digest);
+        self.ask(
+            env,
+            Stage::Digest,
+            self.source(env),
+            ReplicaCall::Scan(digest),
+        );
+    }
+
+    fn fetch(&mut self, env: &mut Env) {
+        let start = self.spans.front().map(|span| span.start.clone());
+        let mut unknown = scan(env.cx, start.unwrap_or_default(), self.page_end.clone());
+        unknown.max_rows *= 2;
+        unknown.known = std::mem::take(&mut self.known);
+        unknown.set_output(ScanOutput::Unknown);
+        self.ask(
+            env,
+            Stage::Fetch,
+            self.source(env),
+            ReplicaCall::Scan(unknown),
+        );
+    }
+
+    /// Moves past the current page, or only past `last` if the source's scan has ended there.
+    fn end_page(&mut self, env: &mut Env, last: Option<Bytes>) {
+        if let Some(span) = self.spans.front_mut() {
+            span.start = last.as_deref().map_or(self.page_end.clone(), after);
+            if span.start >= span.end {
+                self.spans.pop_front();
+            }
+        }
+        self.next_page(env);
+    }
+
+    fn advance(&mut self, env: &mut Env) {
+        let all = |mark: fn(&Watermarks) -> u64| self.promises.iter().map(mark);
+        let marks = if self.is_filling(env.cx) {
+            // The sources have purged rows up to their horizons, and have promised their clocks for
+            // all members.
+            let horizon = all(|it| it.horizon).max().unwrap_or(0);
+            Some(Watermarks {
+                clock: all(|it| it.clock).max().unwrap_or(0),
+                pulled: horizon,
+                horizon,
+            })
+        } else {
+            self.advances.then(|| Watermarks {
+                clock: 0,
+                pulled: all(|it| it.clock).min().unwrap_or(0),
+                horizon: all(|it| it.pulled).min().unwrap_or(0),
+            })
+        };
+        let me = env.cx.config.node;
+        match marks.filter(|_| self.is_complete) {
+            Some(marks) => self.ask(env, Stage::Advance, me, ReplicaCall::Advance(marks)),
+            None => self.begin_sweep(env),
+        }
+    }
+
+    /// A sweep takes at most half of the interval, so that a long one does not delay repairs.
+    fn begin_sweep(&mut self, env: &mut Env) {
+        let (now_us, tuning) = (env.cx.now.mono_us, env.cx.config.tuning.leaderless);
+        self.busy = (now_us, 0);
+        self.sweep_until_us = now_us + tuning.repair_interval_us / 2;
+        self.sweep(env);
+    }
+
+    fn sweep(&mut self, env: &mut Env) {
+        let now_us = env.cx.now.mono_us;
+        let (group, tuning) = (&self.group, env.cx.config.tuning);
+        let expires = expires_items(env.cx, group);
+        let interval_us = match expires {
+            true => tuning.ttl_interval_us,
+            false => tuning.leaderless.tombstone_ms * 1000 / SWEEPS_PER_RETENTION,
+        };
+        let is_due = { self.memory.swept_at_us }.is_none_or(|at_us| now_us >= at_us + interval_us);
+        if !is_due || self.is_filling(env.cx) || now_us >= self.sweep_until_us {
+            self.is_done = true;
+            return;
+        }
+        let from = { self.memory.sweep_from.take() }.unwrap_or_else(|| group.start.clone());
+        let span = match expires {
+            true => Some(from..group.end.clone()),
+            false => (env.replica.tree)
+                .next_with_deleted(leaf_of(group.table, &from))
+                .map(|leaves| rows_of(group, leaves))
+                .map(|rows| rows.start.max(from)..rows.end),
+        };
+        let Some(span) = span.filter(|span| span.start < span.end) else {
+            self.memory.swept_at_us = Some(now_us);
+            self.is_done = true;
+            return;
+        };
+        self.page_end = span.end.clone();
+        let (me, rows) = (env.cx.config.node, scan(env.cx, span.start, span.end));
+        self.ask(env, Stage::Sweep, me, ReplicaCall::Sweep(rows));
+    }
+}
+
+/// A request for one page of background work.
+pub(super) fn scan(cx: &Context, start: Bytes, end: Bytes) -> ScanRows {
+    ScanRows {
+        start,
+        end,
+        max_rows: PAGE_ROWS,
+        max_bytes: cx.config.tuning.leaderless.page_bytes,
+        ..ScanRows::default()
+    }
+}
+
+/// The rows that a partition has in some leaves.
+fn rows_of(group: &GroupRecord, leaves: Range<u32>) -> Range<Bytes> {
+    let start = leaf_start(group.table, leaves.start).max(group.start.clone());
+    start..leaf_start(group.table, leaves.end).min(group.end.clone())
+}
+
+/// The children of a node of the tree in which the source has rows that may differ.
+fn differing(replica: &LocalReplica, block: Option<u32>, theirs: &[u64]) -> Vec<u32> {
+    let own = replica.tree.children(block);
+    let children = (0..).zip(own.into_iter().zip(theirs));
+    let differs = children.filter(|(_, (own, theirs))| own != *theirs && **theirs != 0);
+    differs.map(|(child, _)| child).collect()
+}

@@ -1,0 +1,206 @@
+//! The records and commands of leaderless tables. See `docs/architecture/leaderless.md`.
+//!
+//! Their partitions have no log that could decide on members and ranges, so the metadata does. Each
+//! such decision raises the partition's [quorum epoch](GroupRecord::quorum_epoch).
+
+use bytes::Bytes;
+use kv_ring::Token;
+use prost::Message;
+
+use super::records::{GroupRecord, Node, NodeState, Record, Table};
+use super::state::{Edit, MetaState, Result, reject, table_end, table_start, token_row};
+use super::wire::{CreateTable, FinishMove, MetaRejection, TableName, UpdateTable};
+use crate::api::leaderless::{MODE_TAG, N_TAG, Replication, Unsupported};
+use crate::tables::TableSettings;
+
+/// The number of leading token bits that select a leaf of a table's Merkle tree.
+const LEAF_BITS: u32 = 14;
+/// The number of leaves of a table's Merkle tree.
+pub const LEAVES: u32 = 1 << LEAF_BITS;
+
+/// The part of a table's record that only leaderless tables have.
+#[derive(Clone, PartialEq, Message)]
+pub struct LeaderlessTable {
+    /// The settings that the table's tags select.
+    #[prost(message, required, tag = "1")]
+    pub replication: Replication,
+    /// The secret that authenticates causal contexts.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub context_key: Bytes,
+    /// The number of repairs that administrators have requested.
+    #[prost(uint64, tag = "3")]
+    pub repairs: u64,
+    /// Whether the table has ever had a sloppy quorum.
+    #[prost(bool, tag = "4")]
+    pub may_have_hints: bool,
+}
+
+/// Returns the leaf that holds a row of `table`, or [`LEAVES`] for the end of the table.
+pub fn leaf_of(table: u64, row: &[u8]) -> u32 {
+    let Some(token) = row.strip_prefix(&table.to_be_bytes()) else {
+        return LEAVES;
+    };
+    let byte = |at| token.get(at).copied().unwrap_or(0);
+    u32::from(u16::from_be_bytes([byte(0), byte(1)])) >> (16 - LEAF_BITS)
+}
+
+/// Returns the first row of a leaf, or the end of the table for [`LEAVES`].
+pub fn leaf_start(table: u64, leaf: u32) -> Bytes {
+    match leaf {
+        0 => table_start(table),
+        LEAVES.. => table_end(table),
+        _ => token_row(table, Token(u128::from(leaf) << (128 - LEAF_BITS))),
+    }
+}
+
+impl GroupRecord {
+    pub fn is_leaderless(&self) -> bool {
+        self.root > 0
+    }
+
+    /// A number that rises whenever the members, the target or the range of a leaderless partition
+    /// change.
+    pub fn quorum_epoch(&self) -> u64 {
+        self.range_version + self.member_version
+    }
+}
+
+impl Node {
+    /// Whether the node's data is no longer waited for.
+    pub fn is_lost(&self) -> bool {
+        self.failed || self.state() == NodeState::Removed
+    }
+}
+
+impl MetaState {
+    /// Returns the leaderless part of a table's record, if the table exists and has one.
+    pub fn leaderless(&self, table: u64) -> Option<&LeaderlessTable> {
+        self.tables.get(&table)?.leaderless.as_deref()
+    }
+
+    /// Returns the number of replicas that a partition should have.
+    pub fn replication_factor_of(&self, group: &GroupRecord) -> usize {
+        let table = group.is_leaderless().then(|| self.leaderless(group.table));
+        let n = table.flatten().map(|table| table.replication.n);
+        n.unwrap_or(self.cluster.replication_factor) as usize
+    }
+
+    /// Rejects the departure of `node` if `left` nodes are too few for a leaderless table.
+    pub(super) fn check_leaderless_fit(&self, node: u64, left: usize) -> Result<()> {
+        let mut tables = self.tables.values();
+        let too_large = tables.find_map(|table| {
+            let n = table.leaderless.as_ref()?.replication.n;
+            (n as usize > left).then_some((&table.name, n))
+        });
+        match too_large {
+            Some((name, n)) => reject(
+                MetaRejection::FailedPrecondition,
+                format!(
+                    "without node {node} there would be {left} nodes for the {n} replicas of the leaderless table {name}: add a node first"
+                ),
+            ),
+            None => Ok(()),
+        }
+    }
+}
+
+fn replication_of(settings: Option<&TableSettings>) -> Result<Option<Replication>> {
+    let tags = settings.map_or(&[][..], |settings| &settings.tags);
+    Replication::from_tags(tags).or_else(|message| reject(MetaRejection::Invalid, message))
+}
+
+fn check_features(table: &str, has_index: bool, has_stream: bool) -> Result<()> {
+    match (has_index, has_stream) {
+        (true, _) => reject(MetaRejection::Invalid, Unsupported::Indexes.message(table)),
+        (_, true) => reject(MetaRejection::Invalid, Unsupported::Streams.message(table)),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the leaderless part of a new table's record, if its tags ask for one.
+pub(super) fn for_new_table(
+    new: &CreateTable,
+    settings: Option<&TableSettings>,
+) -> Result<Option<Box<LeaderlessTable>>> {
+    let Some(replication) = replication_of(settings)? else {
+        return Ok(None);
+    };
+    let (has_index, has_stream) = (!new.indexes.is_empty(), new.stream.is_some());
+    check_features(&new.table.name, has_index, has_stream)?;
+    Ok(Some(Box::new(LeaderlessTable {
+        replication,
+        context_key: new.context_key.clone(),
+        repairs: 0,
+        may_have_hints: replication.sloppy_quorum,
+    })))
+}
+
+/// Checks a change whose settings have been applied to `table`, and adopts the new quorums.
+pub(super) fn on_update(table: &mut Table, change: &UpdateTable) -> Result<()> {
+    let name = &table.name;
+    let wanted = replication_of(table.settings.as_ref())?;
+    match (&mut table.leaderless, wanted) {
+        (None, None) => Ok(()),
+        (Some(leaderless), Some(wanted)) if leaderless.replication.n == wanted.n => {
+            let has_index = change.index.as_ref().is_some_and(|it| it.create.is_some());
+            let has_stream = change.stream.as_ref().is_some_and(|it| it.begin.is_some());
+            check_features(name, has_index, has_stream)?;
+            leaderless.replication = wanted;
+            leaderless.may_have_hints |= wanted.sloppy_quorum;
+            Ok(())
+        }
+        _ => reject(
+            MetaRejection::Invalid,
+            format!(
+                "The tags {MODE_TAG} and {N_TAG} of the table {name} cannot be changed. Create a new table and copy the items."
+            ),
+        ),
+    }
+}
+
+impl Edit<'_> {
+    /// Makes a partition's target its members, because its new replica has copied the data.
+    pub(super) fn finish_move(&mut self, finish: &FinishMove) -> Result<u64> {
+        let group = self.state.groups.get(&finish.group).filter(|group| {
+            group.is_leaderless()
+                && group.quorum_epoch() == finish.epoch
+                && !group.target.is_empty()
+        });
+        if let Some(mut group) = group.cloned() {
+            group.members = std::mem::take(&mut group.target);
+            group.member_version += 1;
+            self.set(Record::Group(group));
+        }
+        Ok(finish.group)
+    }
+
+    pub(super) fn request_repair(&mut self, name: &TableName) -> Result<u64> {
+        let mut table = self.require_table(name)?;
+        let Some(leaderless) = &mut table.leaderless else {
+            let message = format!(
+                "table {} uses Raft, whose replicas cannot differ: only leaderless tables need repairs",
+                table.name
+            );
+            return reject(MetaRejection::Invalid, message);
+        };
+        leaderless.repairs += 1;
+        let id = table.id;
+        self.set(Record::Table(table));
+        Ok(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leaves_divide_a_table() {
+        for leaf in [0, 1, 127, 128, LEAVES - 1, LEAVES] {
+            assert_eq!(leaf_of(7, &leaf_start(7, leaf)), leaf);
+        }
+        let last_of_first_leaf = token_row(7, Token((1 << (128 - LEAF_BITS)) - 1));
+        assert_eq!(leaf_of(7, &last_of_first_leaf), 0);
+        assert!(last_of_first_leaf < leaf_start(7, 1));
+    }
+}
