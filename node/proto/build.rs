@@ -4,7 +4,8 @@ use protox::prost_reflect::prost_types::FileDescriptorSet;
 use protox::prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 
 /// The messages of `kv.proto` that carry stored items to clients.
-const REPLIES: [&str; 9] = [
+const REPLIES: [&str; 10] = [
+    "Sibling",
     "Conflict",
     "ListConflictsResponse",
     "GetResponse",

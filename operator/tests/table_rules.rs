@@ -3,8 +3,8 @@
 mod rule_checker;
 
 use kv_operator::crd::{
-    AutoScaling, BillingMode, KeyType, KvTable, KvTableSpec, PointInTimeRecovery, ScalingPolicy,
-    TableBilling, TableKey, TableKeys, table_rules,
+    AutoScaling, BillingMode, KeyType, KvTable, KvTableSpec, PointInTimeRecovery, ReplicationMode,
+    ScalingPolicy, TableBilling, TableKey, TableKeys, TableReplication, table_rules,
 };
 use proptest::prelude::*;
 use rule_checker::RuleChecker;
@@ -65,6 +65,18 @@ fn scaled(mode: BillingMode, min: i64, max: i64) -> KvTableSpec {
     }
 }
 
+fn replicated(mode: ReplicationMode, n: i32, w: Option<i32>) -> KvTableSpec {
+    KvTableSpec {
+        replication: Some(TableReplication {
+            mode,
+            n: Some(n),
+            w,
+            ..TableReplication::default()
+        }),
+        ..spec()
+    }
+}
+
 /// Returns one case per rule, in rule order, that violates only that rule.
 fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
     let cluster = |name: &str| KvTableSpec {
@@ -105,9 +117,19 @@ fn broken() -> Vec<(KvTableSpec, Option<KvTableSpec>)> {
             point_in_time_recovery: Some(PointInTimeRecovery { days: Some(36) }),
             ..spec()
         }),
+        alone(replicated(ReplicationMode::Raft, 3, None)),
+        alone(replicated(ReplicationMode::Leaderless, 3, Some(4))),
+        alone(KvTableSpec {
+            point_in_time_recovery: Some(PointInTimeRecovery::default()),
+            ..replicated(ReplicationMode::Leaderless, 3, None)
+        }),
         (cluster("shops"), Some(spec())),
         (spec(), Some(named("orders"))),
         (keyed("pk", Some("sk")), Some(spec())),
+        (
+            replicated(ReplicationMode::Leaderless, 5, None),
+            Some(replicated(ReplicationMode::Leaderless, 3, None)),
+        ),
     ]
 }
 

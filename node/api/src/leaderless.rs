@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::Error;
-use crate::tables::{Table, Tag};
+use crate::tables::{TableSettings, Tag};
 
 /// The tag that selects the kind of replication: `raft` or `leaderless`.
 pub const MODE_TAG: &str = "ringkv:replication";
@@ -116,19 +116,16 @@ fn tag_value<'a>(tags: &'a [Tag], key: &str) -> Option<&'a str> {
     Some(&tag.value)
 }
 
-/// Whether a tag is one of those that hold the replication settings.
-pub fn is_replication_tag(key: &str) -> bool {
-    [MODE_TAG, N_TAG, R_TAG, W_TAG, SLOPPY_TAG].contains(&key)
-}
-
-impl Table {
+impl TableSettings {
     pub fn is_leaderless(&self) -> bool {
-        tag_value(&self.settings.tags, MODE_TAG) == Some(LEADERLESS)
+        tag_value(&self.tags, MODE_TAG) == Some(LEADERLESS)
     }
 
-    /// Returns the replication settings, or `None` if the table uses Raft.
-    pub fn replication(&self) -> Option<Replication> {
-        Replication::from_tags(&self.settings.tags).ok().flatten()
+    /// Returns the tags that hold the replication settings. A restored table inherits them.
+    pub fn replication_tags(&self) -> Vec<Tag> {
+        let keys = [MODE_TAG, N_TAG, R_TAG, W_TAG, SLOPPY_TAG];
+        let tags = self.tags.iter().filter(|tag| keys.contains(&&*tag.key));
+        tags.cloned().collect()
     }
 }
 

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    AdvanceJob, BackupCommand, Job, JobKind, JobState, Phase, Source, TASKS_PER_TABLE_MAX, Task,
-    Totals,
+    AdvanceJob, BackupCommand, Job, JobKind, JobState, JobTable, Phase, Source,
+    TASKS_PER_TABLE_MAX, Task, Totals,
 };
 use kv_core::meta::records::TableState;
 use prost::Message as _;
@@ -289,7 +289,9 @@ async fn end_load(host: &dyn Host, job: &mut Job, tasks: &[Task]) -> Result<Next
     if is_import {
         host.finish_transfer(job, tasks).await?;
     }
-    for table in &job.tables {
+    // A leaderless table ignores late loaders by itself, and one replica's count may be incomplete.
+    let has_log = |table: &&JobTable| host.view().state.leaderless(table.target).is_none();
+    for table in job.tables.iter().filter(has_log) {
         let (items, _) = Survey::end_load(host, table.target).await?.size();
         // The files of an import may have a key more than once.
         if items != table.totals.items && !is_import {

@@ -9,6 +9,28 @@ use serde_json::value::RawValue;
 
 pub use crate::input::{Attributes, Bool, Int, Names, Pairs, Text, Values};
 
+/// The parameters that only the native API has.
+#[derive(Clone, Debug, Default)]
+pub struct Native {
+    pub level: Level,
+    /// The causal context of a write. It may be empty.
+    pub context: bytes::Bytes,
+}
+
+/// The consistency level of a native call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Level {
+    #[default]
+    Default,
+    Eventual,
+    Strong,
+    /// A value of 0 selects the table's setting.
+    Quorum {
+        r: u32,
+        w: u32,
+    },
+}
+
 /// The parameters of `GetItem`.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
@@ -25,6 +47,8 @@ pub struct GetItem<'a> {
     pub expression_attribute_names: Option<Names>,
     #[serde(borrow)]
     pub attributes_to_get: Option<Vec<Text<'a>>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `PutItem`.
@@ -52,6 +76,8 @@ pub struct PutItem<'a> {
     pub expected: Option<&'a RawValue>,
     #[serde(borrow)]
     pub conditional_operator: Option<Text<'a>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `UpdateItem`.
@@ -83,6 +109,8 @@ pub struct UpdateItem<'a> {
     pub expected: Option<&'a RawValue>,
     #[serde(borrow)]
     pub conditional_operator: Option<Text<'a>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `DeleteItem`.
@@ -110,6 +138,8 @@ pub struct DeleteItem<'a> {
     pub expected: Option<&'a RawValue>,
     #[serde(borrow)]
     pub conditional_operator: Option<Text<'a>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `Query`.
@@ -146,6 +176,8 @@ pub struct Query<'a> {
     pub conditional_operator: Option<Text<'a>>,
     #[serde(borrow)]
     pub key_conditions: Option<&'a RawValue>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `Scan`.
@@ -179,6 +211,8 @@ pub struct Scan<'a> {
     pub scan_filter: Option<&'a RawValue>,
     #[serde(borrow)]
     pub conditional_operator: Option<Text<'a>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `BatchGetItem`.
@@ -205,6 +239,8 @@ pub struct KeysAndAttributes<'a> {
     pub expression_attribute_names: Option<Names>,
     #[serde(borrow, skip_serializing_if = "Option::is_none")]
     pub attributes_to_get: Option<Vec<Text<'a>>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// The parameters of `BatchWriteItem`.
@@ -242,6 +278,8 @@ pub struct WriteRequest<'a> {
     pub put_request: Option<PutRequest<'a>>,
     #[serde(borrow)]
     pub delete_request: Option<DeleteRequest<'a>>,
+    #[serde(skip)]
+    pub native: Option<Native>,
 }
 
 /// A put in a batch.

@@ -13,9 +13,6 @@
 //!
 //! Each message is converted to the [typed request](kv_dynamo::requests) of a DynamoDB operation,
 //! so both APIs share all validation and cannot diverge.
-//!
-//! The messages already have fields for consistency levels and causal contexts. Features that need
-//! leaderless tables return `UNIMPLEMENTED` until such tables exist.
 
 mod auth;
 mod memory;

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use kv_api::global_tables::Conflicts;
+use kv_api::leaderless::Causality;
+use kv_api::time::HlcTimestamp;
 use kv_dynamo::{
     BatchGetOutput, BatchWriteOutput, Change, Error, GetOutput, ItemWriter, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput,
@@ -14,8 +16,8 @@ use kv_model::encoding::item;
 use kv_model::value;
 use kv_proto::kv::batch_write::Write;
 use kv_proto::kv::server::{
-    BatchResponse, Conflict, GetResponse, Items, ListConflictsResponse, Page, TransactGetResponse,
-    TransactGetResult, WriteResponse,
+    BatchResponse, Conflict, GetResponse, Items, ListConflictsResponse, Page, Sibling,
+    TransactGetResponse, TransactGetResult, WriteResponse,
 };
 use kv_proto::kv::{BatchWrite, Consumed, Item, Reads, TransactWriteResponse, Writes};
 use prost::Message as _;
@@ -23,9 +25,18 @@ use prost::Message as _;
 use super::values;
 
 pub(super) fn get(output: GetOutput, memory: &Reservation) -> Result<GetResponse, Error> {
+    let Causality { context, siblings } = output.causality.map(|it| *it).unwrap_or_default();
+    let items = siblings.iter().filter_map(|it| it.item.as_ref());
+    let mut items = serialize_all(output.item.iter().chain(items), memory)?.into_iter();
+    let item = output.item.and_then(|_| items.next());
+    let siblings = siblings.into_iter().map(|sibling| Sibling {
+        item: sibling.item.and_then(|_| items.next()),
+        written_ms: HlcTimestamp(sibling.timestamp).wall_ms(),
+    });
     Ok(GetResponse {
-        item: serialize_all(output.item.iter(), memory)?.pop(),
-        context: Default::default(),
+        item,
+        context,
+        siblings: siblings.collect(),
         consumed: output.consumed.map(consumed),
     })
 }
@@ -35,7 +46,7 @@ pub(super) fn write(output: WriteOutput, _: &Reservation) -> Result<WriteRespons
     let attributes = output.attributes.as_deref().map(decode).transpose()?;
     Ok(WriteResponse {
         attributes: attributes.as_ref().map(values::serialize),
-        context: Default::default(),
+        context: output.context,
         consumed: output.consumed.map(consumed),
     })
 }
@@ -86,21 +97,23 @@ pub(super) fn batch_reads(
     Ok(reply)
 }
 
+/// Unprocessed writes are returned with their contexts, which `contexts` lists by table.
 pub(super) fn batch_writes(
     tables: Vec<BatchWriteOutput>,
-    _: &Reservation,
+    contexts: &BTreeMap<String, Vec<Bytes>>,
 ) -> Result<BatchResponse, Error> {
     let mut reply = BatchResponse::default();
     for table in tables {
         let mut writes = Vec::new();
-        for (_, change) in table.unprocessed {
+        for (index, change) in table.unprocessed {
+            let context = contexts.get(&table.table).and_then(|all| all.get(index));
             let write = match change {
                 Change::Put(new) => Write::Put(message(&new)?),
                 Change::Delete(key) => Write::Delete(message(&key)?),
             };
             writes.push(BatchWrite {
                 write: Some(write),
-                context: Default::default(),
+                context: context.cloned().unwrap_or_default(),
             });
         }
         if !writes.is_empty() {

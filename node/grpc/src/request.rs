@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_dynamo::requests::{
     self as typed, Attributes, BatchGetItem, BatchWriteItem, Bool, DeleteItem, GetItem, Int,
-    KeysAndAttributes, Names, Pairs, PutItem, Query, ReadAction, ReadItem, Scan, Text,
-    TransactGetItems, TransactWriteItems, UpdateItem, Values, WriteAction, WriteItem,
+    KeysAndAttributes, Level, Names, Native, Pairs, PutItem, Query, ReadAction, ReadItem, Scan,
+    Text, TransactGetItems, TransactWriteItems, UpdateItem, Values, WriteAction, WriteItem,
 };
 use kv_proto::kv::batch_write::Write;
-use kv_proto::kv::consistency::Level;
+use kv_proto::kv::consistency;
 use kv_proto::kv::transact_write::Action;
 use kv_proto::kv::{
     BatchRequest, BatchWrite, Consistency, DeleteRequest, GetRequest, Item, PutRequest,
@@ -27,7 +27,8 @@ const CONTEXT_BYTES_MAX: usize = 4096;
 pub(super) fn get(request: GetRequest) -> Result<GetItem<'static>, CallError> {
     let placeholders = request.placeholders.unwrap_or_default();
     Ok(GetItem {
-        consistent_read: Some(Bool(is_strong(request.consistency.as_ref())?)),
+        consistent_read: Some(Bool(level(request.consistency.as_ref()) == Level::Strong)),
+        native: native(request.consistency.as_ref(), Bytes::new())?,
         table_name: request.table.into(),
         key: request.key.map(item),
         expression_attribute_names: names(placeholders.names),
@@ -38,9 +39,9 @@ pub(super) fn get(request: GetRequest) -> Result<GetItem<'static>, CallError> {
 }
 
 pub(super) fn put(request: PutRequest) -> Result<PutItem<'static>, CallError> {
-    check_write(request.consistency.as_ref(), &request.context)?;
     let placeholders = request.placeholders.unwrap_or_default();
     Ok(PutItem {
+        native: native(request.consistency.as_ref(), request.context)?,
         return_values: Some(returns(request.return_values)?.into()),
         table_name: request.table.into(),
         item: request.item.map(item),
@@ -54,9 +55,9 @@ pub(super) fn put(request: PutRequest) -> Result<PutItem<'static>, CallError> {
 }
 
 pub(super) fn update(request: UpdateRequest) -> Result<UpdateItem<'static>, CallError> {
-    check_write(request.consistency.as_ref(), &request.context)?;
     let placeholders = request.placeholders.unwrap_or_default();
     Ok(UpdateItem {
+        native: native(request.consistency.as_ref(), request.context)?,
         return_values: Some(returns(request.return_values)?.into()),
         table_name: request.table.into(),
         key: request.key.map(item),
@@ -71,9 +72,9 @@ pub(super) fn update(request: UpdateRequest) -> Result<UpdateItem<'static>, Call
 }
 
 pub(super) fn delete(request: DeleteRequest) -> Result<DeleteItem<'static>, CallError> {
-    check_write(request.consistency.as_ref(), &request.context)?;
     let placeholders = request.placeholders.unwrap_or_default();
     Ok(DeleteItem {
+        native: native(request.consistency.as_ref(), request.context)?,
         return_values: Some(returns(request.return_values)?.into()),
         table_name: request.table.into(),
         key: request.key.map(item),
@@ -89,7 +90,8 @@ pub(super) fn delete(request: DeleteRequest) -> Result<DeleteItem<'static>, Call
 pub(super) fn query(request: QueryRequest) -> Result<Query<'static>, CallError> {
     let placeholders = request.placeholders.unwrap_or_default();
     Ok(Query {
-        consistent_read: Some(Bool(is_strong(request.consistency.as_ref())?)),
+        consistent_read: Some(Bool(level(request.consistency.as_ref()) == Level::Strong)),
+        native: native(request.consistency.as_ref(), Bytes::new())?,
         table_name: request.table.into(),
         key_condition_expression: text(request.key_condition),
         scan_index_forward: Some(Bool(!request.backwards)),
@@ -110,7 +112,8 @@ pub(super) fn scan(request: ScanRequest) -> Result<Scan<'static>, CallError> {
     let placeholders = request.placeholders.unwrap_or_default();
     let is_parallel = request.total_segments > 0 || request.segment > 0;
     Ok(Scan {
-        consistent_read: Some(Bool(is_strong(request.consistency.as_ref())?)),
+        consistent_read: Some(Bool(level(request.consistency.as_ref()) == Level::Strong)),
+        native: native(request.consistency.as_ref(), Bytes::new())?,
         table_name: request.table.into(),
         segment: is_parallel.then_some(Int(request.segment.into())),
         total_segments: number(request.total_segments),
@@ -130,7 +133,8 @@ pub(super) fn batch_reads(request: BatchRequest) -> Result<BatchGetItem<'static>
     let mut tables = Vec::with_capacity(request.reads.len());
     for (table, reads) in request.reads {
         let reads = KeysAndAttributes {
-            consistent_read: Some(Bool(is_strong(reads.consistency.as_ref())?)),
+            consistent_read: Some(Bool(level(reads.consistency.as_ref()) == Level::Strong)),
+            native: native(reads.consistency.as_ref(), Bytes::new())?,
             keys: reads.keys.into_iter().map(item).collect(),
             projection_expression: text(reads.projection),
             expression_attribute_names: names(reads.names),
@@ -150,10 +154,13 @@ pub(super) fn batch_writes(request: BatchRequest) -> Result<BatchWriteItem<'stat
             "A batch cannot contain both reads and writes",
         ));
     }
-    check_write(request.consistency.as_ref(), &Bytes::new())?;
+    let consistency = request.consistency.as_ref();
     let mut tables = Vec::with_capacity(request.writes.len());
     for (table, writes) in request.writes {
-        let writes = writes.writes.into_iter().map(batch_write);
+        let writes = writes
+            .writes
+            .into_iter()
+            .map(|it| batch_write(it, consistency));
         tables.push((table.into(), writes.collect::<Result<_, _>>()?));
     }
     Ok(BatchWriteItem {
@@ -163,9 +170,14 @@ pub(super) fn batch_writes(request: BatchRequest) -> Result<BatchWriteItem<'stat
     })
 }
 
-fn batch_write(sent: BatchWrite) -> Result<typed::BatchWrite<'static>, CallError> {
-    check_context(&sent.context)?;
-    let mut write = typed::WriteRequest::default();
+fn batch_write(
+    sent: BatchWrite,
+    consistency: Option<&Consistency>,
+) -> Result<typed::BatchWrite<'static>, CallError> {
+    let mut write = typed::WriteRequest {
+        native: native(consistency, sent.context)?,
+        ..typed::WriteRequest::default()
+    };
     match sent.write {
         Some(Write::Put(new)) => write.put_request = Some(typed::PutRequest { item: item(new) }),
         Some(Write::Delete(key)) => {
@@ -228,32 +240,28 @@ pub(super) fn transact_get(request: TransactGetRequest) -> TransactGetItems<'sta
     }
 }
 
-/// Returns whether a read must be linearizable.
-fn is_strong(consistency: Option<&Consistency>) -> Result<bool, CallError> {
+fn level(consistency: Option<&Consistency>) -> Level {
     match consistency.and_then(|c| c.level.as_ref()) {
-        None | Some(Level::Eventual(_)) => Ok(false),
-        Some(Level::Strong(_)) => Ok(true),
-        Some(Level::Quorum(_)) => Err(CallError::Unimplemented(
-            "Quorum consistency requires leaderless tables. Use strong or eventual consistency.",
-        )),
+        None => Level::Default,
+        Some(consistency::Level::Eventual(_)) => Level::Eventual,
+        Some(consistency::Level::Strong(_)) => Level::Strong,
+        Some(consistency::Level::Quorum(quorum)) => Level::Quorum {
+            r: quorum.r,
+            w: quorum.w,
+        },
     }
 }
 
-fn check_write(consistency: Option<&Consistency>, context: &Bytes) -> Result<(), CallError> {
-    is_strong(consistency)?;
-    check_context(context)
-}
-
-/// Checks only the size of a causal context. A table with a leader has no concurrent versions, so
-/// the content is ignored.
-fn check_context(context: &Bytes) -> Result<(), CallError> {
+/// Checks only the size of the context, because its meaning depends on the table.
+fn native(consistency: Option<&Consistency>, context: Bytes) -> Result<Option<Native>, CallError> {
     if context.len() > CONTEXT_BYTES_MAX {
         return Err(CallError::invalid(format!(
             "A context must not exceed {CONTEXT_BYTES_MAX} bytes, but has {}",
             context.len()
         )));
     }
-    Ok(())
+    let level = level(consistency);
+    Ok(Some(Native { level, context }))
 }
 
 fn returns(value: i32) -> Result<&'static str, CallError> {

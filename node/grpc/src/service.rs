@@ -262,8 +262,14 @@ impl Kv for Service {
     ) -> Result<Response<BatchResponse>, Status> {
         if !request.get_ref().writes.is_empty() {
             let call = self.begin(Operation::BatchWriteItem, &request)?;
+            let contexts = request.get_ref().writes.iter().map(|(table, writes)| {
+                let contexts = writes.writes.iter().map(|write| write.context.clone());
+                (table.clone(), contexts.collect())
+            });
+            let contexts = contexts.collect();
             let request = request::batch_writes(request.into_inner());
-            return call.unary(request, reply::batch_writes).await;
+            let reply = |tables, _: &Reservation| reply::batch_writes(tables, &contexts);
+            return call.unary(request, reply).await;
         }
         let call = self.begin(Operation::BatchGetItem, &request)?;
         // The reply repeats the parameters of reads whose keys are unprocessed.

@@ -38,34 +38,27 @@ pub(super) const REQUEST_ID: &str = "x-request-id";
 
 /// The error of a failed call.
 #[derive(Debug)]
-pub(super) enum CallError {
-    Api(Error),
-    /// A feature that is not implemented yet, with the message for the client.
-    Unimplemented(&'static str),
-}
+pub(super) struct CallError(Error);
 
 impl From<Error> for CallError {
     fn from(error: Error) -> Self {
-        CallError::Api(error)
+        CallError(error)
     }
 }
 
 impl CallError {
     pub(super) fn invalid(message: impl Into<String>) -> Self {
-        CallError::Api(Error::validation(message))
+        CallError(Error::validation(message))
     }
 
     /// Returns the name of the exception, which is also used as a metric label.
     pub(super) fn name(&self) -> &'static str {
-        match self {
-            CallError::Api(error) => error.name(),
-            CallError::Unimplemented(_) => "Unimplemented",
-        }
+        self.0.name()
     }
 
     /// Returns the metadata of `ErrorInfo`, which names the limit that a request has exceeded.
     fn metadata(&self) -> HashMap<String, String> {
-        let CallError::Api(Error::CapacityExceeded(details)) = self else {
+        let CallError(Error::CapacityExceeded(details)) = self else {
             return HashMap::new();
         };
         let entries = [
@@ -81,13 +74,8 @@ impl CallError {
     pub(super) fn status(self, request_id: &str, late: bool) -> Status {
         let reason = self.name();
         let metadata = self.metadata();
-        let (code, message, detail) = match self {
-            CallError::Unimplemented(what) => (Code::Unimplemented, what.to_owned(), None),
-            CallError::Api(error) => {
-                let message = shortened(&error.to_string(), MESSAGE_BYTES_MAX).into_owned();
-                (code(&error, late), message, error_detail(error))
-            }
-        };
+        let message = shortened(&self.0.to_string(), MESSAGE_BYTES_MAX).into_owned();
+        let (code, detail) = (code(&self.0, late), error_detail(self.0));
         let mut details = vec![
             any(
                 "google.rpc.ErrorInfo",

@@ -18,7 +18,8 @@ use kv_proto::admin::{
     ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
 };
 use kv_proto::admin::{
-    GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
+    GetUsageRequest, GetUsageResponse, RepairTableRequest, RepairTableResponse,
+    SetAutoScalingRequest, SetAutoScalingResponse,
 };
 use tonic::Status;
 
@@ -104,6 +105,12 @@ pub trait Control: Send + Sync + 'static {
         &self,
         request: SplitRequest,
     ) -> impl Future<Output = Result<SplitResponse, ControlError>> + Send;
+
+    /// Starts the anti-entropy of a leaderless table.
+    fn repair_table(
+        &self,
+        request: RepairTableRequest,
+    ) -> impl Future<Output = Result<RepairTableResponse, ControlError>> + Send;
 
     /// Returns the busiest partitions, keys, nodes or tables. Only the metadata leader knows them.
     fn top(

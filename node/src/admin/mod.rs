@@ -33,7 +33,8 @@ use kv_proto::admin::{
     ListConflictsRequest, ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
 };
 use kv_proto::admin::{
-    GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
+    GetUsageRequest, GetUsageResponse, RepairTableRequest, RepairTableResponse,
+    SetAutoScalingRequest, SetAutoScalingResponse,
 };
 use kv_proto::identity::Role;
 use tonic::service::Routes;
@@ -305,6 +306,13 @@ impl<C: Control> Admin for Service<C> {
         request: Request<SplitRequest>,
     ) -> Result<Response<SplitResponse>, Status> {
         respond(self.control.split(request.into_inner()).await)
+    }
+
+    async fn repair_table(
+        &self,
+        request: Request<RepairTableRequest>,
+    ) -> Result<Response<RepairTableResponse>, Status> {
+        respond(self.control.repair_table(request.into_inner()).await)
     }
 
     async fn get_top(

@@ -54,6 +54,13 @@ impl Control for StubControl {
         Err(ControlError::NotJoined)
     }
 
+    async fn repair_table(
+        &self,
+        _: kv_proto::admin::RepairTableRequest,
+    ) -> Result<kv_proto::admin::RepairTableResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
     async fn set_auto_scaling(
         &self,
         _: kv_proto::admin::SetAutoScalingRequest,

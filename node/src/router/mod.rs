@@ -2,6 +2,7 @@
 //! sends all other requests to the reactors.
 //!
 //! - `global_tables`: replicas in other regions, forwarded calls and conflicts.
+//! - `leaderless`: the contexts and pages of leaderless tables.
 //! - `background`: the requests of the node's own background work.
 //! - `tables`: converts between the API's table types and metadata records.
 //! - `transactions`: submits transactions to a coordinator.
@@ -10,6 +11,7 @@
 
 mod background;
 mod global_tables;
+mod leaderless;
 mod metered;
 mod tables;
 mod transactions;
@@ -36,6 +38,7 @@ use parking_lot::RwLock;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::block_in_place;
 
+pub(crate) use self::leaderless::new_context_key;
 pub use self::metered::Metered;
 pub(crate) use self::tables::{create as create_table_of, table_of};
 use crate::runtime::OnFatal;
@@ -306,7 +309,7 @@ impl Client {
             };
             got.map_or_else(|error| self.fail_read(error), Some)
         });
-        let got = local.ok_or(route.group.group())?;
+        let got = local.ok_or(route.group.home())?;
         let bytes = got.item.as_ref().map_or(0, |item| item.len());
         route.read_delegate.meter.record_read(&get.row, bytes);
         Ok(got)
@@ -325,6 +328,11 @@ impl Client {
         route: Option<&Route>,
         deadline: Instant,
     ) -> Result<PageResponse, Error> {
+        if let Some(route) = route.filter(|route| route.group.is_leaderless()) {
+            let group = route.group.home();
+            // Boxed, because the future of every page would otherwise be larger.
+            return Box::pin(self.read_merged_page(caller, page, group, deadline)).await;
+        }
         if let Some(route) = route {
             let strong = page.consistency() == Consistency::Strong;
             let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
@@ -470,20 +478,30 @@ impl Database for Client {
     async fn write(
         &self,
         caller: &Caller,
-        write: Write,
+        mut write: Write,
         deadline: Instant,
     ) -> Result<WriteResponse, Error> {
+        let mut signer = None;
+        if let Some(options) = &mut write.quorum {
+            let signer = signer.insert(Box::new(self.signer(write.table, &write.row)?));
+            signer.verify(options)?;
+        }
         let group = self
             .mailboxes
             .view
             .load()
             .route(&write.row)
-            .map_or(GroupId::META, |r| r.group.group());
+            .map_or(GroupId::META, |r| r.group.home());
         match self
             .request(caller, Operation::Write(write), group, deadline)
             .await?
         {
-            Response::Write(written) => Ok(written),
+            Response::Write(mut written) => {
+                if let Some(signer) = signer {
+                    signer.sign(written.causality.as_deref_mut());
+                }
+                Ok(written)
+            }
             _ => Err(Error::OutcomeUnknown(
                 "the partition returned an unexpected response".into(),
             )),
@@ -518,11 +536,21 @@ impl Database for Client {
             }
             has_waited = true;
         };
+        let signer = get
+            .quorum
+            .as_ref()
+            .map(|_| self.signer(get.table, &get.row).map(Box::new));
+        let signer = signer.transpose()?;
         match self
             .request(caller, Operation::Get(get), group, deadline)
             .await?
         {
-            Response::Get(got) => Ok(got),
+            Response::Get(mut got) => {
+                if let Some(signer) = signer {
+                    signer.sign(got.causality.as_deref_mut());
+                }
+                Ok(got)
+            }
             _ => Err(Error::Unavailable(
                 "the partition returned an unexpected response".into(),
             )),

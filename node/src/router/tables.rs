@@ -70,6 +70,7 @@ pub fn create(caller: &Caller, new: NewTable, created_ms: u64) -> CreateTable {
         settings: (settings != TableSettingsChange::default())
             .then(|| with_timestamps(settings, created_ms)),
         ttl: None,
+        context_key: super::new_context_key(),
     }
 }
 

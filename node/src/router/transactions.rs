@@ -86,6 +86,7 @@ impl Client {
         writes: Vec<Write>,
         deadline: Instant,
     ) -> TransactResponse {
+        self.check_transaction(writes.iter().map(|write| write.table))?;
         self.ensure_records_table(deadline).await?;
         let mut digest = Sha256::new();
         for write in &writes {
@@ -117,6 +118,7 @@ impl Client {
         gets: Vec<Get>,
         deadline: Instant,
     ) -> TransactResponse {
+        self.check_transaction(gets.iter().map(|get| get.table))?;
         let group = self.group_of_row(gets.first().map(|get| &get.row[..]));
         let read = TransactRead {
             token: 0,

@@ -342,6 +342,8 @@ async fn monitor(
         metrics.update(&counts, control.space.space().ok());
         let reactors = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
         metrics.background.update(reactors.await);
+        let reactors = mailboxes.inspect(|reactor| reactor.leaderless_status());
+        metrics.quorum.update(&reactors.await);
         metrics.set_queued_events(mailboxes.queued_events());
         mailboxes.events.tick(&mailboxes.admission);
         if let Some(gossip) = control.gossip.get() {

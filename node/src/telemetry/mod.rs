@@ -9,6 +9,7 @@
 //! - `node`, [`admission`] and `background`: the metrics of the core, of admission control and of
 //!   background work.
 //! - [`capacity`]: the metrics of the capacity that tables consume.
+//! - `quorum`: the metrics of leaderless tables.
 //! - `forwards`: traces forwarded requests. [`kv_frontend::trace`] exports the spans.
 
 pub mod admission;
@@ -21,6 +22,7 @@ mod json;
 mod logging;
 mod metrics;
 mod node;
+mod quorum;
 mod stderr;
 
 pub use drops::DropLog;

@@ -9,6 +9,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::background::BackgroundMetrics;
+use super::quorum::QuorumMetrics;
 
 type IntGauge = Gauge<u64, AtomicU64>;
 type Seconds = Gauge<f64, AtomicU64>;
@@ -49,6 +50,7 @@ pub struct NodeMetrics {
     suspects: IntGauge,
     starts: IntGauge,
     pub background: BackgroundMetrics,
+    pub quorum: QuorumMetrics,
     #[cfg(feature = "next")]
     next: Next,
 }
@@ -96,6 +98,7 @@ impl NodeMetrics {
         self.register_counters(registry);
         self.register_gauges(registry);
         self.background.register(registry);
+        self.quorum.register(registry);
         #[cfg(feature = "next")]
         self.next.register(registry);
     }

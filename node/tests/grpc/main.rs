@@ -254,12 +254,12 @@ async fn rejects_quorums_and_accepts_contexts() {
         })
         .await;
     assert_eq!(
-        read.expect_err("not implemented").code(),
-        Code::Unimplemented
+        read.expect_err("a Raft table has no quorums").code(),
+        Code::InvalidArgument
     );
     assert_eq!(
-        write.expect_err("not implemented").code(),
-        Code::Unimplemented
+        write.expect_err("a Raft table has no quorums").code(),
+        Code::InvalidArgument
     );
     let context = vec![7; 4096].into();
     server

@@ -9,7 +9,8 @@ use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, ControlTableRequest,
     ControlTableResponse, GetClusterRequest, GetClusterResponse, GetIdentityRequest,
     GetNodeStatusRequest, GetProgressRequest, GetProgressResponse, GetRegionsRequest,
-    GetRegionsResponse, GetTopRequest, GetTopResponse, SplitRequest, SplitResponse,
+    GetRegionsResponse, GetTopRequest, GetTopResponse, RepairTableRequest, RepairTableResponse,
+    SplitRequest, SplitResponse,
 };
 use kv_proto::admin::{
     GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
@@ -351,6 +352,22 @@ impl AdminClients {
     pub fn keep_only(&mut self, addresses: &[String]) {
         self.clients
             .retain(|address, _| addresses.contains(address));
+    }
+
+    /// Starts the anti-entropy of a leaderless table.
+    ///
+    /// # Errors
+    /// See [`Self::top`].
+    pub async fn repair_table(
+        &mut self,
+        addresses: &[String],
+        request: RepairTableRequest,
+    ) -> Result<RepairTableResponse, Error> {
+        self.any(addresses, |mut client| {
+            let request = request.clone();
+            async move { client.repair_table(request).await }
+        })
+        .await
     }
 
     /// Splits a partition.

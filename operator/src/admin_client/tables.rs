@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{AdminClients, client};
 use crate::crd::{
     AutoScaling, BillingMode, KeyType, PointInTimeRecovery, ReplicaStatus, ScalingPolicy,
-    TableBilling, TableKey, TableKeys,
+    TableBilling, TableKey, TableKeys, TableReplication,
 };
 use crate::plan::table::{Change, Declared, ObservedTable, State};
 
@@ -280,6 +280,7 @@ impl Table {
                 })
                 .collect(),
             recovery_days: 0,
+            replication: TableReplication::default(),
             id: self.table_id,
             arn: self.table_arn,
         }
@@ -331,6 +332,10 @@ impl Tables<'_> {
         let arn = json!({"ResourceArn": found.arn});
         let tagged = self.call("ListTagsOfResource", arn).await;
         let tagged: Tagged = tagged.map_err(Error::not_found_as_transient)?;
+        found.replication = TableReplication::from_tags(|key| {
+            let tag = tagged.tags.iter().find(|tag| tag.key == key);
+            tag.map(|tag| tag.value.as_str())
+        });
         let mut tags = tagged.tags.into_iter();
         found.owner = tags
             .find(|tag| tag.key == OWNER_TAG)
@@ -432,16 +437,24 @@ fn create_request(declared: &Declared) -> Value {
         schema.push(json!({"AttributeName": key.name, "KeyType": role}));
         attributes.push(json!({"AttributeName": key.name, "AttributeType": key.type_.code()}));
     }
+    let mut tags = vec![json!({"Key": OWNER_TAG, "Value": declared.owner})];
+    tags.extend(declared.replication.into_iter().flat_map(replication_tags));
     let mut body = json!({
         "TableName": declared.name,
         "KeySchema": schema,
         "AttributeDefinitions": attributes,
-        "Tags": [{"Key": OWNER_TAG, "Value": declared.owner}],
+        "Tags": tags,
         "DeletionProtectionEnabled": declared.deletion_protection.unwrap_or(false),
     });
     let billing = declared.billing.unwrap_or_default();
     add_billing(&mut body, billing.applied_to(&TableBilling::default()));
     body
+}
+
+fn replication_tags(replication: TableReplication) -> Vec<Value> {
+    let tags = replication.tags().into_iter();
+    tags.map(|(key, value)| json!({"Key": key, "Value": value}))
+        .collect()
 }
 
 fn add_billing(body: &mut Value, billing: TableBilling) {
@@ -498,6 +511,10 @@ fn update_request(name: &str, change: &Change) -> (&'static str, Value) {
             }
             let body = json!({"TableName": name, "PointInTimeRecoverySpecification": recovery});
             ("UpdateContinuousBackups", body)
+        }
+        Change::Replication(arn, replication) => {
+            let body = json!({"ResourceArn": arn, "Tags": replication_tags(*replication)});
+            ("TagResource", body)
         }
         Change::Protection(is_on) => (
             "UpdateTable",
@@ -617,6 +634,7 @@ mod tests {
     #[test]
     fn creates_a_tagged_on_demand_table_by_default() {
         let mut declared = Declared {
+            replication: None,
             name: "orders".into(),
             keys: TableKeys {
                 partition: TableKey {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kv_proto::admin::ListConflictsRequest;
+use kv_proto::admin::{ListConflictsRequest, RepairTableRequest};
 
 use crate::cli::commands::cost::CostRequest;
 use crate::cli::commands::operation::Operation;
@@ -61,6 +61,16 @@ pub enum AdminCommand<P: Args> {
         #[command(flatten)]
         cluster: P,
     },
+    /// Compare and repair the replicas of a leaderless table now, instead of within ten seconds.
+    Repair {
+        /// Name of the table.
+        table: String,
+        /// ID of the account that owns the table.
+        #[arg(long, default_value = "000000000000")]
+        account: String,
+        #[command(flatten)]
+        cluster: P,
+    },
     /// Replace a cluster that has lost all its data with a new, empty one. This cannot be undone.
     Reinitialize {
         /// Confirm that the data of the cluster with this ID is lost. The DataLost condition shows
@@ -77,6 +87,7 @@ pub enum AdminCommand<P: Args> {
 pub enum AdminRequest {
     Operation(Operation),
     Split(SplitTarget),
+    Repair(RepairTableRequest),
 }
 
 impl<P: Args> AdminCommand<P> {
@@ -111,6 +122,14 @@ impl<P: Args> AdminCommand<P> {
                 cluster,
             } => (
                 AdminRequest::Operation(Operation::Reinitialize(cluster_id)),
+                cluster,
+            ),
+            Self::Repair {
+                table,
+                account,
+                cluster,
+            } => (
+                AdminRequest::Repair(RepairTableRequest { account, table }),
                 cluster,
             ),
             Self::Split {

@@ -383,6 +383,7 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
                     local::admin::operation(&dir, operation).await?
                 }
                 AdminRequest::Split(target) => local::admin::split(&dir, target).await?,
+                AdminRequest::Repair(request) => local::admin::repair(&dir, request).await?,
             })
         }
         LocalCommand::Backup(command) => {

@@ -3,6 +3,7 @@
 //! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - `capacity`: the capacity settings of both.
+//! - `replication`: the replication of a table.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
@@ -15,6 +16,7 @@ pub mod condition;
 mod definitions;
 pub mod manifest;
 pub mod regions;
+mod replication;
 pub mod rules;
 mod spec;
 mod status;
@@ -24,6 +26,7 @@ pub mod table_rules;
 pub use capacity::{AutoScaling, Capacity, Enforce, ScalingPolicy, TableLimit};
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
 pub use regions::{ClusterRef, Peer, PeerStatus, Regions};
+pub use replication::{ReplicationMode, TableReplication};
 pub use spec::{
     Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, KvCluster, KvClusterSpec,
     Maintenance, MaintenanceWindow, Monitoring, NodeGroup, Partitions, Pod, PullSecret,

@@ -5,7 +5,7 @@ use kube::{CustomResource, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{AutoScaling, IndexBuildStatus, ScalingPolicy};
+use super::{AutoScaling, IndexBuildStatus, ScalingPolicy, TableReplication};
 
 /// Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes,
 /// streams and tags.
@@ -47,6 +47,10 @@ pub struct KvTableSpec {
     /// Primary key of the table. Required and immutable.
     pub keys: TableKeys,
 
+    /// Replication of the table within the cluster. Its `mode` and `n` are immutable. Default:
+    /// `Raft` for a new table; an adopted table keeps its setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<TableReplication>,
     /// Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an
     /// adopted table keeps its setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -6,6 +6,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::Validati
 use super::capacity::UNITS_MAX;
 use super::condition::Reason;
 use super::regions::{PEERS_MAX, is_region_name};
+use super::replication::TableReplication;
 use super::rules::{self, Check, NAME_CHARS_MAX, Rule, Violation};
 use super::table::{BillingMode, KvTableSpec, PointInTimeRecovery, TableBilling, TableKey};
 
@@ -149,6 +150,46 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         }),
     },
     Rule {
+        field: "replication",
+        cel: "!has(self.replication) || self.replication.mode == 'Leaderless' || \
+              !(has(self.replication.n) || has(self.replication.r) || has(self.replication.w) || has(self.replication.sloppyQuorum))",
+        message: "n, r, w and sloppyQuorum require mode Leaderless",
+        got: None,
+        check: Check::Spec(|spec| {
+            let replication = spec.replication.unwrap_or_default();
+            replication.is_leaderless() || replication == TableReplication::default()
+        }),
+    },
+    Rule {
+        field: "replication",
+        cel: "!has(self.replication) || \
+              ((!has(self.replication.n) || (self.replication.n >= 1 && self.replication.n <= 5)) && \
+              (!has(self.replication.r) || (self.replication.r >= 1 && self.replication.r <= (has(self.replication.n) ? self.replication.n : 3))) && \
+              (!has(self.replication.w) || (self.replication.w >= 1 && self.replication.w <= (has(self.replication.n) ? self.replication.n : 3))))",
+        message: "n must be between 1 and 5, and r and w between 1 and n",
+        got: None,
+        check: Check::Spec(|spec| {
+            let replication = spec.replication.unwrap_or_default();
+            let mut quorums = replication.r.into_iter().chain(replication.w);
+            (1..=TableReplication::N_MAX).contains(&replication.n())
+                && quorums.all(|quorum| (1..=replication.n()).contains(&quorum))
+        }),
+    },
+    Rule {
+        field: "replication",
+        cel: "!has(self.replication) || self.replication.mode != 'Leaderless' || \
+              ((!has(self.replicas) || size(self.replicas) == 0) && \
+              (!has(self.pointInTimeRecovery) || (has(self.pointInTimeRecovery.days) && self.pointInTimeRecovery.days == 0)))",
+        message: "a leaderless table has no change log, so it supports neither replicas nor \
+                  pointInTimeRecovery; use a KvBackupSchedule, or mode Raft",
+        got: None,
+        check: Check::Spec(|spec| {
+            !spec.replication.unwrap_or_default().is_leaderless()
+                || spec.replicas.as_ref().is_none_or(Vec::is_empty)
+                    && spec.point_in_time_recovery.is_none_or(|it| it.days() == 0)
+        }),
+    },
+    Rule {
         field: "clusterName",
         cel: "self.clusterName == oldSelf.clusterName",
         message: "is immutable: a table cannot move to another cluster; create a new KvTable",
@@ -172,6 +213,18 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
             data",
         got: None,
         check: Check::Change(|new, old| new.keys == old.keys),
+    },
+    Rule {
+        field: "replication",
+        cel: "!has(self.replication) || !has(oldSelf.replication) || \
+              (self.replication.mode == oldSelf.replication.mode && \
+              (has(self.replication.n) ? self.replication.n : 3) == (has(oldSelf.replication.n) ? oldSelf.replication.n : 3))",
+        message: "mode and n are immutable; create a new KvTable and copy the data",
+        got: None,
+        check: Check::Change(|new, old| {
+            let both = new.replication.zip(old.replication);
+            both.is_none_or(|(new, old)| (new.mode, new.n()) == (old.mode, old.n()))
+        }),
     },
 ];
 

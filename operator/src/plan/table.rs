@@ -19,6 +19,7 @@
 
 use crate::crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
+    TableReplication,
 };
 use crate::plural::plural;
 use kube::ResourceExt;
@@ -50,6 +51,8 @@ pub struct Declared {
     pub recovery_days: Option<i32>,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
+    /// The replication settings, if declared.
+    pub replication: Option<TableReplication>,
 }
 
 /// The status of a table in the DynamoDB API.
@@ -89,6 +92,8 @@ pub struct ObservedTable {
     pub replicas: Vec<ReplicaStatus>,
     /// The days of point-in-time recovery, or 0 if it is disabled or not declared.
     pub recovery_days: i32,
+    /// The replication settings. Like the owner, they come from the tags.
+    pub replication: TableReplication,
 }
 
 /// A change of one setting.
@@ -110,6 +115,8 @@ pub enum Change {
     DetachReplica(String),
     /// Stops replicating with this region, and deletes its copy.
     DeleteReplica(String),
+    /// Sets the replication settings of the table with this ARN.
+    Replication(String, TableReplication),
 }
 
 /// The next step for a table.
@@ -162,6 +169,7 @@ impl Declared {
             deletes_data: object.is_deleting_table(),
             recovery_days: spec.point_in_time_recovery.map(|recovery| recovery.days()),
             owner: object.uid().unwrap_or_default(),
+            replication: spec.replication,
         }
     }
 
@@ -315,7 +323,11 @@ impl Declared {
         let days = self
             .recovery_days
             .filter(|days| *days != found.recovery_days);
-        expiry.or(days.map(Change::Recovery))
+        // The nodes reject another mode or number of replicas, with the reason.
+        let replication = { self.replication }
+            .filter(|wanted| wanted.tags() != found.replication.tags())
+            .map(|wanted| Change::Replication(found.arn.clone(), wanted));
+        expiry.or(replication).or(days.map(Change::Recovery))
     }
 
     /// Returns the next step after the `KvTable` was deleted.
@@ -356,6 +368,7 @@ impl std::fmt::Display for Change {
                 billing.read_units.unwrap_or_default(),
                 billing.write_units.unwrap_or_default()
             ),
+            Self::Replication(_, replication) => write!(f, "replication to {replication}"),
             Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
             Self::Recovery(days) => write!(
                 f,
@@ -424,6 +437,7 @@ mod tests {
 
     fn declared() -> Declared {
         Declared {
+            replication: None,
             name: "orders".into(),
             keys: TableKeys {
                 partition: key("pk", KeyType::String),
@@ -444,6 +458,7 @@ mod tests {
 
     fn found(state: State, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
+            replication: TableReplication::default(),
             id: "id-1".into(),
             arn: "arn".into(),
             state,
@@ -622,6 +637,29 @@ mod tests {
     }
 
     /// Returns the declaration in `region` of a manifest that has had the list `before`.
+    #[test]
+    fn quorums_change_only_if_their_values_differ() {
+        let leaderless = |w| TableReplication {
+            mode: crate::crd::ReplicationMode::Leaderless,
+            w,
+            ..TableReplication::default()
+        };
+        let existing = ObservedTable {
+            replication: leaderless(Some(2)),
+            ..found(State::Active, None)
+        };
+        let step = |w| {
+            let wanted = Declared {
+                replication: Some(leaderless(w)),
+                ..declared()
+            };
+            wanted.step(Some(&existing))
+        };
+        assert_eq!(step(None), Step::Done);
+        let change = Change::Replication(existing.arn.clone(), leaderless(Some(1)));
+        assert_eq!(step(Some(1)), Step::Change(change));
+    }
+
     fn shared(region: &str, before: &[&str], now: &[&str]) -> Declared {
         let names = |all: &[&str]| -> Vec<String> { all.iter().map(|&it| it.to_owned()).collect() };
         Declared {

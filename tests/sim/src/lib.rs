@@ -17,8 +17,8 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`, `regions` and
-//!   `scale_out`.
+//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`,
+//!   [`leaderless`], `regions` and `scale_out`.
 
 mod backfill;
 pub mod backup;
@@ -33,6 +33,7 @@ mod faults;
 mod growth;
 pub mod history;
 pub mod invariants;
+pub mod leaderless;
 pub mod ledger;
 pub mod linearizability;
 pub mod network;
@@ -80,6 +81,8 @@ pub struct Outcome {
     pub entries_built: u64,
     /// What the backup scenario has covered.
     pub backups: backup::Tally,
+    /// What the scenario of leaderless tables has covered.
+    pub leaderless: leaderless::Tally,
     /// The checksum of the trace and its number of lines.
     pub digest: (u64, u64),
     pub text: Option<String>,
@@ -135,6 +138,11 @@ pub fn run_with_capacity(options: Options) -> Outcome {
     run_world(options, || capacity::run(options))
 }
 
+/// Runs one seed with the usual faults in which clients use leaderless tables.
+pub fn run_with_leaderless(options: Options) -> Outcome {
+    run_world(options, || leaderless::run(options))
+}
+
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {
     catch_unwind(run).unwrap_or_else(|panic| {
         let message = panic
@@ -147,6 +155,7 @@ fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Ou
             counts: Counts::default(),
             entries_built: 0,
             backups: backup::Tally::default(),
+            leaderless: leaderless::Tally::default(),
             digest: (0, 0),
             text: None,
             failure,

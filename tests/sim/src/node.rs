@@ -8,8 +8,8 @@ use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{
-    Config, IndexPhases, Input, Output, RangeReservations, Reactor, RecoverError, RegionTuning,
-    SnapshotBandwidth, Tuning,
+    Config, IndexPhases, Input, LeaderlessTuning, Output, RangeReservations, Reactor, RecoverError,
+    RegionTuning, SnapshotBandwidth, Tuning,
 };
 use kv_core::store::{ColumnFamily, KeyRange, LogStore as _, RecoveredLog, Snapshot, Store as _};
 use kv_core::time::TICK_US;
@@ -51,6 +51,13 @@ const REGIONS: RegionTuning = RegionTuning {
     interval_us: 500_000,
     silence_us: 4_000_000,
     compare_interval_ms: 15_000,
+    page_bytes: 600,
+};
+
+/// Leaderless tables. Tombstones are purged within seconds, and a page holds few rows.
+const LEADERLESS: LeaderlessTuning = LeaderlessTuning {
+    repair_interval_us: 700_000,
+    tombstone_ms: 1_000,
     page_bytes: 600,
 };
 
@@ -220,6 +227,7 @@ impl Node {
             balance_delay_us: STEADY_US,
             low_space_backoff_us: LOW_SPACE_US,
             regions: REGIONS,
+            leaderless: LEADERLESS,
         }
     }
 

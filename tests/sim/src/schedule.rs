@@ -180,6 +180,10 @@ pub enum Scenario {
     ScaleOut,
     /// The cluster is one of three regions, and has no clients of its own (`regions`).
     Regions,
+    /// The clients are those of `leaderless`.
+    Leaderless,
+    /// The same, but only a script injects faults.
+    Scripted,
 }
 
 /// The configuration and fault schedule of a run.
@@ -416,7 +420,12 @@ impl ScheduleBuilder<'_> {
                 80..90 => self.leader(at),
                 _ => self.graceful_restart(at),
             },
-            Scenario::Growth | Scenario::Contention | Scenario::ScaleOut | Scenario::Regions => {}
+            Scenario::Growth
+            | Scenario::Contention
+            | Scenario::ScaleOut
+            | Scenario::Regions
+            | Scenario::Leaderless
+            | Scenario::Scripted => {}
         }
     }
 

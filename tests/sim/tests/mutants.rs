@@ -7,7 +7,7 @@
 use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
     Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_growth, run_with_regions,
+    run_with_contention, run_with_growth, run_with_leaderless, run_with_regions,
 };
 use rayon::prelude::*;
 
@@ -51,6 +51,8 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
         Mutant::HorizonWithoutChild => 258,
+        Mutant::HorizonPassesHints => 3,
+        Mutant::NewcomerTakesHints | Mutant::AcceptsDotsBelowHorizon => 4,
         _ => 1,
     }
 }
@@ -92,6 +94,20 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::GrantsWholeUnits
         | Mutant::StopsWithoutLeader
         | Mutant::FullRateWithoutLeader => run_with_capacity,
+        Mutant::SendsDotBeforeSync
+        | Mutant::CounterRestartsAfterPurge
+        | Mutant::VectorsWithoutDots
+        | Mutant::RetryRereadsContext
+        | Mutant::ReplyCoversUnseen
+        | Mutant::HintCountsInStrictQuorum
+        | Mutant::PurgesRowsByAge
+        | Mutant::AcceptsDotsBelowHorizon
+        | Mutant::PurgesTombstoneBesideValue
+        | Mutant::HorizonPassesHints
+        | Mutant::NewcomerTakesHints
+        | Mutant::MovesWithoutJointQuorum
+        | Mutant::CopiesBeforeEpoch
+        | Mutant::FiltersBeforeMerge => run_with_leaderless,
         _ => run,
     }
 }

@@ -2,15 +2,15 @@
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
-//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS` and `REPLAY_SEEDS`.
+//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS` and `REPLAY_SEEDS`.
 //! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
 //! the prefix `simulation_`.
 
 use kv_sim::backup::Tally;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_growth, run_with_lying_gossip, run_with_regions,
-    run_with_scale_out,
+    run_with_contention, run_with_growth, run_with_leaderless, run_with_lying_gossip,
+    run_with_regions, run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -160,6 +160,18 @@ fn simulation_keeps_three_regions_identical() {
 fn simulation_holds_throughput_to_its_limit() {
     let seeds = setting("CAPACITY_SEEDS", 9);
     run_seeds(run_with_capacity, Some("capacity"), 0, seeds);
+}
+
+#[test]
+fn simulation_keeps_the_causal_history_of_leaderless_tables() {
+    let seeds = setting("LEADERLESS_SEEDS", 3);
+    let outcomes = run_seeds(run_with_leaderless, Some("leaderless"), 1, seeds);
+    let covered = outcomes.iter().fold([0; 5], |sums, outcome| {
+        let t = outcome.leaderless;
+        let own = [t.reads_with_siblings, t.hints, t.purges, t.moves, t.splits];
+        std::array::from_fn(|at| sums[at] + own[at])
+    });
+    assert!(!covered.contains(&0), "the seeds covered only {covered:?}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ use kv_core::meta::MetaState;
 use kv_core::meta::backup::{Job, JobKind, JobState, JobTable, StartJob};
 use kv_core::meta::records::{Index, TRANSACTIONS_ACCOUNT, Table, TableState};
 use kv_core::meta::wire::{CreateTable, TableName};
+use kv_core::tables::{TableSettings, TableSettingsChange};
 use kv_core::time::HlcTimestamp;
 
 use crate::partitions::Survey;
@@ -156,6 +157,8 @@ fn target_of(state: &MetaState, table: &JobTable, name: &str, now_ms: u64) -> Cr
         allocating: false,
         ..index.clone()
     });
+    let settings = source.settings.as_ref().filter(|it| it.is_leaderless());
+    let tag = settings.map_or_else(Vec::new, TableSettings::replication_tags);
     let partitions = (table.totals.bytes / PARTITION_BYTES).min(PARTITIONS_MAX) as u32;
     CreateTable {
         table: TableName {
@@ -173,6 +176,10 @@ fn target_of(state: &MetaState, table: &JobTable, name: &str, now_ms: u64) -> Cr
             0
         },
         indexes: indexes.collect(),
+        settings: (!tag.is_empty()).then(|| TableSettingsChange {
+            tag,
+            ..Default::default()
+        }),
         ..Default::default()
     }
 }

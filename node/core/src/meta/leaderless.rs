@@ -11,6 +11,7 @@ use super::records::{GroupRecord, Node, NodeState, Record, Table};
 use super::state::{Edit, MetaState, Result, reject, table_end, table_start, token_row};
 use super::wire::{CreateTable, FinishMove, MetaRejection, TableName, UpdateTable};
 use crate::api::leaderless::{MODE_TAG, N_TAG, Replication, Unsupported};
+use crate::ids::GroupId;
 use crate::tables::TableSettings;
 
 /// The number of leading token bits that select a leaf of a table's Merkle tree.
@@ -56,6 +57,15 @@ pub fn leaf_start(table: u64, leaf: u32) -> Bytes {
 impl GroupRecord {
     pub fn is_leaderless(&self) -> bool {
         self.root > 0
+    }
+
+    /// The group by whose ID the nodes assign this partition to a reactor.
+    pub fn home(&self) -> GroupId {
+        GroupId(if self.is_leaderless() {
+            self.root
+        } else {
+            self.id
+        })
     }
 
     /// A number that rises whenever the members, the target or the range of a leaderless partition
@@ -138,9 +148,15 @@ pub(super) fn for_new_table(
 /// Checks a change whose settings have been applied to `table`, and adopts the new quorums.
 pub(super) fn on_update(table: &mut Table, change: &UpdateTable) -> Result<()> {
     let name = &table.name;
-    let wanted = replication_of(table.settings.as_ref())?;
+    let settings = table.settings.as_ref();
+    let keeps_mode =
+        settings.is_some_and(TableSettings::is_leaderless) == table.leaderless.is_some();
+    let wanted = match keeps_mode {
+        true => replication_of(settings)?,
+        false => None,
+    };
     match (&mut table.leaderless, wanted) {
-        (None, None) => Ok(()),
+        (None, None) if keeps_mode => Ok(()),
         (Some(leaderless), Some(wanted)) if leaderless.replication.n == wanted.n => {
             let has_index = change.index.as_ref().is_some_and(|it| it.create.is_some());
             let has_stream = change.stream.as_ref().is_some_and(|it| it.begin.is_some());

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::load::request_load;
 use crate::meta::MetaState;
 use crate::meta::records::{Member, Role};
-use crate::meta::wire::{GroupReport, NodeReport, ReplicaReport};
+use crate::meta::wire::{GroupReport, Heat, NodeReport, ReplicaReport};
 
 /// A node that has not reported for this long is down, in microseconds.
 pub const DOWN_US: u64 = 5_000_000;
@@ -118,6 +118,8 @@ impl Reports {
             healthy: healthy().map(|member| member.replica).collect(),
             bytes: healthy().filter_map(bytes).max().unwrap_or(0),
             measured: true,
+            // The status shows the sizes of the partitions whose load is known.
+            heat: Some(Heat::default()),
             moved_bytes: moving_bytes,
             moving_bytes,
             ..GroupReport::default()

@@ -39,6 +39,7 @@ struct Part<'r> {
     keys: Vec<Item>,
     selection: Option<Selection>,
     consistency: Consistency,
+    native: Option<crate::requests::Native>,
 }
 
 /// The result of `BatchGetItem` for one table.
@@ -102,12 +103,18 @@ async fn get_all(
                 table: table.id.0,
                 row,
                 consistency: part.consistency.into(),
+                quorum: super::quorum::options(&table, part.native.as_ref())?,
                 ..Default::default()
             };
             let (database, caller) = (Arc::clone(context.database), context.caller.clone());
             let (deadline, memory) = (context.deadline, context.memory.clone());
             gets.push(async move {
                 let got = database.get(&caller, get, deadline).await?;
+                // A batch returns no siblings.
+                let got = api::GetResponse {
+                    causality: None,
+                    ..got
+                };
                 // Reserve the item and about as much for its JSON, or leave the key unprocessed.
                 let bytes = 2 * got.item.as_ref().map_or(0, Bytes::len);
                 match memory.try_grow(bytes) {
@@ -179,6 +186,7 @@ fn check<'r>(request: &'r mut BatchGetItem<'_>) -> Result<Vec<Part<'r>>, Error> 
             keys: parsed,
             selection,
             consistency: consistency(sent.consistent_read),
+            native: sent.native.take(),
         });
     }
     Ok(parts)

@@ -16,7 +16,7 @@ use super::{Context, Execute, read};
 use crate::capacity::{self, Consumed, Report};
 use crate::error::Error;
 use crate::input::{BATCH_WRITE_ITEM, Structure};
-use crate::requests::{BatchWrite, BatchWriteItem, WriteRequest};
+use crate::requests::{BatchWrite, BatchWriteItem, Native, WriteRequest};
 use crate::values::{self, Layer};
 use crate::{keys, output};
 
@@ -46,6 +46,8 @@ struct Part {
     /// The table name or ARN as it was sent. The response repeats it.
     name: String,
     changes: Vec<Change>,
+    /// One for each change.
+    natives: Vec<Option<Native>>,
 }
 
 pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
@@ -122,7 +124,12 @@ fn check(request: &mut BatchWriteItem<'_>) -> Result<Vec<Part>, Error> {
     let mut parts = Vec::new();
     for (name, sent) in &mut request.request_items.0 {
         let mut changes = Vec::with_capacity(sent.len());
+        let mut natives = Vec::with_capacity(sent.len());
         for one in sent {
+            natives.push(match one {
+                BatchWrite::Parsed(request) => request.native.take(),
+                BatchWrite::Json(_) => None,
+            });
             changes.push(change(one)?);
             count += 1;
             if count > WRITES_MAX {
@@ -134,6 +141,7 @@ fn check(request: &mut BatchWriteItem<'_>) -> Result<Vec<Part>, Error> {
         parts.push(Part {
             name: name.to_string(),
             changes,
+            natives,
         });
     }
     Ok(parts)
@@ -166,7 +174,7 @@ fn prepare_writes(part: &Part, table: &Table, report: Report) -> Result<Vec<Writ
     let return_index_capacity = counts_indexes(table, report);
     let mut rows = HashSet::new();
     let mut writes = Vec::with_capacity(part.changes.len());
-    for change in &part.changes {
+    for (change, native) in part.changes.iter().zip(&part.natives) {
         let (keyed, action) = match change {
             Change::Put(new) => {
                 let keyed = keys::key_of_batch_item(table, new)?;
@@ -189,6 +197,7 @@ fn prepare_writes(part: &Part, table: &Table, report: Report) -> Result<Vec<Writ
             returns: ReturnValues::None.into(),
             action: Some(action),
             return_index_capacity,
+            quorum: super::quorum::options(table, native.as_ref())?,
             ..Default::default()
         });
     }

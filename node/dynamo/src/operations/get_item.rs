@@ -4,6 +4,7 @@
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use kv_api::leaderless::Causality;
 use kv_api::{Consistency, Get};
 use kv_model::encoding::item;
 use kv_model::expression::Limits;
@@ -25,6 +26,8 @@ pub struct GetOutput {
     /// The encoded item after projection, if it exists.
     pub item: Option<Bytes>,
     pub consumed: Option<Consumed>,
+    /// For a native call on a leaderless table. It lists the siblings only if there are several.
+    pub causality: Option<Box<Causality>>,
 }
 
 /// Returns the key and the projection, validated as far as possible without the table.
@@ -88,6 +91,7 @@ async fn get(
         table: table.id.0,
         row: keyed.row,
         consistency: consistency.into(),
+        quorum: super::quorum::options(&table, request.native.as_ref())?,
         ..Default::default()
     };
     let got = context
@@ -103,9 +107,19 @@ async fn get(
     let item = got
         .item
         .map(|item| Selection::apply(selection.as_ref(), item));
+    let mut causality = got.causality;
+    if let Some(Causality { siblings, .. }) = causality.as_deref_mut() {
+        if siblings.len() == 1 {
+            siblings.clear();
+        }
+        for item in siblings.iter_mut().filter_map(|it| it.item.as_mut()) {
+            *item = Selection::apply(selection.as_ref(), item.clone())?;
+        }
+    }
     Ok(GetOutput {
         item: item.transpose()?,
         consumed,
+        causality,
     })
 }
 

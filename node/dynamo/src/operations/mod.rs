@@ -6,6 +6,7 @@
 //! - Items: `get_item`, `put_item`, `update_item` and `delete_item`; the writes share `write`.
 //! - Ranges: `query` and `scan`, which share `pages` and `target`; `search_vectors`.
 //! - Several items: `batch_get_item` and `batch_write_item`, which share `batch`; `transactions`.
+//! - Leaderless tables: `quorum`.
 //! - PartiQL: `statements`.
 //! - Tables: `create_table`, `describe_table`, `update_table`, `delete_table` and `list_tables`.
 //!   They use `indexes`, `vectors`, `table_checks`, `throughput_history`, `encryption` and
@@ -40,6 +41,7 @@ mod pages;
 mod policies;
 mod put_item;
 mod query;
+mod quorum;
 mod scan;
 mod search_vectors;
 mod statements;

@@ -83,6 +83,7 @@ pub struct PageRequest {
     pub consistency: Consistency,
     /// Whether to fetch the table's item for each entry of a local index.
     pub fetch: bool,
+    pub quorum: Option<Box<kv_api::leaderless::QuorumOptions>>,
 }
 
 impl PageRequest {
@@ -126,6 +127,7 @@ pub async fn read_page(
             consistency: page_request.consistency.into(),
             index: number.into(),
             fetch: page_request.fetch,
+            quorum: page_request.quorum.clone(),
         };
         let page = match context.page(page).await {
             // The earlier parts have been charged, and could use up the capacity of every retry.

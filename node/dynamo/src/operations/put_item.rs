@@ -105,6 +105,7 @@ async fn apply(
             == Some("ALL_OLD"),
         action: Some(Action::Put(encoded)),
         return_index_capacity: counts_indexes(&table, report),
+        quorum: super::quorum::options(&table, request.native.as_ref())?,
         ..Default::default()
     };
     let written = send(context, &table, write).await?;

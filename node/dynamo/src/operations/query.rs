@@ -108,6 +108,7 @@ pub(super) async fn query(
         projection: selection.map(|selection| selection.expression),
         count_only,
         consistency,
+        quorum: super::quorum::options(&table, request.native.as_ref())?,
     };
     // PartiQL returns a continuation key even at the last possible row.
     let last_row = match filters_keys {

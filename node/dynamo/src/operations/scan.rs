@@ -127,6 +127,7 @@ async fn scan(context: &Context<'_>, mut request: Scan<'_>) -> Result<PageOutput
         projection: selection.map(|selection| selection.expression),
         count_only,
         consistency,
+        quorum: super::quorum::options(&table, request.native.as_ref())?,
     };
     if let Some(key) = &start_key {
         let row = target.start_row(key).map_err(|error| match target.index {

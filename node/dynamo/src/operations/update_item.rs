@@ -111,6 +111,7 @@ async fn apply(
             == Some("ALL_OLD"),
         action: Some(Action::Update(expressions.update.unwrap_or_default())),
         return_index_capacity: counts_indexes(&table, report),
+        quorum: super::quorum::options(&table, request.native.as_ref())?,
         // With `AttributeUpdates` and in PartiQL, only the item's size is limited, not that of the
         // expression and its values (paritysuite/dynamodb-conformance, `limits/itemSizeBySurface`,
         // October 2026).

@@ -195,6 +195,8 @@ pub struct WriteOutput {
     /// The attributes that `ReturnValues` selects, as an encoded item.
     pub attributes: Option<Bytes>,
     pub consumed: Option<Consumed>,
+    /// The context for the next write, if a native call has left an item without siblings.
+    pub context: Bytes,
     /// The modified collection and its known size in bytes.
     collection: Option<(Collection, u64)>,
 }
@@ -213,6 +215,7 @@ impl WriteOutput {
         WriteOutput {
             collection: collection.map(|collection| (collection, written.collection_bytes)),
             attributes: written.attributes,
+            context: written.causality.map(|it| it.context).unwrap_or_default(),
             consumed,
         }
     }

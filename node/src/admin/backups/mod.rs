@@ -85,8 +85,10 @@ fn check_name(what: &str, name: &str) -> Result<(), Status> {
 fn apply_settings(wanted: RestoreSettings, table: &mut JobTable, target: &mut CreateTable) {
     let (source, now_ms) = (&table.definition, target.created_ms);
     let mut old = source.settings.clone().unwrap_or_default();
-    old.tags
-        .retain(|tag| wanted.tags && !tag.key.starts_with(OWNER_TAG_PREFIX));
+    let replication = old.replication_tags();
+    old.tags.retain(|tag| {
+        wanted.tags && !tag.key.starts_with(OWNER_TAG_PREFIX) || replication.contains(tag)
+    });
     let policy = old.policy(0).filter(|_| wanted.resource_policy);
     let (old_arn, new_arn) = (
         format!(":table/{}", source.name),
@@ -284,6 +286,7 @@ impl Backups {
         let mut start = planned.await?;
         for (table, target) in start.job.tables.iter_mut().zip(&mut start.targets) {
             target.uuid = uuid::Uuid::new_v4().to_string();
+            target.context_key = crate::router::new_context_key();
             apply_settings(request.settings.unwrap_or_default(), table, target);
             if table.recovery_days > 0 && self.service.location().is_none() {
                 return Err(status_of(Error::NoLocation));

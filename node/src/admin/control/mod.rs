@@ -546,6 +546,19 @@ impl Control for NodeControl {
         top::respond(&view, &scheduler_status, &rates, &request)
     }
 
+    async fn repair_table(
+        &self,
+        request: admin::RepairTableRequest,
+    ) -> Result<admin::RepairTableResponse, ControlError> {
+        let (account, name) = (request.account, request.table);
+        if self.joined()?.state.table_named(&account, &name).is_none() {
+            return Err(splits::no_table(&account, &name));
+        }
+        let table = kv_core::meta::wire::TableName { account, name };
+        self.apply(Change::RequestRepair(table)).await?;
+        Ok(admin::RepairTableResponse {})
+    }
+
     async fn set_auto_scaling(
         &self,
         request: admin::SetAutoScalingRequest,

@@ -154,6 +154,8 @@ fn sample_split_key(
         let leader = view
             .read_delegate(group.group())
             .and_then(|read_delegate| read_delegate.leader());
+        let first = group.members.first().filter(|_| group.is_leaderless());
+        let leader = leader.or(first.map(|member| kv_core::ids::NodeId(member.node)));
         return Err(ControlError::NoLocalReplica { node: leader });
     }
     let rows = store

@@ -27,6 +27,7 @@ pub(super) const PRINCIPAL: &str = "kv-operator";
 const ALLOWED_OPERATIONS: &[Operation] = &[
     Operation::DescribeTable,
     Operation::ListTagsOfResource,
+    Operation::TagResource,
     Operation::DescribeTimeToLive,
     Operation::CreateTable,
     Operation::UpdateTable,

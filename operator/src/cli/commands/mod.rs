@@ -3,7 +3,7 @@
 //! - [`show`]: the `status` command.
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`backup`]: `backup` and `restore`.
-//! - [`cost`], [`plan`], [`split`], [`top`]: the commands of the same names.
+//! - [`cost`], [`plan`], [`repair`], [`split`], [`top`]: the commands of the same names.
 //! - [`regions`], [`conflicts`]: the commands for global tables.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
@@ -16,6 +16,7 @@ mod observed;
 pub mod operation;
 pub mod plan;
 pub mod regions;
+pub mod repair;
 pub mod show;
 pub mod split;
 pub mod top;

@@ -154,6 +154,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,
             AdminRequest::Split(target) => handlers::split(&options, target).await?,
+            AdminRequest::Repair(request) => handlers::repair(&options, request).await?,
         }),
     };
     let written = std::io::stdout().write_all(text.as_bytes());

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use kv_proto::admin::ListConflictsRequest;
+use kv_proto::admin::RepairTableRequest;
 
 use super::error::format_names;
 use super::observe::{ALL, ANY, identity, list_owned, observe};
@@ -16,6 +17,7 @@ use super::server::Server;
 use super::{Error, Options, operations};
 use crate::cli::commands::cost::{self, CostRequest};
 use crate::cli::commands::operation::{self, Operation};
+use crate::cli::commands::repair;
 use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
@@ -183,6 +185,16 @@ pub async fn cost(options: &Options, request: CostRequest) -> Result<String, Err
     let (server, object) = cluster(options, None).await?;
     let mut observed = observe(&server, &object, ANY).await?;
     Ok(cost::cost(&mut observed, request).await?)
+}
+
+/// Requests a repair, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the table is not leaderless.
+pub async fn repair(options: &Options, request: RepairTableRequest) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(repair::repair(&mut observed, request).await?)
 }
 
 /// Requests a split, and returns the message to print.

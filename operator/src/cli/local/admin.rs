@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use kv_proto::admin::ListConflictsRequest;
+use kv_proto::admin::RepairTableRequest;
 
 use super::{Error, operations, program, run, status};
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
 use crate::cli::commands::cost::{self, CostRequest};
 use crate::cli::commands::operation::{self, Operation};
+use crate::cli::commands::repair;
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
@@ -82,6 +84,15 @@ pub async fn top(root: &Path, kind: Kind, limit: u32, format: Format) -> Result<
 pub async fn cost(root: &Path, request: CostRequest) -> Result<String, Error> {
     let (_, _, mut observed) = observe(root).await?;
     Ok(cost::cost(&mut observed, request).await?)
+}
+
+/// Requests a repair, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the table is not leaderless.
+pub async fn repair(root: &Path, request: RepairTableRequest) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(repair::repair(&mut observed, request).await?)
 }
 
 /// Requests a split, and returns the message to print.

@@ -310,6 +310,7 @@ mod tests {
 
     fn found(state: State, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
+            replication: crate::crd::TableReplication::default(),
             replicas: Vec::new(),
             id: "id-1".into(),
             arn: "arn".into(),

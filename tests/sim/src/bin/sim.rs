@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_growth, run_with_lying_gossip, run_with_regions,
-    run_with_scale_out,
+    run_with_contention, run_with_growth, run_with_leaderless, run_with_lying_gossip,
+    run_with_regions, run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -47,6 +47,9 @@ struct Arguments {
     /// Many nodes share a throughput limit.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup"])]
     capacity: bool,
+    /// Use leaderless tables, and divide the network.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity"])]
+    leaderless: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -71,6 +74,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         regions,
         backup,
         capacity,
+        leaderless,
         soak,
     } = arguments;
     let end = if soak {
@@ -87,6 +91,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if regions => (run_with_regions, " WORLD=regions"),
         _ if backup => (run_with_backups, " WORLD=backup"),
         _ if capacity => (run_with_capacity, " WORLD=capacity"),
+        _ if leaderless => (run_with_leaderless, " WORLD=leaderless"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -32,7 +32,15 @@ impl MovesEnd {
         };
         let waits = |group: &GroupRecord| {
             let mut members = group.members.iter();
-            members.any(|m| m.role() == Role::Learner && is_down(m.node))
+            // A new leaderless replica waits for the members that it copies from.
+            let is_absent = |id| {
+                let node = view.state.nodes.get(&id);
+                node.is_some_and(|n| n.down_since_ms > 0 && !n.is_lost())
+            };
+            members.any(|m| match group.is_leaderless() {
+                true => is_absent(m.node),
+                false => m.role() == Role::Learner && is_down(m.node),
+            })
         };
         for group in groups.filter(|group| !group.target.is_empty() && !waits(group)) {
             let target: Vec<u64> = group.target.iter().map(|m| m.replica).collect();

@@ -79,6 +79,7 @@ pub fn owned(reactor: &Reactor) -> Vec<KeyRange> {
         .inspect()
         .filter(|(_, state)| state.applied_index > 0);
     owned.extend(initialized.flat_map(|(_, state)| replica_ranges(state)));
+    owned.extend(reactor.leaderless_ranges());
     owned
 }
 

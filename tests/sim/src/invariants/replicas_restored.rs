@@ -44,7 +44,7 @@ fn unrepaired(state: &MetaState) -> Option<u64> {
     if groups().any(|group| !group.target.is_empty()) {
         return None;
     }
-    let wanted = state.cluster.replication_factor as usize;
+    let wanted = |group: &GroupRecord| state.replication_factor_of(group);
     let is_kept = |member: &&Member| {
         let node = state.nodes.get(&member.node);
         let is_available = node.is_some_and(|n| !n.failed && n.state() != NodeState::Removed);
@@ -52,7 +52,7 @@ fn unrepaired(state: &MetaState) -> Option<u64> {
     };
     // A partition with a pending split moves only after the split.
     let is_under_replicated = |group: &&GroupRecord| {
-        group.split.is_none() && group.members.iter().filter(is_kept).count() < wanted
+        group.split.is_none() && group.members.iter().filter(is_kept).count() < wanted(group)
     };
     let mut under_replicated = groups().filter(is_under_replicated).peekable();
     under_replicated.peek()?;
@@ -63,8 +63,8 @@ fn unrepaired(state: &MetaState) -> Option<u64> {
         node.is_some_and(|node| node.state() == NodeState::Up)
     };
     let may_grow = |group: &&GroupRecord| {
-        let nodes = desired(&ring, group, wanted);
-        nodes.len() == wanted && nodes.iter().all(is_up)
+        let nodes = desired(&ring, group, wanted(group));
+        nodes.len() == wanted(group) && nodes.iter().all(is_up)
     };
     under_replicated.find(may_grow).map(|group| group.id)
 }

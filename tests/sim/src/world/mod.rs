@@ -190,6 +190,8 @@ pub struct World {
     pub(super) entries_built: u64,
     /// The state of the backup scenario.
     pub(super) backups: Option<Box<Backups>>,
+    /// The state of the scenario of leaderless tables.
+    pub(super) leaderless: Option<Box<crate::leaderless::Leaderless>>,
     /// The highest metadata revision that any response has contained.
     pub(super) acknowledged_revision: u64,
     /// The status has reported a complete scale-out.
@@ -287,6 +289,7 @@ impl World {
             healed: false,
             entries_built: 0,
             backups: None,
+            leaderless: None,
             acknowledged_revision: 0,
             was_balanced: false,
             port: None,
@@ -301,7 +304,10 @@ impl World {
         for (at, fault) in std::mem::take(&mut self.plan.faults) {
             self.push(at, Event::Fault(fault));
         }
-        let has_clients = self.plan.scenario != Scenario::Regions;
+        let has_clients = !matches!(
+            self.plan.scenario,
+            Scenario::Regions | Scenario::Leaderless | Scenario::Scripted
+        );
         for client in (0..self.workload.clients).filter(|_| has_clients) {
             let at = self.random.below(100 * MILLISECOND);
             self.push(at, Event::Client(client));
@@ -314,7 +320,10 @@ impl World {
         if has_clients {
             self.push(50 * MILLISECOND, Event::Tables);
         }
-        let is_disturbed = self.plan.scenario != Scenario::Contention;
+        let is_disturbed = !matches!(
+            self.plan.scenario,
+            Scenario::Contention | Scenario::Scripted
+        );
         if is_disturbed {
             self.push(3_000 * MILLISECOND, Event::Nodes);
         }
@@ -412,6 +421,7 @@ impl World {
                 .backups
                 .map(|backups| backups.tally)
                 .unwrap_or_default(),
+            leaderless: self.leaderless.map(|it| it.tally).unwrap_or_default(),
             digest,
             text: self.trace.into_text(),
             failure: self.failure,

@@ -24,6 +24,7 @@ impl World {
     pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
         let at = self.at_us;
         self.trace.mix(&fingerprint(&output));
+        self.observe_leaderless(id, &output);
         let Some(output) = self.divert(id, reactor, output) else {
             return;
         };

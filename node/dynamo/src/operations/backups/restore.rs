@@ -88,6 +88,7 @@ impl Target<'_> {
             on_demand: table_checks::merge_limits(limits, None)
                 .or(kept_limits.filter(|_| billing == Billing::PayPerRequest)),
             indexes: index_settings,
+            tag: source.settings.replication_tags(),
             ..TableSettingsChange::default()
         };
         Ok(NewTable {
