@@ -380,7 +380,8 @@ mod tests {
             deleted,
             GetResponse {
                 item: None,
-                version: 7
+                version: 7,
+                causality: None,
             }
         );
         assert_eq!(

@@ -473,6 +473,7 @@ impl Database for Memory {
             version,
             indexes: Vec::new(),
             collection_bytes: self.collection_bytes.load(Ordering::Relaxed),
+            causality: None,
         })
     }
 

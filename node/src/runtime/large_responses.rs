@@ -75,6 +75,7 @@ mod tests {
             Ok(Response::Get(GetResponse {
                 item: item(bytes),
                 version: 1,
+                causality: None,
             }))
         };
         let written = Ok(Response::Write(WriteResponse {

@@ -1,5 +1,6 @@
 //! Tests the native API over real gRPC, against a complete in-memory node.
 
+mod leaderless;
 mod support;
 mod tables;
 mod transactions;

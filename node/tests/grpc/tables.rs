@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Server, key};
 
-const ACCOUNT: &str = "000000000000";
+pub const ACCOUNT: &str = "000000000000";
 
 fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest {
     ControlTableRequest {
@@ -17,7 +17,7 @@ fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest 
     }
 }
 
-async fn control_table(
+pub async fn control_table(
     server: &Server,
     account: &str,
     operation: &str,
@@ -30,7 +30,7 @@ async fn control_table(
     (reply.status, body)
 }
 
-async fn wait_active(server: &Server, name: &Value) -> Value {
+pub async fn wait_active(server: &Server, name: &Value) -> Value {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     loop {
         let (status, found) = control_table(server, ACCOUNT, "DescribeTable", name).await;

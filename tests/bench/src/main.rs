@@ -96,6 +96,8 @@ enum Part {
     Regions,
     /// Throughput limits, fairness between tables, and the CPU time of admission.
     Capacity,
+    /// Leaderless tables: puts against a Raft table, kill -9, and a repair.
+    Leaderless,
     /// Parsing and validating an UpdateItem request.
     Parse,
 }
@@ -123,6 +125,9 @@ pub struct Setup {
     /// The number of items of 1 KB in the table that is backed up.
     #[arg(long, default_value_t = 1_050_000)]
     backup_items: u64,
+    /// The number of items in the leaderless table that is repaired.
+    #[arg(long, default_value_t = 1_000_000)]
+    repair_items: u64,
     /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
@@ -279,6 +284,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         cases::capacity::run(setup, &mut report)
             .await
             .context("capacity")?;
+    }
+    if setup.wants(Part::Leaderless) {
+        cases::leaderless::run(setup, &mut report)
+            .await
+            .context("leaderless")?;
     }
     if setup.wants(Part::Parse) {
         cases::parse::run(setup, &mut report).context("parse")?;

@@ -84,6 +84,7 @@ impl Partition {
         GetResponse {
             item: got.item.filter(|_| !get.version_only),
             version,
+            causality: None,
         }
     }
 
@@ -185,6 +186,7 @@ mod tests {
             let stored = GetResponse {
                 item: Some(Bytes::from_static(b"item")),
                 version: 7,
+                causality: None,
             };
             let reply = partition.read_reply(&forward, ReadResult::Response(Response::Get(stored)));
             match reply.response {

@@ -310,6 +310,7 @@ impl Partition {
             version: timestamp.0,
             indexes,
             collection_bytes: self.collections.bytes_of(&write.row),
+            causality: None,
         };
         let attempt = match &forward.operation {
             Some(Operation::Prepare(prepare)) => Some(&prepare.attempt),

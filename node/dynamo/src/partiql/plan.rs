@@ -316,6 +316,7 @@ pub fn get<'w>(select: &Select, keys: &Keys, options: &RequestOptions<'w>) -> Op
         projection_expression: projection.map(Text::from),
         expression_attribute_names: expressions.names(),
         attributes_to_get: None,
+        native: None,
     })
 }
 

@@ -168,13 +168,20 @@ impl Local {
         )?)
     }
 
-    /// Returns the addresses on which the nodes accept other regions.
-    pub fn region_listeners(&self) -> anyhow::Result<Vec<SocketAddr>> {
+    /// Sends a signal to the operator.
+    pub fn signal_operator(&self, signal: rustix::process::Signal) {
+        if let Some(operator) = &self.operator {
+            crate::process::signal(operator.pid(), signal);
+        }
+    }
+
+    /// Returns the addresses of one of the nodes' listeners, such as `kv` or `regions`.
+    pub fn listeners(&self, name: &str) -> anyhow::Result<Vec<SocketAddr>> {
         let listener = |node: Node| {
             let config = self.dir.join("nodes").join(node.name).join("node.json");
             let config: Value = serde_json::from_slice(&std::fs::read(config)?)?;
-            let address = config["listen"]["regions"].as_str();
-            Ok(address.context("no listener for regions")?.parse()?)
+            let address = config["listen"][name].as_str();
+            Ok(address.context("no such listener")?.parse()?)
         };
         self.nodes()?.into_iter().map(listener).collect()
     }

@@ -3,6 +3,7 @@
 //! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
 //! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
 //! - Global tables: [`regions`].
+//! - Leaderless tables: [`leaderless`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Limits and fairness: [`capacity`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
@@ -21,6 +22,7 @@ pub mod idle;
 pub mod indexes;
 pub mod kill;
 pub mod lag;
+pub mod leaderless;
 pub mod local;
 pub mod moves;
 pub mod parse;

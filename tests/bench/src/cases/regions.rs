@@ -53,7 +53,7 @@ impl Region {
 
     /// Makes `far` a peer of this region, and returns the link to it.
     async fn connect(&self, name: &str, far: &Region, far_name: &str) -> anyhow::Result<Proxy> {
-        let link = Proxy::start(far.cluster.region_listeners()?, DELAY).await?;
+        let link = Proxy::start(far.cluster.listeners("regions")?, DELAY).await?;
         let secret = far.cluster.command(&["regions", "export"])?;
         self.cluster.store_secret(far_name, &secret)?;
         let endpoint = link.address;

@@ -242,7 +242,7 @@ pub fn headers(operation: &'static str) -> HeaderMap {
 }
 
 /// A schema with only the partition key `id`.
-const PLAIN: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"}]"#;
+pub const PLAIN: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"}]"#;
 
 /// Creates a table with the partition key `id`, and waits until it is active.
 pub async fn create_table(server: SocketAddr, name: &str) -> anyhow::Result<()> {

@@ -4,6 +4,7 @@
 //! - [`failover`]: a client that fails over between nodes.
 //! - [`routed`]: a client that sends each request to the partition leader.
 //! - [`bulk`]: batch loading of large tables.
+//! - [`grpc`]: unary gRPC calls.
 //! - [`etcd`]: etcd's gRPC API.
 //! - [`constant`]: a baseline HTTP server that returns a constant.
 //! - [`stream`]: a baseline gRPC stream for snapshots.
@@ -12,6 +13,7 @@ pub mod bulk;
 pub mod constant;
 pub mod etcd;
 pub mod failover;
+pub mod grpc;
 pub mod http;
 pub mod routed;
 pub mod stream;

@@ -182,6 +182,7 @@ pub fn run(options: Options) -> Outcome {
         counts: Counts::default(),
         entries_built: 0,
         backups: Default::default(),
+        leaderless: Default::default(),
         digest: (checksum, history.len() as u64),
         text,
         failure: failure.map(|why| format!("{:?}: {why}", plan.case)),

@@ -212,6 +212,7 @@ pub(crate) fn run(options: Options) -> Outcome {
         counts: Default::default(),
         entries_built: 0,
         backups: Default::default(),
+        leaderless: Default::default(),
         digest: (0, 0),
         text: options.with_text.then(|| format!("{:#?}\n", globe.script)),
         failure,

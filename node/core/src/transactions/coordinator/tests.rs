@@ -270,6 +270,7 @@ fn got(item: Option<&Bytes>, version: u64) -> GetResponse {
     GetResponse {
         item: item.cloned(),
         version,
+        causality: None,
     }
 }
 

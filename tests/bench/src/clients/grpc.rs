@@ -1,0 +1,73 @@
+//! Unary gRPC calls.
+//!
+//! Like the DynamoDB client, this uses hyper directly, so that both clients take a similar share of
+//! the cores. With tonic, a request cost the client three times as much.
+
+use std::net::SocketAddr;
+
+use anyhow::ensure;
+use bytes::{BufMut, Bytes, BytesMut};
+use http::{HeaderValue, Method, Request, Uri, header};
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
+use tokio::net::TcpStream;
+
+/// The size of a gRPC message's prefix: the compression flag and the length.
+const PREFIX_BYTES: usize = 5;
+
+/// Returns the body of a request.
+pub fn framed(message: &impl Message) -> Bytes {
+    let mut out = BytesMut::new();
+    out.put_u8(0);
+    out.put_u32(message.encoded_len() as u32);
+    out.put_slice(&message.encode_to_vec());
+    out.freeze()
+}
+
+/// A connection that calls one method.
+#[derive(Debug)]
+pub struct Unary {
+    sender: SendRequest<Full<Bytes>>,
+    uri: Uri,
+}
+
+impl Unary {
+    pub async fn connect(server: SocketAddr, path: &str) -> anyhow::Result<Unary> {
+        let stream = TcpStream::connect(server).await?;
+        stream.set_nodelay(true)?;
+        let (sender, connection) =
+            http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+        // If the connection fails, the next request reports it.
+        tokio::spawn(async move { drop(connection.await) });
+        let uri = format!("http://{server}{path}").parse()?;
+        Ok(Unary { sender, uri })
+    }
+
+    /// Sends a [`framed`] request and returns the response message.
+    pub async fn call(&mut self, body: Bytes) -> anyhow::Result<Bytes> {
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = self.uri.clone();
+        let headers = request.headers_mut();
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/grpc"),
+        );
+        headers.insert(header::TE, HeaderValue::from_static("trailers"));
+        self.sender.ready().await?;
+        let response = self.sender.send_request(request).await?;
+        let response = response.into_body().collect().await?;
+        let status = response
+            .trailers()
+            .and_then(|trailers| trailers.get("grpc-status"));
+        ensure!(
+            status.is_some_and(|status| status == "0"),
+            "grpc-status {status:?}"
+        );
+        let mut message = response.to_bytes();
+        ensure!(message.len() >= PREFIX_BYTES, "no message");
+        Ok(message.split_off(PREFIX_BYTES))
+    }
+}
