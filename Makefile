@@ -32,7 +32,7 @@ test: ## Run what CI runs, including real processes and a smoke path on kind (ne
 test-full: ## Run the long tests that `make test` leaves out (PART=name for one part; needs root)
 	@$(TIERS) full $(PART)
 
-sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|growth|lying-gossip|regions|scale-out)
+sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|growth|leaderless|lying-gossip|regions|scale-out)
 	scripts/build sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 

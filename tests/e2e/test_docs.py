@@ -23,6 +23,7 @@ TUTORIALS = [
     "docs/getting-started/regions.md",
     "docs/getting-started/recovery.md",
     "docs/data-modelling.md",
+    "docs/concepts/leaderless-tables.md",
 ]
 #: In namespaces of their own, pages can use fixed ports, and no process outlives the shell.
 ISOLATED = ("unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -45,6 +46,7 @@ class Terminal:
     def __init__(self, home, programs):
         hidden = shutil.ignore_patterns(".*")
         shutil.copytree(REPOSITORY / "examples", home / "examples", ignore=hidden)
+        (home / "node").symlink_to(REPOSITORY / "node")
         release = home / ".cache/ringkv/target/release"
         release.parent.mkdir(parents=True)
         release.symlink_to(programs)

@@ -28,10 +28,12 @@ TEST_SEEDS = {
     "SCALE_OUT_SEEDS": "8",
     "REGIONS_SEEDS": "6",
     "CAPACITY_SEEDS": "180",
+    "LEADERLESS_SEEDS": "20",
     "REPLAY_SEEDS": "4",
     "OPERATOR_SEEDS": "100",
 }
 FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000", "REGIONS_SEEDS": "240", "BACKUP_SEEDS": "200"}
+FULL_SEEDS |= {"LEADERLESS_SEEDS": "300"}
 
 #: The names of the simulator tests contain this string.
 SIMULATION = "simulation_"
@@ -151,6 +153,7 @@ PARTS = {
     ],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
+    "leaderless": [BUILD_PROGRAMS, pytest("leaderless", "e2e", "leaderless")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),

@@ -279,6 +279,27 @@ groups:
         gap.
       condition: RecoveryGap ChangesNotArchived
       runbook_url: docs/runbooks/alerts.md#ringkvrecoverygap
+  - alert: RingkvQuorumFailures
+    expr: rate(ringkv_quorum_failures_total[2m]) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Requests through node {{ $labels.namespace }}/{{ $labels.pod }} do not reach their quorum
+      description: >-
+        Too few replicas of a leaderless table respond, so reads or writes fail. Look for nodes that
+        are down or unreachable from this node.
+      runbook_url: docs/runbooks/alerts.md#ringkvquorumfailures
+  - alert: RingkvAntiEntropyStalled
+    # The horizon of an idle table is a few minutes old.
+    expr: max by (namespace, ringkv_cluster) (ringkv_quorum_horizon_age_seconds) > 3600
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: The leaderless tables of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} are not being repaired
+      description: >-
+        The replicas of a partition have not all been compared for {{ $value | humanizeDuration }},
+        so tombstones accumulate. Look for a node that is down, unreachable or out of disk space.
+      runbook_url: docs/runbooks/alerts.md#ringkvantientropystalled
   - alert: RingkvClockSkew
     # A node whose clock is half a second ahead leads no partitions.
     expr: abs(ringkv_clock_offset_seconds) > 1
