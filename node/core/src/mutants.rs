@@ -179,7 +179,7 @@ mutants! {
     /// Advances the horizon after a member has left, although hints may hold its dots.
     HorizonPassesHints,
     /// Delivers hints to a replica that is being filled.
-    NewcomerTakesHints,
+    LearnerTakesHints,
     /// Needs a quorum only among the old members during a move.
     MovesWithoutJointQuorum,
     /// A replica accepts requests of an earlier epoch after a new replica has copied from it.

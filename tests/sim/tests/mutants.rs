@@ -52,7 +52,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::ServesBelowHorizon => 44,
         Mutant::HorizonWithoutChild => 258,
         Mutant::HorizonPassesHints => 3,
-        Mutant::NewcomerTakesHints | Mutant::AcceptsDotsBelowHorizon => 4,
+        Mutant::LearnerTakesHints | Mutant::AcceptsDotsBelowHorizon => 4,
         _ => 1,
     }
 }
@@ -104,7 +104,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::AcceptsDotsBelowHorizon
         | Mutant::PurgesTombstoneBesideValue
         | Mutant::HorizonPassesHints
-        | Mutant::NewcomerTakesHints
+        | Mutant::LearnerTakesHints
         | Mutant::MovesWithoutJointQuorum
         | Mutant::CopiesBeforeEpoch
         | Mutant::FiltersBeforeMerge => run_with_leaderless,

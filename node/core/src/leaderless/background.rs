@@ -167,7 +167,7 @@ impl Background {
             let (at_us, before) = self.handed_off.get(&group.id).copied().unwrap_or_default();
             let is_useful = receivers.len() > before || receivers.len() >= group.members.len();
             if now_us >= at_us + if is_useful { RETRY_US } else { interval_us }
-                && (group.target.is_empty() || active(Mutant::NewcomerTakesHints))
+                && (group.target.is_empty() || active(Mutant::LearnerTakesHints))
                 && !receivers.is_empty()
                 && !self.handoffs.contains_key(&group.id)
             {
