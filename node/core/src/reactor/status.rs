@@ -10,7 +10,7 @@ use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId};
 use crate::leaderless;
 use crate::meta::View;
-use crate::meta::records::GroupRecord;
+
 use crate::meta_replica::{IndexBuild, SchedulerStatus};
 use crate::partition::command::ReplicaState;
 use crate::regions::{PeerCounts, RegionStatus};
@@ -73,11 +73,6 @@ impl Reactor {
     /// The counters and gauges of the local leaderless replicas.
     pub fn leaderless_status(&self) -> leaderless::Status {
         self.leaderless.status(&self.cx)
-    }
-
-    /// The leaderless partitions whose local replicas serve requests.
-    pub fn leaderless_replicas(&self) -> impl Iterator<Item = &GroupRecord> {
-        self.leaderless.serving()
     }
 
     /// The ranges of the engine that hold leaderless replicas and hints, for invariant checks.

@@ -119,7 +119,7 @@ impl World {
                 row.clone()
             },
             end: if reverse {
-                [row, &[0][..]].concat().into()
+                [&row[..], &[0]].concat().into()
             } else {
                 table_end(table)
             },
