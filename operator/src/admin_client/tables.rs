@@ -9,7 +9,7 @@ use super::{AdminClients, client, table_settings};
 use crate::crd::table_settings_rules::OWNER_TAG;
 use crate::crd::{
     AutoScaling, BillingMode, KeyType, PointInTimeRecovery, ReplicaStatus, ScalingPolicy,
-    TableBilling, TableKey, TableKeys,
+    TableBilling, TableKey, TableKeys, TableReplication,
 };
 use crate::model::table::ObservedSettings;
 use crate::plan::table::{Change, Declared, ObservedTable, State};
@@ -283,6 +283,7 @@ impl Table {
                 .collect(),
             recovery_days: 0,
             settings: ObservedSettings::default(),
+            replication: TableReplication::default(),
             id: self.table_id,
             arn: self.table_arn,
         }
@@ -339,6 +340,10 @@ impl Tables<'_> {
         let arn = json!({"ResourceArn": found.arn});
         let tagged = self.call("ListTagsOfResource", arn.clone()).await;
         let tagged: Tagged = tagged.map_err(Error::not_found_as_transient)?;
+        found.replication = TableReplication::from_tags(|key| {
+            let tag = tagged.tags.iter().find(|tag| tag.key == key);
+            tag.map(|tag| tag.value.as_str())
+        });
         let tags = tagged.tags.into_iter();
         found.settings.tags = tags.map(|Tag { key, value }| (key, value)).collect();
         found.owner = found.settings.tags.remove(OWNER_TAG);
@@ -457,11 +462,13 @@ fn create_request(declared: &Declared) -> Value {
         schema.push(json!({"AttributeName": key.name, "KeyType": role}));
         attributes.push(json!({"AttributeName": key.name, "AttributeType": key.type_.code()}));
     }
+    let mut tags = vec![json!({"Key": OWNER_TAG, "Value": declared.owner})];
+    tags.extend(declared.replication.into_iter().flat_map(replication_tags));
     let mut body = json!({
         "TableName": declared.name,
         "KeySchema": schema,
         "AttributeDefinitions": attributes,
-        "Tags": [{"Key": OWNER_TAG, "Value": declared.owner}],
+        "Tags": tags,
         "DeletionProtectionEnabled": declared.deletion_protection.unwrap_or(false),
     });
     let billing = declared.billing.unwrap_or_default();
@@ -469,6 +476,12 @@ fn create_request(declared: &Declared) -> Value {
     add_billing(&mut body, billing);
     table_settings::add_to_creation(&mut body, &declared.settings, billing);
     body
+}
+
+fn replication_tags(replication: TableReplication) -> Vec<Value> {
+    let tags = replication.tags().into_iter();
+    tags.map(|(key, value)| json!({"Key": key, "Value": value}))
+        .collect()
 }
 
 fn add_billing(body: &mut Value, billing: TableBilling) {
@@ -527,6 +540,10 @@ fn update_request(name: &str, found: &ObservedTable, change: &Change) -> (&'stat
             ("UpdateContinuousBackups", body)
         }
         Change::Setting(change) => table_settings::request(name, found, change),
+        Change::Replication(arn, replication) => {
+            let body = json!({"ResourceArn": arn, "Tags": replication_tags(*replication)});
+            ("TagResource", body)
+        }
         Change::Protection(is_on) => (
             "UpdateTable",
             json!({"TableName": name, "DeletionProtectionEnabled": is_on}),
@@ -651,6 +668,7 @@ mod tests {
     #[test]
     fn creates_a_tagged_on_demand_table_by_default() {
         let mut declared = Declared {
+            replication: None,
             name: "orders".into(),
             keys: TableKeys {
                 partition: TableKey {

@@ -6,6 +6,7 @@
 //! - [`table_settings`], [`table_settings_rules`]: the indexes and optional settings of a table.
 //! - `capacity`: the capacity settings of both.
 //! - [`pipeline`]: `KvPipeline`, with its rules.
+//! - `replication`: the replication of a table.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
@@ -29,6 +30,7 @@ mod pod;
 pub mod pod_rules;
 mod quantity;
 pub mod regions;
+mod replication;
 pub mod rules;
 mod spec;
 mod status;
@@ -41,6 +43,7 @@ pub use capacity::{AutoScaling, Capacity, Enforce, ScalingPolicy, TableLimit};
 pub use definitions::{Definition, GROUP, VERSION, definition, definitions};
 pub use pod::{Mount, PodVolume, Sidecar, SidecarPort};
 pub use regions::{ClusterRef, Peer, PeerStatus, Regions};
+pub use replication::{ReplicationMode, TableReplication};
 pub use spec::{
     Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, IpFamilyPolicy, KvCluster,
     KvClusterSpec, Maintenance, MaintenanceWindow, Monitoring, NodeGroup, NodesService, Partitions,

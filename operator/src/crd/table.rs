@@ -11,7 +11,7 @@ use super::table_settings::{
     Encryption, GlobalIndex, IndexStatus, LocalIndex, Managed, StreamView, TableClass, Throughput,
     VectorIndex,
 };
-use super::{AutoScaling, IndexBuildStatus, ScalingPolicy};
+use super::{AutoScaling, IndexBuildStatus, ScalingPolicy, TableReplication};
 
 /// Desired state of a table. The operator leaves settings, indexes and tags unchanged that the
 /// `KvTable` has never declared.
@@ -106,6 +106,11 @@ pub struct KvTableSpec {
     /// protects stored data. Default: unset, which leaves the setting unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
+
+    /// Replication of the table within the cluster. Its `mode` and `n` are immutable. Default:
+    /// `Raft` for a new table; an adopted table keeps its setting.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<TableReplication>,
 
     /// Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an
     /// adopted table keeps its setting.

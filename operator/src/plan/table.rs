@@ -21,6 +21,7 @@
 use super::table_settings::{Comparison, SettingChange};
 use crate::crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
+    TableReplication,
 };
 use crate::model::table::{DeclaredSettings, ObservedSettings};
 use crate::plural::plural;
@@ -55,6 +56,8 @@ pub struct Declared {
     pub settings: DeclaredSettings,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
+    /// The replication settings, if declared.
+    pub replication: Option<TableReplication>,
 }
 
 /// The status of a table in the DynamoDB API.
@@ -96,6 +99,8 @@ pub struct ObservedTable {
     pub recovery_days: i32,
     /// The indexes and the optional settings.
     pub settings: ObservedSettings,
+    /// The replication settings. Like the owner, they come from the tags.
+    pub replication: TableReplication,
 }
 
 /// A change of one setting.
@@ -119,6 +124,8 @@ pub enum Change {
     DeleteReplica(String),
     /// Changes an index or an optional setting.
     Setting(SettingChange),
+    /// Sets the replication settings of the table with this ARN.
+    Replication(String, TableReplication),
 }
 
 /// The next step for a table.
@@ -177,6 +184,7 @@ impl Declared {
                 ..DeclaredSettings::of(spec)
             },
             owner: object.uid().unwrap_or_default(),
+            replication: spec.replication,
         }
     }
 
@@ -359,7 +367,11 @@ impl Declared {
         let days = self
             .recovery_days
             .filter(|days| *days != found.recovery_days);
-        expiry.or(days.map(Change::Recovery))
+        // The nodes reject another mode or number of replicas, with the reason.
+        let replication = { self.replication }
+            .filter(|wanted| wanted.tags() != found.replication.tags())
+            .map(|wanted| Change::Replication(found.arn.clone(), wanted));
+        expiry.or(replication).or(days.map(Change::Recovery))
     }
 
     /// Returns the next step after the `KvTable` was deleted.
@@ -413,6 +425,7 @@ impl std::fmt::Display for Change {
                 billing.write_units.unwrap_or_default()
             ),
             Self::Setting(change) => write!(f, "{change}"),
+            Self::Replication(_, replication) => write!(f, "replication to {replication}"),
             Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
             Self::Recovery(days) => write!(
                 f,
@@ -481,6 +494,7 @@ mod tests {
 
     fn declared() -> Declared {
         Declared {
+            replication: None,
             name: "orders".into(),
             keys: TableKeys {
                 partition: key("pk", KeyType::String),
@@ -502,6 +516,7 @@ mod tests {
 
     fn found(state: State, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
+            replication: TableReplication::default(),
             id: "id-1".into(),
             arn: "arn".into(),
             state,
@@ -681,6 +696,29 @@ mod tests {
     }
 
     /// Returns the declaration in `region` of a manifest that has had the list `before`.
+    #[test]
+    fn quorums_change_only_if_their_values_differ() {
+        let leaderless = |w| TableReplication {
+            mode: crate::crd::ReplicationMode::Leaderless,
+            w,
+            ..TableReplication::default()
+        };
+        let existing = ObservedTable {
+            replication: leaderless(Some(2)),
+            ..found(State::Active, None)
+        };
+        let step = |w| {
+            let wanted = Declared {
+                replication: Some(leaderless(w)),
+                ..declared()
+            };
+            wanted.step(Some(&existing))
+        };
+        assert_eq!(step(None), Step::Done);
+        let change = Change::Replication(existing.arn.clone(), leaderless(Some(1)));
+        assert_eq!(step(Some(1)), Step::Change(change));
+    }
+
     fn shared(region: &str, before: &[&str], now: &[&str]) -> Declared {
         let names = |all: &[&str]| -> Vec<String> { all.iter().map(|&it| it.to_owned()).collect() };
         Declared {
