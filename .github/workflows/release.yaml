@@ -35,7 +35,7 @@ jobs:
       run: |
         skopeo login --username "$USERNAME" --password-stdin "${REGISTRY%%/*}" <<< "$PASSWORD"
         version=${GITHUB_REF_NAME#v}
-        for name in kv-node kv-operator; do
+        for name in kv-node kv-operator kv-pipeline; do
           skopeo copy "oci-archive:$DIST/$name-$version-linux-amd64.oci.tar" \
             "docker://$REGISTRY/$name:$version"
         done

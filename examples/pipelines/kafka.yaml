@@ -1,5 +1,6 @@
 # Produces each change of the table `bookings` to the existing Kafka topic of the same name.
 # The Secret `kafka` has the entries username, password and, for a private CA, ca.crt.
+# On Kubernetes, the workers need a labelled access key: see docs/operations/pipelines.md.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvPipeline
 metadata:

@@ -97,6 +97,14 @@ fn every_rule_rejects_the_same_specs_in_cel_and_in_rust() {
             "webhook",
             json!({"source": {"table": "a", "http": {"secretName": "-"}}}),
         ),
+        (
+            "webhook",
+            json!({"pod.volumes": [{"name": "ringkv-ca", "emptyDir": {}}], "pod.sidecars": [{"name": "worker", "image": "i"}]}),
+        ),
+        (
+            "webhook",
+            json!({"pod.labels": {"ringkv.dev/cluster": "rides"}}),
+        ),
         ("webhook", json!({"filter": "fare > 10"})),
         ("webhook", json!({"filter": "(fare > :min"})),
         (
@@ -179,5 +187,27 @@ fn only_fields_that_stored_state_depends_on_are_immutable() {
         let errors = by_cel(&object("table", &json!({path: value})), Some(&old));
         let expected = is_immutable.then(|| (format!("spec.{path}"), IMMUTABLE.to_owned()));
         assert_eq!(errors, expected.into_iter().collect());
+    }
+}
+
+#[test]
+fn the_rules_for_the_pods_of_nodes_apply_to_workers() {
+    let privileged = json!({"name": "a", "image": "i", "securityContext": {"privileged": true}});
+    for (path, value) in [
+        ("pod.labels", json!({"team": "a b"})),
+        (
+            "pod.volumes",
+            json!([{"name": "a", "hostPath": {"path": "/"}}]),
+        ),
+        ("pod.sidecars", json!([privileged])),
+        (
+            "pod.volumeMounts",
+            json!([{"name": "ringkv-credentials", "mountPath": "/a"}]),
+        ),
+    ] {
+        let object = object("webhook", &json!({path: value}));
+        let errors = by_rust(&object);
+        assert_eq!(errors.len(), 1, "{path}");
+        assert_eq!(by_cel(&object, None), errors, "{path}");
     }
 }

@@ -29,6 +29,8 @@ fn spec(fields: &str) -> KvTableSpec {
 
 #[test]
 fn each_rule_rejects_its_case() {
+    let tags: Vec<String> = (0..45).map(|n| format!("t{n}: v")).collect();
+    let many_tags = format!("replication: {{mode: Raft}}, tags: {{{}}}", tags.join(", "));
     let broken = [
         "localIndexes: [{name: ab, $LOCAL}]",
         "localIndexes: [{name: abc, sort: {name: pk, type: String}}]",
@@ -44,6 +46,9 @@ fn each_rule_rejects_its_case() {
         "vectorIndexes: [{name: abc, $VECTOR, dimensions: 3, projection: {type: Include}}]",
         "$FIXED, vectorIndexes: [{name: abc, $VECTOR, dimensions: 3}]",
         "tags: {ringkv.dev/kvtable: mine}",
+        "tags: {'ringkv:w': '1'}",
+        many_tags.as_str(),
+        "replication: {mode: Leaderless}, stream: KeysOnly",
         "maxThroughput: {writeUnits: 0}",
         "$FIXED, maxThroughput: {writeUnits: 1}",
         "warmThroughput: {readUnits: -1}",
@@ -66,4 +71,21 @@ fn accepts_adding_everything_but_a_local_index() {
     let old = spec(local);
     assert_eq!(ORDERS.by_rust(&new, Some(&old)), []);
     assert_eq!(ORDERS.by_cel(&new, Some(&old)), []);
+}
+
+#[test]
+fn a_leaderless_table_has_every_setting_but_indexes_and_a_stream() {
+    for (fields, violations) in [
+        ("localIndexes: [{name: abc, $LOCAL}]", 1),
+        ("globalIndexes: [{name: abc, $GLOBAL}]", 1),
+        ("vectorIndexes: [{name: abc, $VECTOR, dimensions: 3}]", 1),
+        (
+            "globalIndexes: [], stream: Disabled, tags: {team: rides}",
+            0,
+        ),
+    ] {
+        let spec = spec(&format!("replication: {{mode: Leaderless}}, {fields}"));
+        assert_eq!(ORDERS.by_rust(&spec, None).len(), violations, "{fields}");
+        assert_eq!(ORDERS.by_cel(&spec, None).len(), violations, "{fields}");
+    }
 }

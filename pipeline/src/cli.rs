@@ -307,14 +307,7 @@ fn init_logging() {
 
 async fn listen(address: SocketAddr, purpose: &str) -> Result<TcpListener, Error> {
     let failed = |error| Error::Listen(address, error);
-    let listener = match TcpListener::bind(address).await {
-        // The operator asks for all IPv6 and IPv4 addresses, and a kernel may lack IPv6.
-        Err(_) if address.is_ipv6() && address.ip().is_unspecified() => {
-            TcpListener::bind(SocketAddr::from(([0; 4], address.port()))).await
-        }
-        other => other,
-    };
-    let listener = listener.map_err(failed)?;
+    let listener = kv_probes::bind(address).await.map_err(failed)?;
     tracing::info!(
         "serving {purpose} at http://{}",
         listener.local_addr().map_err(failed)?

@@ -170,6 +170,7 @@ async fn create(client: &Client, schema: Schema<'_>) -> Result<(), Problem> {
             },
             Some(table) if matches!(table["TableStatus"].as_str(), Some("ACTIVE" | "UPDATING")) => {
                 schema.check(&table)?;
+                check_replication(client, schema.name, &table).await?;
                 if schema.has_ttl {
                     enable_ttl(client, schema.name).await?;
                 }
@@ -181,6 +182,24 @@ async fn create(client: &Client, schema: Schema<'_>) -> Result<(), Problem> {
     }
     let message = format!("table {} does not become active", schema.name);
     Err(Problem::new(State::ClusterUnavailable, message))
+}
+
+/// Rejects a leaderless table, which only its tags reveal.
+async fn check_replication(client: &Client, name: &str, table: &Value) -> Result<(), Problem> {
+    let request = json!({"ResourceArn": table["TableArn"]});
+    let found: Value = client.call("ListTagsOfResource", &request).await?;
+    let tag = json!({"Key": "ringkv:replication", "Value": "leaderless"});
+    if found["Tags"]
+        .as_array()
+        .is_some_and(|all| all.contains(&tag))
+    {
+        let message = format!(
+            "table {name} is leaderless, so it lacks the conditional writes that a pipeline \
+            needs; choose a table that uses Raft"
+        );
+        return Err(Problem::new(State::Misconfigured, message));
+    }
+    Ok(())
 }
 
 async fn enable_ttl(client: &Client, name: &str) -> Result<(), client::Error> {

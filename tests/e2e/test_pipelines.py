@@ -21,6 +21,8 @@ from harness.pipelines import Changes, Pipeline, Webhook, create_source
 from harness.process import Process
 from harness.s3 import KEY, S3, _free_ports
 from harness.wait import eventually
+from test_access import connect, declare, environment
+from test_leaderless import definition
 from test_splits import split
 
 pytestmark = pytest.mark.part("pipelines")
@@ -370,3 +372,23 @@ def test_the_example_pushes_changes_to_websocket_clients(dev, tmp_path):
             return await socket.receive_json(timeout=60)
 
     assert asyncio.run(receive())["dynamodb"]["Keys"] == {"rider": {"S": "ada"}, "booked": {"N": "2"}}
+
+
+def test_workers_use_tls_and_a_key_that_is_limited_to_their_tables(cluster, tmp_path):
+    rides = cluster(nodes=1)
+    declare(rides, {"feed": {"role": "Admin", "tables": [TABLE, "pipeline.feed.*"]}}, clientTls={})
+    rides.start()
+    key, webhook = environment(rides, "feed"), Webhook()
+    client = connect(key)
+    create_source(client, TABLE)
+    client.put_item(TableName=TABLE, Item={"id": {"S": "a"}})
+    env = key | {"RINGKV_CA_FILE": key["AWS_CA_BUNDLE"]}
+    Pipeline(tmp_path, [key["AWS_ENDPOINT_URL_DYNAMODB"]], env=env, source=SOURCE, sink={"webhook": {"url": webhook.url}}).start()
+    eventually("the record", lambda: webhook.records, 60)
+    assert webhook.records[0]["dynamodb"]["Keys"] == {"id": {"S": "a"}}
+
+
+def test_a_leaderless_target_is_rejected(node, tmp_path):
+    node.client().create_table(**definition("totals", n=1))
+    pipeline = Pipeline(tmp_path, [node.url], source=SOURCE, aggregate={"values": {"n": "count"}}, sink={"table": "totals"})
+    assert "totals is leaderless" in pipeline.start().wait_for_state("Misconfigured")

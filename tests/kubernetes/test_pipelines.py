@@ -11,6 +11,7 @@ from harness.pipelines import scan
 from harness.wait import eventually
 from kube.backup import BackupResource
 from kube.kind import ROOT
+from test_access import KvAccessKey
 from test_backup_admission import manifest
 from test_chart import environment, objects
 from test_plugin import ringkv, ringkv_output  # noqa: F401
@@ -24,6 +25,7 @@ INVALID = [
     (WEBHOOK | {"filter": "fare > 10"}, "must be a condition expression"),
     (WEBHOOK | {"filter": "fare > :min"}, "must use exactly the :values"),
     (WEBHOOK | {"sink": {"kafka": {"brokers": ["kafka"], "topic": "a"}}}, "must list brokers as host:port"),
+    (WEBHOOK | {"pod": {"volumes": [{"name": "a", "hostPath": {"path": "/"}}]}}, "must not use hostPath"),
     (TOTALS | {"aggregate": {"values": {"middle": "median(fare)"}}}, "must be count, sum"),
     (TOTALS | {"aggregate": TOTALS["aggregate"] | {"sample": 2}}, "must be above 0 and at most 1"),
 ]
@@ -54,10 +56,14 @@ def test_the_examples_are_valid_and_their_totals_cannot_be_redefined(api_server,
 @pytest.mark.kind
 @pytest.mark.part("kubernetes-pipelines")
 def test_the_operator_runs_a_pipeline(kind, operator, cluster, namespace, ringkv, ringkv_output):  # noqa: F811
-    rides = cluster(auth=None)
+    rides = cluster(auth=None, clientTls={"mode": "Optional"})
     pipeline = BackupResource("KvPipeline", rides, "city-totals", **TOTALS | {"replicas": 2}).apply()
     pipeline.wait("Ready", "ClusterMissing")
     rides.apply().wait_ready()
+    assert "rides-credentials lacks the label" in pipeline.wait("Stalled", "PipelineMisconfigured")
+    KvAccessKey(rides, "totals", role="Admin", tables=["city-totals", "pipeline.city-totals.*"]).apply().wait_for_pair()
+    kind.kubectl("label", "kvaccesskey", "totals", "ringkv.dev/allow-use=true", "-n", namespace)
+    pipeline.apply(credentialsSecretName="totals")
     pipeline.wait("Ready", "PipelineRunning", 180)
     access_key, secret_key = rides.credentials()
     client = rides.client(access_key=access_key, secret_key=secret_key)
@@ -97,6 +103,11 @@ def test_the_operator_runs_a_pipeline(kind, operator, cluster, namespace, ringkv
     pipeline.apply(filter=None, replicas=1)
     pipeline.wait("Ready", "PipelineRunning", 120)
     assert pipeline.status()["replicas"] == 1
+    rides.apply(hibernate=True)
+    pipeline.wait("Ready", "Hibernated", 120)
+    eventually("the workers stop", lambda: not kind.get("pods", namespace, "ringkv.dev/pipeline=city-totals"), 90, every=0.5)
+    rides.apply(hibernate=None).wait_ready()
+    pipeline.wait("Ready", "PipelineRunning", 180)
     pipeline.delete()
     eventually("the workers are deleted", lambda: not kind.get("pods", namespace, "ringkv.dev/pipeline=city-totals"), 90, every=0.5)
     wait_for_rides(30)

@@ -26,7 +26,7 @@ def test_checksums_cover_every_file(dist):
     assert {"install.yaml", f"ringkv-{VERSION}.tgz"} <= names
 
 
-@pytest.mark.parametrize("name", ["kv-node", "kv-operator"])
+@pytest.mark.parametrize("name", ["kv-node", "kv-operator", "kv-pipeline"])
 def test_program_is_stripped_and_has_an_image(dist, name):
     program, image = sorted(dist.glob(f"{name}-{VERSION}-linux-*"))
     assert VERSION in run(program, "--version")
@@ -44,6 +44,7 @@ def test_manifest_installs_with_plain_kubectl_apply(api_server, dist):
     (container,) = deployment["spec"]["template"]["spec"]["containers"]
     assert container["image"] == f"{REGISTRY}/kv-operator:{VERSION}"
     assert {"name": "NODE_IMAGE", "value": f"{REGISTRY}/kv-node:{VERSION}"} in container["env"]
+    assert {"name": "PIPELINE_IMAGE", "value": f"{REGISTRY}/kv-pipeline:{VERSION}"} in container["env"]
     api_server.apply(objects[0])
     applied = api_server.kubectl("apply", "--dry-run=server", "-f", dist / "install.yaml", "-o", "name")
     assert len(applied.splitlines()) == len(objects)

@@ -1,14 +1,21 @@
 //! Siblings, contexts and quorums of a leaderless table with one replica.
 
 use bytes::Bytes;
+use kv_access::Role;
+use kv_access::config::User;
 use kv_proto::kv::*;
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use crate::support::{Server, item, key, strong, text};
 use crate::tables::{ACCOUNT, control_table, wait_active};
+use crate::{now, with_authorization};
 
 async fn start() -> Server {
-    let server = Server::start(&[]).await;
+    start_for(Vec::new()).await
+}
+
+async fn start_for(users: Vec<User>) -> Server {
+    let server = Server::start_for(users).await;
     let new = serde_json::json!({
         "TableName": "carts",
         "KeySchema": [{"AttributeName": "a", "KeyType": "HASH"}],
@@ -121,4 +128,48 @@ async fn rejects_what_the_table_cannot_honor() {
         assert!(error.message().contains(text), "{error}");
     }
     assert_eq!(get(server).await.item, None);
+}
+
+fn signed<M: prost::Message>(id: &str, method: &str, message: M) -> Request<M> {
+    let value = kv_grpc::authorization(id, "s3cret", method, now(), &message.encode_to_vec());
+    with_authorization(message, &value)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_with_contexts_obey_roles_and_table_limits() {
+    let user = |id: &str, role, table: &str| User {
+        role,
+        tables: Some(vec![table.to_owned()]),
+        ..User::admin(id, "s3cret", ACCOUNT)
+    };
+    let users = vec![
+        user("writer", Role::ReadWrite, "carts"),
+        user("reader", Role::ReadOnly, "carts"),
+        user("stranger", Role::Admin, "others"),
+    ];
+    let mut server = start_for(users).await;
+    let first = signed("writer", "Put", put_request("first", &Bytes::new()));
+    let context = server
+        .kv
+        .put(first)
+        .await
+        .expect("put")
+        .into_inner()
+        .context;
+    for id in ["reader", "stranger"] {
+        let denied = server
+            .kv
+            .put(signed(id, "Put", put_request(id, &context)))
+            .await;
+        assert_eq!(denied.expect_err(id).code(), Code::PermissionDenied);
+    }
+    let read = GetRequest {
+        table: "carts".into(),
+        key: Some(key("k")),
+        ..Default::default()
+    };
+    let denied = server.kv.get(signed("stranger", "Get", read.clone())).await;
+    assert_eq!(denied.expect_err("denied").code(), Code::PermissionDenied);
+    let got = server.kv.get(signed("reader", "Get", read)).await;
+    assert_eq!(got.expect("got").into_inner().item, cart("first"));
 }

@@ -37,10 +37,15 @@ impl Server {
     /// Starts a node. Without keys, it also creates the tables `hash` (string key `a`) and `range`
     /// (string key `a`, number key `b`).
     pub async fn start(keys: &[(&str, &str)]) -> Server {
-        let any: SocketAddr = ([127, 0, 0, 1], 0).into();
-        let keys = keys
+        let users = keys
             .iter()
             .map(|(id, secret)| User::admin(id, secret, "123456789012"));
+        Server::start_for(users.collect()).await
+    }
+
+    /// Like [`Server::start`], for users with any role and account.
+    pub async fn start_for(keys: Vec<User>) -> Server {
+        let any: SocketAddr = ([127, 0, 0, 1], 0).into();
         let config = DevConfig {
             cors_origins: Vec::new(),
             ttl_interval: std::time::Duration::ZERO,
@@ -49,7 +54,7 @@ impl Server {
             metrics: None,
             data_dir: None,
             buckets_dir: None,
-            keys: keys.collect(),
+            keys,
             access_config: None,
             deadline: Duration::from_secs(10),
             shared: true,

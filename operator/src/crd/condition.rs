@@ -128,7 +128,7 @@ reasons! {
     Paused,
     /// Hibernated, Progressing and Ready: the nodes are being stopped for `spec.hibernate`.
     Hibernating,
-    /// Hibernated and Ready (schedule): all nodes are stopped for `spec.hibernate`.
+    /// Hibernated and Ready (schedule, pipeline): all nodes are stopped for `spec.hibernate`.
     Hibernated,
     /// Degraded: nothing is wrong.
     AsExpected,

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Pod;
 use super::condition::Reason;
+use super::pod_rules::{self, HasPod};
 use super::rules::{Check, Rule, Violation, broken};
 use super::table_rules::is_cluster_name;
 
@@ -54,8 +55,9 @@ pub struct KvPipelineSpec {
     #[serde(default = "one_replica")]
     pub replicas: i32,
     /// Name of a Secret with the entries `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`, with
-    /// which the workers use the cluster. They follow changes to it without a restart. Default: the
-    /// Secret with the cluster's access keys.
+    /// which the workers use the cluster, such as that of a `KvAccessKey`. It needs the label
+    /// `ringkv.dev/allow-use: "true"`. The workers follow changes to it without a restart. Default:
+    /// the Secret with the cluster's own key, which then needs that label too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub credentials_secret_name: Option<String>,
@@ -155,6 +157,37 @@ pub const RULES: &[Rule<KvPipelineSpec>] = &[
                 .is_none_or(shared::is_secret_name)
         }),
     },
+    // With the label of a cluster, a worker would pass for one of its nodes.
+    Rule {
+        field: "pod.labels",
+        cel: "!has(self.pod) || !has(self.pod.labels) || self.pod.labels.all(key, !key.startsWith('ringkv.dev/'))",
+        message: "must not have keys that start with ringkv.dev/, which the operator sets",
+        got: None,
+        check: Check::Spec(|spec| {
+            let mut all = spec.pod.iter().flat_map(|pod| &pod.labels).flatten();
+            all.all(|(key, _)| !key.starts_with("ringkv.dev/"))
+        }),
+    },
+    Rule {
+        field: "pod.volumes",
+        cel: "!has(self.pod) || !has(self.pod.volumes) || self.pod.volumes.all(one, !one.name.startsWith('ringkv-'))",
+        message: "must not have names that start with ringkv-, as those that the operator adds do",
+        got: None,
+        check: Check::Spec(|spec| {
+            let mut all = spec.pod.iter().flat_map(|pod| &pod.volumes).flatten();
+            all.all(|one| !one.name.starts_with("ringkv-"))
+        }),
+    },
+    Rule {
+        field: "pod.sidecars",
+        cel: "!has(self.pod) || !has(self.pod.sidecars) || self.pod.sidecars.all(one, one.name != 'worker')",
+        message: "must not have the name worker, which the main container has",
+        got: None,
+        check: Check::Spec(|spec| {
+            let mut all = spec.pod.iter().flat_map(|pod| &pod.sidecars).flatten();
+            all.all(|one| one.name != "worker")
+        }),
+    },
 ];
 
 /// The message for a change of an immutable field.
@@ -175,10 +208,17 @@ pub(super) fn cel_rules() -> Vec<ValidationRule> {
         shared::IMMUTABLE.map(|path| convert(path, shared::immutable_cel(path), IMMUTABLE));
     RULES
         .iter()
+        .chain(&pod_rules::rules())
         .map(Rule::to_cel)
         .chain(of_workers)
         .chain(immutable)
         .collect()
+}
+
+impl HasPod for KvPipelineSpec {
+    fn pod(&self) -> Option<&Pod> {
+        self.pod.as_ref()
+    }
 }
 
 impl KvPipelineSpec {
@@ -219,6 +259,11 @@ impl KvPipelineSpec {
         });
         broken(RULES, self, None)
             .into_iter()
+            .chain(pod_rules::pod_violations(self))
+            .chain(pod_rules::resources_violation(
+                "spec.resources",
+                self.resources.as_ref(),
+            ))
             .chain(of_workers)
             .collect()
     }

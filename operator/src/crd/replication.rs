@@ -8,6 +8,8 @@ const N_TAG: &str = "ringkv:n";
 const R_TAG: &str = "ringkv:r";
 const W_TAG: &str = "ringkv:w";
 const SLOPPY_TAG: &str = "ringkv:sloppy-quorum";
+/// The tags in which the nodes keep the settings.
+pub(super) const TAGS: [&str; 5] = [MODE_TAG, N_TAG, R_TAG, W_TAG, SLOPPY_TAG];
 
 /// Replication of a table within its cluster.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, JsonSchema)]

@@ -76,7 +76,8 @@ pub struct KvTableSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream: Option<StreamView>,
 
-    /// Tags of the table, at most 49. A tag that you remove is deleted. Default: none.
+    /// Tags of the table, at most 49, or 44 with `replication`. A tag that you remove is deleted.
+    /// Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("maxProperties" = 49))]
     pub tags: Option<BTreeMap<String, String>>,

@@ -6,9 +6,10 @@
 //! types. Its error appears in the status.
 
 use super::capacity::UNITS_MAX;
+use super::replication::TAGS;
 use super::rules::{Check, Rule};
 use super::table_rules::{is_attribute, is_table_name};
-use super::table_settings::{GlobalIndex, Projection, ProjectionType, Throughput};
+use super::table_settings::{GlobalIndex, Projection, ProjectionType, StreamView, Throughput};
 use super::{BillingMode, KvTableSpec};
 
 /// The tag that marks a table as created for a `KvTable`. Its value is the `KvTable`'s UID.
@@ -237,6 +238,39 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         },
         "self.tags.all(key, size(key) >= 1 && size(key) <= 128 && size(self.tags[key]) <= 256 && ",
         "key != 'ringkv.dev/kvtable' && !key.startsWith('aws:'))",
+    ),
+    rule!(
+        "tags",
+        "must not have the keys ringkv:replication, ringkv:n, ringkv:r, ringkv:w or \
+         ringkv:sloppy-quorum; set spec.replication instead",
+        |spec| spec
+            .tags
+            .iter()
+            .flatten()
+            .all(|(key, _)| !TAGS.contains(&key.as_str())),
+        "self.tags.all(key, !(key in ['ringkv:replication', 'ringkv:n', 'ringkv:r', 'ringkv:w', ",
+        "'ringkv:sloppy-quorum']))",
+    ),
+    rule!(
+        "tags",
+        "must have at most 44 entries with spec.replication, which is stored in 5 more tags",
+        |spec| spec.replication.is_none() || spec.tags.iter().flatten().count() <= 44,
+        "!has(self.replication) || size(self.tags) <= 44",
+    ),
+    rule!(
+        "replication",
+        "a leaderless table supports neither indexes nor a stream, because its writes have no \
+         order; remove them, or use mode Raft",
+        |spec| {
+            !spec.replication.unwrap_or_default().is_leaderless()
+                || (names(spec).iter().all(Vec::is_empty)
+                    && spec.stream.is_none_or(|view| view == StreamView::Disabled))
+        },
+        "self.replication.mode != 'Leaderless' || (",
+        "(!has(self.localIndexes) || size(self.localIndexes) == 0) && ",
+        "(!has(self.globalIndexes) || size(self.globalIndexes) == 0) && ",
+        "(!has(self.vectorIndexes) || size(self.vectorIndexes) == 0) && ",
+        "(!has(self.stream) || self.stream == 'Disabled'))",
     ),
     rule!(
         "maxThroughput",

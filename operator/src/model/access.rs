@@ -8,7 +8,7 @@ use kube::ResourceExt;
 use kv_ring::NodeId;
 
 use super::{ClusterView, Defaults};
-use crate::crd::access::{AccessRole, ClientTlsMode, KvAccessKey};
+use crate::crd::access::{ALLOW_USE, AccessRole, ClientTlsMode, KvAccessKey};
 use crate::crd::{AuthMode, KvClusterSpec, duration};
 
 const KEY_GRACE_DEFAULT: Duration = Duration::from_hours(1);
@@ -105,6 +105,8 @@ pub struct DeclaredKey {
     pub account: Option<String>,
     /// The name of the Secret that receives the key.
     pub secret_name: String,
+    /// Whether the object has the label [`ALLOW_USE`], which its Secret then gets too.
+    pub allows_use: bool,
     /// An opaque value. Each change of it requests a rotation.
     pub rotated_at: Option<String>,
     /// How long the previous key stays valid.
@@ -123,6 +125,10 @@ impl DeclaredKey {
             tables: spec.tables,
             account: spec.account,
             secret_name: spec.secret_name.unwrap_or_else(|| object.name_any()),
+            allows_use: object
+                .labels()
+                .get(ALLOW_USE)
+                .is_some_and(|it| it == "true"),
             rotated_at: spec.rotated_at,
             grace_period: period(spec.grace_period.as_deref(), KEY_GRACE_DEFAULT),
         }

@@ -13,13 +13,13 @@ use crate::controller::events::Publisher;
 use crate::controller::status::StatusWriter;
 use crate::crd::access::{KEYS_MAX, KvAccessKey, KvAccessKeyStatus};
 use crate::crd::access_rules;
-use crate::crd::condition::Reason;
+use crate::crd::condition::{ConditionType, Reason, holds};
 use crate::metrics::Metrics;
 use crate::model::access::DeclaredKey;
 use crate::model::{Auth, Cluster};
 use crate::platform::kubernetes::Error;
 use crate::platform::kubernetes::error::Class;
-use crate::reconcile::observe::Observed;
+use crate::reconcile::Outcome;
 
 /// The keys that name a cluster, each with the reason why the cluster does not accept it, if any.
 pub struct Keys(Vec<(Arc<KvAccessKey>, Option<Report>)>);
@@ -76,13 +76,17 @@ impl Statuses {
         &mut self,
         (client, metrics, publisher): (&Client, &Metrics, &Publisher),
         keys: &Keys,
-        observed: &Observed,
+        outcome: &Outcome,
         now: Timestamp,
     ) -> Result<(), Error> {
         self.0
             .retain(|uid, _| keys.0.iter().any(|(key, _)| key.metadata.uid == *uid));
-        let access = &observed.inventory().access;
-        let is_loaded = access.is_loaded(observed.view());
+        let access = &outcome.observed.inventory().access;
+        // Stopped nodes load the stored configuration before they serve, so a deployment need not
+        // wait for them to wake.
+        let is_hibernated = holds(&outcome.status.conditions, ConditionType::Hibernated);
+        let is_loaded =
+            access.is_loaded(outcome.observed.view()) || (is_hibernated && !access.is_outdated);
         for (key, rejection) in &keys.0 {
             let writer = self.0.entry(key.uid()).or_default();
             let before = writer.get().or(key.status.as_ref());

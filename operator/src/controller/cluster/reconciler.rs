@@ -177,7 +177,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
         let is_written = self.write_status(context, object, &outcome.status).await?;
         let clients = (&context.client, &context.metrics, &context.publisher);
         self.key_statuses
-            .write(clients, &keys, &outcome.observed, now)
+            .write(clients, &keys, &outcome, now)
             .await?;
         Ok(if is_written {
             interval

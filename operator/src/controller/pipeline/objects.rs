@@ -3,22 +3,25 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{LocalObjectReference, PodTemplateSpec, Service};
+use k8s_openapi::api::core::v1::{PodTemplateSpec, Service};
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::crd::pipeline::KvPipeline;
-use crate::crd::{AuthMode, GROUP, KvCluster, Pod, PullSecret, VERSION};
+use crate::crd::{AuthMode, GROUP, KvCluster, PullSecret, VERSION};
+use crate::model::access::scheme;
 use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::names::{self, port};
+use crate::platform::kubernetes::pod_settings;
 
 /// The port at which an HTTP source accepts events.
 pub const EVENTS_PORT: i32 = 8080;
 const CREDENTIALS_DIR: &str = "/etc/ringkv/credentials";
 const CA_DIR: &str = "/etc/ringkv/ca";
+const CA_VOLUME: &str = "ringkv-ca";
 const SECRETS_DIR: &str = "/etc/ringkv/secrets";
-/// The conventional non-root ID, which is also the user of the image.
-const USER: i64 = 65532;
+/// The entry of a Secret that holds CA certificates.
+pub const CA_ENTRY: &str = "ca.crt";
 
 /// How the workers reach their cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +32,11 @@ pub struct Access {
     pub secret_name: Option<String>,
     /// The Secret whose entry `ca.crt` verifies an `https` endpoint that has a private CA.
     pub ca_secret_name: Option<String>,
+    /// The cluster's region. A node forwards a call that is signed for a peer, so the workers could
+    /// otherwise find the stream of another replica.
+    pub region: Option<String>,
+    /// Whether the nodes are stopped for `spec.hibernate`. The workers then stop too.
+    pub hibernates: bool,
 }
 
 impl Access {
@@ -39,10 +47,15 @@ impl Access {
             Some(auth) if auth.secret_name.is_some() => auth.secret_name.clone(),
             _ => Some(names::credentials(&name)),
         };
+        let tls = cluster.spec.client_tls.as_ref();
+        let scheme = scheme(tls.is_some());
+        let supplied = tls.map(|tls| tls.secret_name.clone());
         Access {
-            endpoint: format!("http://{name}.{namespace}.svc:{}", port::DYNAMO),
+            endpoint: format!("{scheme}://{name}.{namespace}.svc:{}", port::DYNAMO),
             secret_name: pipeline.spec.credentials_secret_name.clone().or(of_cluster),
-            ca_secret_name: None,
+            ca_secret_name: supplied.map(|it| it.unwrap_or_else(|| names::client_ca(&name))),
+            region: cluster.spec.regions.as_ref().map(|it| it.name.clone()),
+            hibernates: cluster.hibernates(),
         }
     }
 }
@@ -109,7 +122,11 @@ pub fn service(pipeline: &KvPipeline) -> serde_json::Result<Service> {
         ports(pipeline).map(|(name, port)| json!({"name": name, "port": port, "targetPort": name}));
     serde_json::from_value(json!({
         "metadata": metadata(pipeline),
-        "spec": {"selector": selector(pipeline), "ports": ports.collect::<Value>()},
+        "spec": {
+            "selector": selector(pipeline),
+            "ports": ports.collect::<Value>(),
+            "ipFamilyPolicy": "PreferDualStack",
+        },
     }))
 }
 
@@ -125,11 +142,16 @@ pub fn deployment(
         pod.image_pull_secrets = Some(names.map(|name| PullSecret { name }).collect());
     }
     let mut template = template(pipeline, access, &defaults.image)?;
-    apply_settings(&mut template, &pod)?;
+    pod_settings::apply(&mut template, &pod, &selector(pipeline));
+    let replicas = if access.hibernates {
+        0
+    } else {
+        pipeline.spec.replicas
+    };
     serde_json::from_value(json!({
         "metadata": metadata(pipeline),
         "spec": {
-            "replicas": pipeline.spec.replicas,
+            "replicas": replicas,
             "revisionHistoryLimit": 1,
             "progressDeadlineSeconds": 300,
             "selector": {"matchLabels": selector(pipeline)},
@@ -161,6 +183,7 @@ fn template(
         ("RINGKV_ENDPOINT", access.endpoint.clone()),
         ("RINGKV_SECRETS", SECRETS_DIR.to_owned()),
     ];
+    env.extend(access.region.clone().map(|region| ("AWS_REGION", region)));
     let mut secrets = Vec::new();
     if let Some(name) = &access.secret_name {
         env.push(("RINGKV_CREDENTIALS", CREDENTIALS_DIR.to_owned()));
@@ -177,12 +200,14 @@ fn template(
             .map(|name| ("ringkv-secret", name, format!("{SECRETS_DIR}/{name}"))),
     );
     if let Some(name) = &access.ca_secret_name {
-        env.push(("RINGKV_CA_FILE", format!("{CA_DIR}/ca.crt")));
-        secrets.push(("ringkv-ca", name, CA_DIR.to_owned()));
+        env.push(("RINGKV_CA_FILE", format!("{CA_DIR}/{CA_ENTRY}")));
+        secrets.push((CA_VOLUME, name, CA_DIR.to_owned()));
     }
-    let volumes = secrets
-        .iter()
-        .map(|(volume, name, _)| json!({"name": volume, "secret": {"secretName": name}}));
+    let volumes = secrets.iter().map(|(volume, name, _)| {
+        // The Secret of a supplied certificate also holds its private key.
+        let items = (*volume == CA_VOLUME).then(|| json!([{"key": CA_ENTRY, "path": CA_ENTRY}]));
+        json!({"name": volume, "secret": {"secretName": name, "items": items}})
+    });
     let mounts = secrets
         .iter()
         .map(|(volume, _, path)| json!({"name": volume, "mountPath": path, "readOnly": true}));
@@ -213,61 +238,22 @@ fn template(
     }))
 }
 
-/// Adds `spec.pod` and the restricted security contexts to a template.
-fn apply_settings(template: &mut PodTemplateSpec, pod: &Pod) -> serde_json::Result<()> {
-    let Pod {
-        image_pull_secrets,
-        labels,
-        annotations,
-        node_selector,
-        tolerations,
-        affinity,
-        priority_class_name,
-        service_account_name,
-    } = pod.clone();
-    let meta = template.metadata.get_or_insert_default();
-    let own = meta.labels.take().into_iter().flatten();
-    meta.labels = Some(labels.into_iter().flatten().chain(own).collect());
-    meta.annotations = annotations;
-    let spec = template.spec.get_or_insert_default();
-    let reference = |PullSecret { name }| LocalObjectReference { name };
-    spec.image_pull_secrets =
-        image_pull_secrets.map(|all| all.into_iter().map(reference).collect());
-    spec.node_selector = node_selector;
-    spec.tolerations = tolerations;
-    spec.affinity = affinity;
-    spec.priority_class_name = priority_class_name;
-    spec.service_account_name = service_account_name;
-    spec.automount_service_account_token = Some(false);
-    spec.enable_service_links = Some(false);
-    spec.security_context = serde_json::from_value(json!({
-        "runAsNonRoot": true,
-        "runAsUser": USER,
-        "runAsGroup": USER,
-        "fsGroup": USER,
-        "seccompProfile": {"type": "RuntimeDefault"},
-    }))?;
-    for container in &mut spec.containers {
-        container.security_context = serde_json::from_value(json!({
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": {"drop": ["ALL"]},
-        }))?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn build(spec: Value, auth: Value) -> (Value, Value) {
+        build_for(spec, json!({"nodes": 3, "auth": auth}), Value::Null)
+    }
+
+    fn build_for(spec: Value, cluster: Value, status: Value) -> (Value, Value) {
         let object = |kind: &str, name: &str, spec: Value| {
             let metadata = json!({"name": name, "namespace": "there", "uid": "u"});
             json!({"apiVersion": "ringkv.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
         };
         let pipeline = serde_json::from_value(object("KvPipeline", "feed", spec)).expect("valid");
-        let cluster = object("KvCluster", "rides", json!({"nodes": 3, "auth": auth}));
+        let mut cluster = object("KvCluster", "rides", cluster);
+        cluster["status"] = status;
         let access = Access::of(&pipeline, &serde_json::from_value(cluster).expect("valid"));
         let defaults = NodeDefaults {
             image: "workers:1".into(),
@@ -322,5 +308,69 @@ mod tests {
             [1, 3]
         );
         assert_eq!(one["spec"]["template"], three["spec"]["template"]);
+    }
+
+    fn webhook() -> Value {
+        let sink = json!({"webhook": {"url": "http://a"}});
+        json!({"clusterName": "rides", "replicas": 2, "source": {"table": "bookings"}, "sink": sink})
+    }
+
+    fn variable<'a>(pod: &'a Value, name: &str) -> &'a Value {
+        let mut all = pod["containers"][0]["env"].as_array().into_iter().flatten();
+        &all.find(|one| one["name"] == name).expect(name)["value"]
+    }
+
+    #[test]
+    fn workers_use_the_tls_and_the_region_of_the_cluster_but_never_its_private_key() {
+        for (tls, secret) in [
+            (json!({}), "rides-client-ca"),
+            (json!({"secretName": "supplied"}), "supplied"),
+        ] {
+            let cluster = json!({"nodes": 3, "clientTls": tls, "regions": {"name": "eu-west-1"}});
+            let (deployment, _) = build_for(webhook(), cluster, Value::Null);
+            let pod = &deployment["spec"]["template"]["spec"];
+            assert_eq!(
+                variable(pod, "RINGKV_ENDPOINT"),
+                "https://rides.there.svc:8000"
+            );
+            assert_eq!(variable(pod, "RINGKV_CA_FILE"), "/etc/ringkv/ca/ca.crt");
+            assert_eq!(variable(pod, "AWS_REGION"), "eu-west-1");
+            let items = json!([{"key": "ca.crt", "path": "ca.crt"}]);
+            assert_eq!(
+                pod["volumes"][1]["secret"],
+                json!({"secretName": secret, "items": items})
+            );
+        }
+    }
+
+    #[test]
+    fn workers_get_the_extensions_of_their_pods_and_both_ip_families() {
+        let mut spec = webhook();
+        let env =
+            json!([{"name": "RINGKV_ENDPOINT", "value": "x"}, {"name": "MORE", "value": "y"}]);
+        spec["pod"] = json!({"env": env, "sidecars": [{"name": "agent", "image": "i"}]});
+        let (deployment, service) = build(spec, Value::Null);
+        let pod = &deployment["spec"]["template"]["spec"];
+        assert_eq!(
+            variable(pod, "RINGKV_ENDPOINT"),
+            "http://rides.there.svc:8000"
+        );
+        assert_eq!(variable(pod, "MORE"), "y");
+        assert_eq!(pod["initContainers"][0]["name"], "agent");
+        assert_eq!(pod["securityContext"]["runAsNonRoot"], true);
+        assert_eq!(service["spec"]["ipFamilyPolicy"], "PreferDualStack");
+    }
+
+    #[test]
+    fn workers_stop_while_the_cluster_hibernates_but_not_while_it_is_paused() {
+        for (type_, replicas) in [("Hibernated", 0), ("Paused", 2)] {
+            let condition = json!({
+                "type": type_, "status": "True", "reason": type_, "message": "",
+                "lastTransitionTime": "2026-01-01T00:00:00Z",
+            });
+            let status = json!({"conditions": [condition]});
+            let (deployment, _) = build_for(webhook(), json!({"nodes": 3}), status);
+            assert_eq!(deployment["spec"]["replicas"], replicas, "{type_}");
+        }
     }
 }

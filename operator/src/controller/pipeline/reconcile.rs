@@ -11,13 +11,13 @@ use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
 use kv_pipeline_spec::status::Status;
 
-use super::objects::{self, Access, EVENTS_PORT};
+use super::objects::{self, Access, CA_ENTRY, EVENTS_PORT};
 use super::report;
 use crate::controller::backup::{Context, Health, NodeClient, Progress, Reconciled, Report};
 use crate::crd::condition::Reason;
 use crate::crd::pipeline::{KvPipeline, KvPipelineStatus};
 use crate::error_chain::chain;
-use crate::platform::kubernetes::api::{Kind, Writer, call};
+use crate::platform::kubernetes::api::{Kind, Reader, Writer, call};
 use crate::platform::kubernetes::error::Class;
 use crate::platform::kubernetes::names::port;
 use crate::platform::kubernetes::{Error, names};
@@ -105,22 +105,26 @@ async fn apply<D: NodeClient>(
     if let Some(invalid) = Report::invalid(&pipeline.spec.violations(&pipeline.name_any())) {
         return Ok(Some(invalid));
     }
-    let access = match context.cluster(pipeline, pipeline.cluster_name()) {
-        Ok(cluster) => Access::of(pipeline, &cluster),
+    let cluster = match context.cluster(pipeline, pipeline.cluster_name()) {
+        Ok(cluster) => cluster,
         Err(missing) => return Ok(Some(missing)),
     };
+    let mut access = Access::of(pipeline, &cluster);
     let namespace = pipeline.namespace().unwrap_or_default();
     let mut writer = Writer::new(context.client.clone(), &namespace, context.metrics.clone());
-    // The workers send what they read to an address of the author's choice. The cluster's own key
-    // is therefore checked like any Secret that the spec names.
-    let spec = pipeline.spec.for_workers();
-    for name in [access.secret_name.as_deref(), spec.secret_name()] {
-        let Some(name) = name else { continue };
-        if writer.reader().user_secret(name).await?.is_none() {
-            let message = format!("waiting for Secret {name}");
-            return Ok(Some(
-                Health::Reconciling.because(Reason::WorkersStarting, message),
-            ));
+    if let Some(name) = missing_secret(&writer.reader(), pipeline, &access).await? {
+        let message = format!("waiting for Secret {name}");
+        return Ok(Some(
+            Health::Reconciling.because(Reason::WorkersStarting, message),
+        ));
+    }
+    let tls = cluster.spec.client_tls.as_ref();
+    if let Some(name) = tls.and_then(|tls| tls.secret_name.as_deref()) {
+        // A certificate from a public CA comes without that CA, which the image has. If the Secret
+        // is missing, the nodes keep their certificate, so the workers keep their CA.
+        let secret = writer.reader().user_secret(name).await?;
+        if secret.is_some_and(|it| !it.data.unwrap_or_default().contains_key(CA_ENTRY)) {
+            access.ca_secret_name = None;
         }
     }
     let invalid = |kind| move |source| Error::Json { kind, source };
@@ -139,6 +143,32 @@ async fn apply<D: NodeClient>(
             get::<Deployment, D>(pipeline, context).await?.as_ref(),
         )
         .await?;
+    let message = "the workers are stopped while the KvCluster hibernates";
+    let hibernated = Health::Ready.because(Reason::Hibernated, message);
+    Ok(access.hibernates.then_some(hibernated))
+}
+
+/// Checks that the pipeline may use the Secrets of its workers, and returns the first missing one.
+/// The workers send what they read to an address of the author's choice, so the cluster's own key
+/// is checked like any Secret that the spec names.
+async fn missing_secret(
+    reader: &Reader,
+    pipeline: &KvPipeline,
+    access: &Access,
+) -> Result<Option<String>, Error> {
+    let spec = pipeline.spec.for_workers();
+    let pod = pipeline.spec.pod.clone().unwrap_or_default();
+    let mut all = pod.secret_names();
+    all.extend(access.secret_name.as_deref());
+    all.extend(spec.secret_name());
+    for secret in pod.image_pull_secrets.iter().flatten() {
+        all.insert(&secret.name);
+    }
+    for name in all {
+        if reader.user_secret(name).await?.is_none() {
+            return Ok(Some(name.to_owned()));
+        }
+    }
     Ok(None)
 }
 

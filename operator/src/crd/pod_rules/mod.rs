@@ -14,4 +14,4 @@ mod cluster;
 mod pod;
 
 pub use cluster::{CLUSTER, violations};
-pub use pod::{HasPod, pod_violations, rules};
+pub use pod::{HasPod, pod_violations, resources_violation, rules};

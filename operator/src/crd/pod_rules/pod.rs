@@ -202,7 +202,8 @@ pub fn pod_violations<S: HasPod>(spec: &S) -> Vec<Violation> {
 }
 
 /// Returns the first invalid quantity, or the first request that exceeds its limit.
-pub(super) fn resources_violation(
+#[must_use]
+pub fn resources_violation(
     path: &str,
     resources: Option<&ResourceRequirements>,
 ) -> Option<Violation> {

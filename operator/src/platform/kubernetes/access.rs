@@ -10,12 +10,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use kube::{Resource, ResourceExt};
 use tokio::time::Instant;
 
-use super::api::require_consent;
+use super::api::{allows_use, require_consent};
 use super::certificates::text;
 use super::error::{Class, Error};
 use super::observer::SECRET_CACHE_TTL;
 use super::{Observer, names, objects};
-use crate::crd::access::KvAccessKey;
+use crate::crd::access::{ALLOW_USE, KvAccessKey};
 use crate::model::Auth;
 use crate::model::access::{AccessState, DeclaredKey, SecretState};
 use crate::platform::access::{
@@ -246,6 +246,7 @@ impl Observer {
             (names::MANAGED_BY, names::OPERATOR),
             (names::ACCESS_KEY, key.name.as_str()),
         ];
+        let consent = key.allows_use.then_some((ALLOW_USE, "true"));
         let owner = OwnerReference {
             api_version: KvAccessKey::api_version(&()).into_owned(),
             kind: KvAccessKey::kind(&()).into_owned(),
@@ -258,7 +259,7 @@ impl Observer {
         let meta = ObjectMeta {
             name: Some(key.secret_name.clone()),
             namespace: Some(self.desired.namespace.clone()),
-            labels: Some(labels.map(text_pair).into()),
+            labels: Some(labels.into_iter().chain(consent).map(text_pair).collect()),
             annotations: rotated_at.map(|at| [text_pair((names::ROTATED_AT, at))].into()),
             owner_references: Some(vec![owner]),
             ..ObjectMeta::default()
@@ -286,6 +287,7 @@ impl Observer {
             }
             Some(existing)
                 if existing.data == desired.data
+                    && (!allows_use(desired) || allows_use(existing))
                     && existing.owner_references() == desired.owner_references() =>
             {
                 SecretState::Current

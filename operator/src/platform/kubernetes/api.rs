@@ -114,11 +114,16 @@ impl Reader {
 
 /// Returns the Secret if its owner has allowed specs to name it.
 pub(super) fn require_consent(name: &str, secret: Secret) -> Result<Secret, Error> {
-    if names::label(&secret.metadata, ALLOW_USE) == Some("true") {
+    if allows_use(&secret) {
         return Ok(secret);
     }
     let name = name.to_owned();
     Err(Error::SecretNotAllowed { name })
+}
+
+/// Whether a Secret has the label [`ALLOW_USE`].
+pub(super) fn allows_use(secret: &Secret) -> bool {
+    names::label(&secret.metadata, ALLOW_USE) == Some("true")
 }
 
 /// Write access to the objects of one cluster.

@@ -20,7 +20,16 @@ pub fn access(
     if policy.auth == Auth::Open && policy.tls.is_none() {
         return None;
     }
-    let ready = ready(inputs.observed.inventory(), inputs.observed.view(), before);
+    let inventory = inputs.observed.inventory();
+    let mut ready = ready(inventory, inputs.observed.view(), before);
+    if inputs.cluster.is_paused
+        && inventory.access.is_outdated
+        && ready.reason == Reason::AccessPending
+    {
+        let why = "changes of keys and certificates, including revocations, wait until \
+                   spec.paused is removed";
+        why.clone_into(&mut ready.message);
+    }
     if ready.reason == Reason::AccessMisconfigured && !degraded.holds {
         let message = ready.message.clone();
         *degraded = ConditionUpdate::yes(ConditionType::Degraded, ready.reason, message);

@@ -175,3 +175,43 @@ async fn a_cluster_starts_once_its_secret_has_the_label() {
     assert_eq!(fixture.accepted("private"), ["private"]);
     assert!(fixture.entry("rides-1", "node.json").is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_secret_of_a_key_gets_the_label_only_if_the_key_has_it() {
+    let fixture = Fixture::start();
+    fixture.apply("rides", &json!({"nodes": 1}));
+    fixture.declare("app", json!({}));
+    sleep(Duration::from_secs(60)).await;
+    let label = || {
+        let found = fixture.server.store().get(&key(&kinds::SECRET, "app"));
+        found.expect("written")["metadata"]["labels"][ALLOW_USE].clone()
+    };
+    assert_eq!(label(), Value::Null);
+    let spec = json!({"clusterName": "rides", "role": "ReadOnly"});
+    let labelled = json!({"metadata": {"labels": {ALLOW_USE: "true"}}, "spec": spec});
+    fixture.put(&kinds::ACCESS_KEY, "app", labelled);
+    sleep(SOON).await;
+    assert_eq!(label(), "true");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_postpones_a_revocation_and_a_hibernation_does_not() {
+    let fixture = Fixture::start();
+    fixture.apply("rides", &json!({"nodes": 1}));
+    fixture.declare("app", json!({}));
+    sleep(Duration::from_secs(60)).await;
+    fixture.apply("rides", &json!({"nodes": 1, "paused": true}));
+    sleep(SOON).await;
+    fixture.remove(&kinds::ACCESS_KEY, "app");
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(fixture.accepted("app").len(), 1);
+    let cluster = fixture.server.store().get(&key(&kinds::CLUSTER, "rides"));
+    let conditions = cluster.expect("present")["status"]["conditions"].to_string();
+    assert!(conditions.contains("including revocations"), "{conditions}");
+
+    fixture.apply("rides", &json!({"nodes": 1, "hibernate": true}));
+    fixture.declare("new", json!({}));
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(fixture.accepted("app"), Vec::<String>::new());
+    assert_eq!(fixture.reason("new"), "KeyActive");
+}

@@ -46,6 +46,9 @@ impl KubernetesPlatform {
         }
         let desired = std::mem::replace(&mut secret.metadata, existing);
         secret.metadata.owner_references = desired.owner_references;
+        secret
+            .labels_mut()
+            .extend(desired.labels.unwrap_or_default());
         secret.annotations_mut().remove(names::ROTATED_AT);
         let annotations = desired.annotations.unwrap_or_default();
         secret.annotations_mut().extend(annotations);
