@@ -53,6 +53,10 @@ impl View {
         let is_stopped = self.control.paused || self.control.lost.is_some();
         let rank = self.workers.iter().position(|worker| worker.id == me);
         let (ready, mut moves) = (self.ready(), Moves::default());
+        // A slow cluster delays heartbeats. Releasing all leases would only add to its load.
+        if rank.is_none() && !is_stopped {
+            return moves;
+        }
         // The remainders of the tiers go to different workers.
         let mut dealt = 0;
         for tier in 0..self.control.streams.len() {
@@ -184,6 +188,7 @@ mod tests {
         assert_eq!(settle(&mut view, &["b"]), [7]);
         assert_eq!(settle(&mut view, &["a", "b", "c"]), [3, 2, 2]);
         assert_eq!(settle(&mut view, &["a", "c"]), [4, 3]);
+        assert_eq!(view.moves("late", |_| true), Moves::default());
         view.control.paused = true;
         assert_eq!(settle(&mut view, &["a", "c"]), [0, 0]);
     }

@@ -29,6 +29,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a task may finish its batch after it is told to stop, and then write its checkpoint.
 const GRACE: Duration = Duration::from_secs(5);
+/// How long an expired heartbeat is kept, because its worker may be about to renew it.
+const EXPIRED_KEPT_MS: u64 = 60_000;
 /// The number of leases that are transferred at a time.
 const TRANSFERS_MAX: usize = 16;
 
@@ -220,7 +222,9 @@ impl Worker {
             .await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
         for worker in expired {
-            store::delete(context, WORKERS, &worker.id).await?;
+            if worker.expires_ms + EXPIRED_KEPT_MS < now_ms() {
+                store::delete(context, WORKERS, &worker.id).await?;
+            }
         }
         Ok(())
     }

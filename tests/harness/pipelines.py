@@ -18,7 +18,7 @@ from .process import STARTED, Process
 from .wait import eventually
 
 KEY = {"AWS_ACCESS_KEY_ID": "any", "AWS_SECRET_ACCESS_KEY": "any"}
-LEASE_SECONDS = 3
+LEASE_SECONDS = 5
 
 
 def create_source(client, name, view="NEW_AND_OLD_IMAGES", keys=(("id", "S"),)):
