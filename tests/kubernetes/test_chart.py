@@ -76,8 +76,7 @@ def test_defaults_watch_all_namespaces():
     assert kinds() == [
         *["ClusterRole"] * 3,
         "ClusterRoleBinding",
-        "CustomResourceDefinition",
-        "CustomResourceDefinition",
+        *["CustomResourceDefinition"] * 7,
         "Deployment",
         "PodDisruptionBudget",
         "Role",
@@ -189,7 +188,7 @@ def test_built_in_roles_get_every_kind_but_no_status():
         return {resource for rule in rules(role) if verb in rule["verbs"] for resource in rule["resources"]}
 
     plurals = {one["spec"]["names"]["plural"] for one in objects() if one["kind"] == "CustomResourceDefinition"}
-    assert allowed("view", "get") == allowed("edit", "patch") == plurals | {"kvclusters/scale"}
+    assert allowed("view", "get") == allowed("edit", "patch") == plurals | {"kvclusters/scale", "kvpipelines/scale"}
     assert {verb for rule in rules("view") for verb in rule["verbs"]} == {"get", "list", "watch"}
     assert rules("admin") == rules("edit")
 

@@ -173,3 +173,18 @@ async fn calls_with_contexts_obey_roles_and_table_limits() {
     let got = server.kv.get(signed("reader", "Get", read)).await;
     assert_eq!(got.expect("got").into_inner().item, cart("first"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_with_the_name_of_the_operator_obeys_policies() {
+    let mut server = start_for(vec![User::admin("kv-operator", "s3cret", ACCOUNT)]).await;
+    let request = || signed("kv-operator", "Put", put_request("a", &Bytes::new()));
+    server.kv.put(request()).await.expect("put");
+    let arn = "arn:aws:dynamodb:us-east-1:000000000000:table/carts";
+    let deny = serde_json::json!({"Effect": "Deny", "Principal": "*", "Action": "dynamodb:PutItem", "Resource": arn});
+    let policy = serde_json::json!({"Version": "2012-10-17", "Statement": [deny]}).to_string();
+    let body = serde_json::json!({"ResourceArn": arn, "Policy": policy});
+    let (status, reply) = control_table(&server, ACCOUNT, "PutResourcePolicy", &body).await;
+    assert_eq!(status, 200, "{reply}");
+    let denied = server.kv.put(request()).await;
+    assert_eq!(denied.expect_err("denied").code(), Code::PermissionDenied);
+}

@@ -36,8 +36,9 @@ pub use document::{Document, Kind};
 pub use evaluate::{Decision, RequestContext, user_arn};
 
 /// The principal of the operator's calls. Policies do not apply to it, or a policy that a `KvTable`
-/// declares could deny the calls that replace that policy.
-pub const OPERATOR: &str = "kv-operator";
+/// declares could deny the calls that replace that policy. The slash keeps a `KvAccessKey`
+/// from having this name.
+pub const OPERATOR: &str = "ringkv/kv-operator";
 
 /// The actions that manage policies.
 const POLICY_ACTIONS: [&str; 3] = [

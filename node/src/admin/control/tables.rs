@@ -27,7 +27,6 @@ pub(super) const PRINCIPAL: &str = kv_dynamo::policy::OPERATOR;
 const ALLOWED_OPERATIONS: &[Operation] = &[
     Operation::DescribeTable,
     Operation::ListTagsOfResource,
-    Operation::TagResource,
     Operation::DescribeTimeToLive,
     Operation::CreateTable,
     Operation::UpdateTable,

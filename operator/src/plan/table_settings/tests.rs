@@ -1,6 +1,6 @@
 use super::*;
 use crate::crd::table_settings::IndexStatus;
-use crate::crd::{KvTable, TableBilling};
+use crate::crd::{KvTable, TableBilling, TableReplication};
 use crate::plan::table::{Change, Declared, ObservedTable, State, Step};
 
 const BY_DAY: &str =
@@ -37,6 +37,7 @@ fn table(fields: &str, status: &str) -> ObservedTable {
         time_to_live: None,
         replicas: Vec::new(),
         recovery_days: 0,
+        replication: TableReplication::default(),
         settings: ObservedSettings {
             indexes: declared
                 .settings
