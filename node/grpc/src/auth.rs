@@ -179,7 +179,7 @@ impl Authority {
 
     fn status(&self, error: Error, request_id: &str) -> Status {
         self.metrics.failed(None, error.name());
-        CallError::Api(error).status(request_id, false)
+        CallError::from(error).status(request_id, false)
     }
 }
 

@@ -197,7 +197,7 @@ impl hyper::body::Body for ChargedBody {
                 self.client.try_hold(data).map(Frame::data).or_else(|_| {
                     self.body = Body::empty();
                     let mut trailers = HeaderMap::new();
-                    CallError::Api(Error::throttled())
+                    CallError::from(Error::throttled())
                         .status("", false)
                         .add_header(&mut trailers)?;
                     Ok(Frame::trailers(trailers))

@@ -161,8 +161,7 @@ impl Call {
 
     /// Writes a denial to the audit log.
     fn audit(&self, call_error: &CallError) {
-        let CallError::Api(error @ (Error::AccessDenied(_) | Error::UnrecognizedClient)) =
-            call_error
+        let CallError(error @ (Error::AccessDenied(_) | Error::UnrecognizedClient)) = call_error
         else {
             return;
         };

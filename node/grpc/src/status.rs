@@ -38,7 +38,7 @@ pub(super) const REQUEST_ID: &str = "x-request-id";
 
 /// The error of a failed call.
 #[derive(Debug)]
-pub(super) struct CallError(Error);
+pub(super) struct CallError(pub(super) Error);
 
 impl From<Error> for CallError {
     fn from(error: Error) -> Self {
