@@ -9,6 +9,7 @@ from harness import backups, grpc
 from harness.admin import message
 from harness.client import RawClient
 from harness.load import Load
+from harness.metrics import scrape
 from harness.netns import Namespace
 from harness.shim import node_with_source_address
 from harness.wait import eventually
@@ -174,6 +175,19 @@ def test_backups_cover_the_table_and_point_in_time_recovery_is_rejected(cluster,
 # Faults
 
 
+def revive(rides, name):
+    """Starts the operator, and waits until the node that it restarts serves metrics."""
+
+    def responds():
+        try:
+            return scrape(rides, name)
+        except OSError:
+            return None
+
+    rides.start()
+    eventually(f"the metrics of {name}", responds)
+
+
 @pytest.mark.part("test")
 def test_both_sides_of_a_network_partition_keep_writing(cluster, root, log_result, tmp_path):
     namespace = Namespace()
@@ -274,7 +288,7 @@ def test_a_killed_node_fails_no_request_of_the_others_and_is_repaired(cluster, l
     log_result(load.report())
     assert not failed_requests(load), load.report()
 
-    rides.start()
+    revive(rides, "rides-1")
     status, _, err = rides.run("repair", TABLE)
     assert status == 0, err
     assert rides.run("repair", "missing")[0] != 0
@@ -297,7 +311,7 @@ def test_a_sloppy_quorum_stores_hints_and_hands_them_off(cluster):
         rides.client(others[0]).put_item(TableName=TABLE, Item=item(key, "sloppy"))
     eventually("hints", lambda: total(rides, "ringkv_quorum_hint_bytes") > 0 and total(rides, "ringkv_quorum_sloppy_writes_total") == len(keys))
 
-    rides.start()
+    revive(rides, victim)
     eventually("the handoff", lambda: total(rides, "ringkv_quorum_hint_bytes") == 0, CONVERGENCE_SECONDS, every=0.2)
     rides.kill_operator()
     for name in others:
