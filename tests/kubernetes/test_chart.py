@@ -18,7 +18,7 @@ VALUES = ROOT / "tests/kubernetes/values"
 #: The labels that the PodMonitor and the ServiceMonitor add to every scraped series.
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
-METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer"}
+METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "direction", "enforced"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
@@ -72,8 +72,7 @@ def test_defaults_watch_all_namespaces():
     assert kinds() == [
         "ClusterRole",
         "ClusterRoleBinding",
-        "CustomResourceDefinition",
-        "CustomResourceDefinition",
+        *["CustomResourceDefinition"] * 5,
         "Deployment",
         "PodDisruptionBudget",
         "Role",

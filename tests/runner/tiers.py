@@ -141,7 +141,6 @@ PARTS = {
         cargo_test("mutants (nodes)", (*NODE_SIMULATOR, "--test", "mutants"), "--nocapture"),
         cargo_test("mutants (operator)", (*WORKSPACE, *OPERATOR_MUTANTS), "--nocapture"),
     ],
-    "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "processes": [
         BUILD_PROGRAMS,
         pytest("processes", "e2e", "processes"),
@@ -149,15 +148,16 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
+    "kubernetes-regions": on_kind("kubernetes-regions"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
     "kubernetes-backup": on_kind("kubernetes-backup"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
-    "kubernetes-regions": on_kind("kubernetes-regions"),
     "thousand-clusters": [
         BUILD_PROGRAMS,
         pytest("thousand-clusters", "api-server", "thousand-clusters"),

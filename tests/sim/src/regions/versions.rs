@@ -181,6 +181,8 @@ impl Versions {
         for (name, other) in NAMES.iter().zip(regions) {
             if let Some(other) = other.global()
                 && own.find(other.member).is_some_and(|m| m.is_live())
+                // A region that was removed by force writes on until it learns of that.
+                && other.find(own.member).is_none_or(|m| m.is_live())
                 && clock <= other.horizon
             {
                 return Err(format!(
