@@ -18,7 +18,7 @@ VALUES = ROOT / "tests/kubernetes/values"
 #: The labels that the PodMonitor and the ServiceMonitor add to every scraped series.
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
-METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "transport"}
+METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "direction", "enforced", "transport"}
 #: The labels of the workers of pipelines, from their PodMonitor and from their metrics.
 PIPELINE_LABELS = {"pipeline", "state"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
