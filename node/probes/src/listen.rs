@@ -29,3 +29,31 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)?;
     TcpListener::from_std(socket.into())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_unspecified_address_accepts_both_families() {
+        let any = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
+        let listener = bind(any).await.expect("bound");
+        let port = listener.local_addr().expect("an address").port();
+        let mut clients = vec![IpAddr::from(Ipv4Addr::LOCALHOST)];
+        // A machine without IPv6 must still accept IPv4.
+        if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).await.is_ok() {
+            clients.push(Ipv6Addr::LOCALHOST.into());
+        }
+        for address in clients {
+            let _client = TcpStream::connect((address, port))
+                .await
+                .expect("connected");
+            let (_, peer) = listener.accept().await.expect("accepted");
+            assert_eq!(peer.ip().to_canonical(), address);
+        }
+    }
+}
