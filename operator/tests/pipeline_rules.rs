@@ -86,6 +86,10 @@ fn every_rule_rejects_the_same_specs_in_cel_and_in_rust() {
     let nine: Vec<String> = (0..9).map(|n| format!("a{n}")).collect();
     let cases = [
         (
+            "objectStore",
+            json!({"sink.objectStore.url": "file:///dev/shm"}),
+        ),
+        (
             "webhook",
             json!({"clusterName": "Rides", "replicas": 101, "credentialsSecretName": "A"}),
         ),

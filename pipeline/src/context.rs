@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv_pipeline_spec::valid::Pipeline;
@@ -30,6 +31,10 @@ pub struct Context {
     pub pages: Semaphore,
     /// The shards that were unfinished when the checkpoints were last read.
     pub unfinished: Mutex<Arc<BTreeSet<String>>>,
+    /// The ID in the control item, when it was last read.
+    pub id: Mutex<String>,
+    /// The number of records that the sink has rejected since it last accepted one.
+    pub rejections: AtomicUsize,
 }
 
 impl Context {
@@ -48,6 +53,8 @@ impl Context {
             metrics,
             pages: Semaphore::new(PAGES_MAX),
             unfinished: Mutex::default(),
+            id: Mutex::default(),
+            rejections: AtomicUsize::new(0),
         })
     }
 

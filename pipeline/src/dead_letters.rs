@@ -66,8 +66,18 @@ impl Letter {
     /// Stores the letter, unless it is stored already or has been redriven.
     pub async fn store(&self, context: &Context) {
         let (client, table) = (&context.client, &context.tables.dead_letters);
-        let mut is_new = false;
-        for chunk in self.items().iter().rev() {
+        let (items, head, mut is_new) = (self.items(), key(&self.id, 0), false);
+        // Nothing would delete the further chunks of a letter that has been redriven.
+        if items.len() > 1
+            && context
+                .problems
+                .retry(|| client.get(table, &head))
+                .await
+                .is_some()
+        {
+            return;
+        }
+        for chunk in items.iter().rev() {
             is_new = context
                 .problems
                 .retry(|| client.put(table, chunk, If::Lacks("id")))

@@ -37,6 +37,7 @@ pub async fn set_up(context: &Context) -> Result<(), Problem> {
         };
         let first = Control {
             definition: pipeline.immutable.clone(),
+            id: uuid::Uuid::new_v4().simple().to_string(),
             ..Control::default()
         };
         if control.is_some() || start_generation(context, first, start).await? {

@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use kv_pipeline_spec::status::State;
 use serde_json::json;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
@@ -36,6 +38,10 @@ const EVENTS_MAX: usize = 10_000;
 const KEY_BYTES_MAX: usize = 255;
 /// How long an `Idempotency-Key` is remembered: a day, and an hour for wrong clocks.
 const KEY_SECONDS: u64 = 25 * 3600;
+/// The lag from which posts are rejected. It leaves time to catch up before the journal expires.
+const LAG_SECONDS_MAX: u64 = 6 * 3600;
+/// How long a connection may stay open without an authenticated request.
+const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: usize = 1000;
 /// The number of posts that are read and processed at a time.
 const POSTS_MAX: usize = 32;
@@ -78,15 +84,22 @@ pub async fn serve(listener: TcpListener, worker: Arc<Worker>) {
         let (worker, posts) = (worker.clone(), posts.clone());
         tokio::spawn(async move {
             let _ = stream.set_nodelay(true);
+            let is_known = AtomicBool::new(false);
             let service = service_fn(|request| async {
-                Ok::<_, Infallible>(respond(accept(&worker, &posts, request).await))
+                Ok::<_, Infallible>(respond(accept(&worker, &posts, &is_known, request).await))
             });
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEADER_TIMEOUT)
                 .max_buf_size(BUFFER_BYTES)
                 .serve_connection(TokioIo::new(stream), service);
-            if let Err(error) = connection.await {
+            let mut connection = std::pin::pin!(connection);
+            let outcome = match timeout(AUTHENTICATION_TIMEOUT, &mut connection).await {
+                Ok(outcome) => outcome,
+                Err(_) if is_known.load(Ordering::Relaxed) => connection.await,
+                Err(_) => Ok(()),
+            };
+            if let Err(error) = outcome {
                 tracing::debug!(%error, "a connection for events failed");
             }
             drop(permit);
@@ -112,6 +125,7 @@ fn respond(outcome: Result<serde_json::Value, Rejection>) -> Response<Full<Bytes
 async fn accept(
     worker: &Worker,
     posts: &Semaphore,
+    is_known: &AtomicBool,
     request: Request<Incoming>,
 ) -> Result<serde_json::Value, Rejection> {
     if (request.method(), request.uri().path()) != (&Method::POST, "/events") {
@@ -121,6 +135,7 @@ async fn accept(
         ));
     }
     authenticate(&worker.context, request.headers())?;
+    is_known.store(true, Ordering::Relaxed);
     let key = match request
         .headers()
         .get("idempotency-key")
@@ -150,10 +165,15 @@ async fn accept(
             ));
         }
     };
-    match worker.is_set_up() {
-        true => store(&worker.context, &key, &body).await,
-        false => Err(unavailable("the tables are not ready")),
+    // The journal is the only copy of an event, so it takes none that may expire unread.
+    let status = worker.status();
+    if !worker.is_set_up()
+        || status.state == State::DataLost
+        || status.lag_seconds > LAG_SECONDS_MAX
+    {
+        return Err(unavailable("the pipeline is not ready, or is far behind"));
     }
+    store(&worker.context, &key, &body).await
 }
 
 fn authenticate(context: &Context, headers: &HeaderMap) -> Result<(), Rejection> {

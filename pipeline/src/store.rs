@@ -33,6 +33,8 @@ pub struct Control {
     pub revision: u64,
     /// The immutable fields with which the pipeline was started.
     pub definition: BTreeMap<String, String>,
+    /// Identifies the pipeline in its target items. A reset keeps it.
+    pub id: String,
     pub generation: String,
     /// The ARN of each tier's stream.
     pub streams: Vec<String>,

@@ -1,8 +1,13 @@
 //! The TLS settings and the HTTP clients of all outgoing connections.
+//!
+//! The author of a pipeline chooses its URLs, so no client connects to a link-local address, at
+//! which clouds serve credentials.
 
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -18,6 +23,8 @@ pub enum Error {
     Rustls(#[from] rustls::Error),
     #[error("cannot create an HTTP client")]
     Http(#[from] reqwest::Error),
+    #[error("the host has a link-local address, which pipelines must not use")]
+    LinkLocal,
 }
 
 fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
@@ -59,8 +66,77 @@ pub fn http_client(ca_pem: Option<&str>, timeout: Duration) -> Result<reqwest::C
     let builder = reqwest::Client::builder()
         .tls_backend_preconfigured(config(ca_pem, None)?)
         .redirect(reqwest::redirect::Policy::none())
+        .dns_resolver(Arc::new(Resolver))
         .user_agent(concat!("kv-pipeline/", env!("CARGO_PKG_VERSION")))
         .connect_timeout(CONNECT_TIMEOUT)
         .timeout(timeout);
     Ok(builder.build()?)
+}
+
+/// Returns whether an address is link-local, or is that of the metadata service of EC2 over IPv6.
+fn is_link_local(address: IpAddr) -> bool {
+    const EC2_METADATA: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address == EC2_METADATA,
+    }
+}
+
+/// Rejects a URL whose host is a link-local address. A client checks only the names that it
+/// resolves.
+pub fn check_host(url: &str) -> Result<(), Error> {
+    let url = reqwest::Url::parse(url).ok();
+    let host = url
+        .as_ref()
+        .and_then(reqwest::Url::host_str)
+        .unwrap_or_default();
+    match host
+        .trim_matches(['[', ']'])
+        .parse()
+        .is_ok_and(is_link_local)
+    {
+        true => Err(Error::LinkLocal),
+        false => Ok(()),
+    }
+}
+
+/// The system's resolver, without link-local results.
+struct Resolver;
+
+impl Resolve for Resolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((name.as_str(), 0)).await?;
+            let found: Vec<SocketAddr> = found.collect();
+            if found.iter().any(|address| is_link_local(address.ip())) {
+                return Err(Error::LinkLocal.into());
+            }
+            Ok(Box::new(found.into_iter()) as Addrs)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn metadata_addresses_are_rejected_in_every_notation() {
+        for host in [
+            "169.254.169.254",
+            "0xa9fea9fe",
+            "[::ffff:169.254.0.1]",
+            "[fd00:ec2::254]",
+        ] {
+            assert!(check_host(&format!("http://{host}/a")).is_err(), "{host}");
+        }
+        assert!(check_host("http://10.0.0.1:80").is_ok());
+        assert!(
+            Resolver
+                .resolve("169.254.169.254".parse().unwrap())
+                .await
+                .is_err()
+        );
+        assert!(Resolver.resolve("localhost".parse().unwrap()).await.is_ok());
+    }
 }

@@ -47,6 +47,7 @@ pub async fn read_view(context: &Context) -> Result<(View, Vec<Heartbeat>), Prob
         )
     })?;
     discovery::check_definition(context, &control)?;
+    context.id.lock().clone_from(&control.id);
     let checkpoints = store::list(context, &control.generation).await?;
     let now_ms = now_ms();
     let heartbeats: Vec<Heartbeat> = store::list(context, WORKERS).await?;

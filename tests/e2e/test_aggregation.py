@@ -116,7 +116,7 @@ def test_posts_count_once_through_retries_and_crashes(dev, tmp_path, seed):
     client = node.client()
     pipeline = Pipeline(tmp_path, [node.url], source={"http": {}}, aggregate=AGGREGATE | {"tiers": 2}, sink={"table": TARGET})
     first, second = pipeline.start(), pipeline.start()
-    wait_for_shards((first, second), 4, 4)
+    wait_for_shards((first, second), 1, 1)
     posts = {f"post-{n}": model.events(100) for n in range(40)}
     for key in list(posts)[:20]:
         assert first.post(posts[key], key) == (200, {"duplicate": False, "events": 100, "invalid": 0})
@@ -166,6 +166,15 @@ def test_bad_posts_are_rejected_and_change_nothing(dev, tmp_path):
     ):
         assert worker.post(body, key, **headers)[0] == expected
     assert [item["id"]["S"] for item in scan(node.client(), "pipeline.feed.journal")] == ["first"]
+
+    # Events are not accepted while nothing would read them.
+    control = {"scope": {"S": "control"}, "id": {"S": "control"}}
+    node.client().update_item(TableName="pipeline.feed.checkpoints", Key=control, AttributeUpdates={"lost": {"Value": {"S": "expired"}}})
+    worker.wait_for_state("DataLost")
+    assert worker.post([event], **token)[0] == 503
+    pipeline.run("reset", "--to", "oldest")
+    worker.wait_for_state("Running")
+    assert worker.post([event], **token)[0] == 200
     node.kill()
     assert worker.post([event], **token)[0] == 503
 
@@ -190,7 +199,7 @@ def test_the_memory_limit_flushes_before_the_interval(tiers, dev, tmp_path):
     node = dev()
     aggregate = {"groupBy": ["city"], "values": {"rides": "count"}, "flushInterval": "5m", "memoryLimit": "1Mi", "tiers": tiers}
     worker = Pipeline(tmp_path, [node.url], source={"http": {}}, aggregate=aggregate, sink={"table": TARGET}).start()
-    wait_for_shards([worker], 4 * tiers)
+    wait_for_shards([worker], tiers)
     for post in range(40):
         assert worker.post([{"city": f"{post}-{n}"} for n in range(500)])[0] == 200
     # The limit holds fewer than 4,000 groups.
@@ -209,7 +218,21 @@ def test_buckets_that_exceed_an_item_are_divided(dev, tmp_path):
     for post in range(12):
         assert worker.post([{"city": "x" * 2000, "at": 100 * post + n} for n in range(100)])[0] == 200
     pipeline.run("resume")
-    eventually("each window has its event", lambda: [item["rides"]["N"] for item in scan(node.client(), TARGET)] == ["1"] * 1200, 120, every=1)
+    eventually("each window has a total", lambda: len(scan(node.client(), TARGET)) == 1200, 120, every=1)
+    settle(pipeline, [worker])
+    assert [item["rides"]["N"] for item in scan(node.client(), TARGET)] == ["1"] * 1200
+
+
+def test_another_pipeline_does_not_add_to_the_totals(dev, tmp_path):
+    node = dev()
+    client = node.client()
+    create_source(client, SOURCE)
+    insert(node.url, [{}] * 5, "ride")
+    spec = {"source": {"table": SOURCE}, "aggregate": {"values": {"rides": "count"}, "tiers": 2}, "sink": {"table": TARGET}}
+    Pipeline(tmp_path, [node.url], "first", **spec).start().wait_for_state("Running")
+    eventually("the total is written", lambda: scan(client, TARGET))
+    assert "another pipeline" in Pipeline(tmp_path, [node.url], "second", **spec).start().wait_for_state("Misconfigured")
+    assert [item["rides"]["N"] for item in scan(client, TARGET)] == ["5"]
 
 
 def test_an_unsuitable_table_is_reported(dev, tmp_path):

@@ -116,7 +116,7 @@ def test_rejected_records_become_dead_letters_and_are_redriven(dev, tmp_path):
     node = dev("--access-key", "worker", "--secret-key", "secret")
     client, webhook = node.client(access_key="worker", secret_key="secret"), Webhook()
     create_source(client, TABLE)
-    broken = {"rejected", "failed"}
+    broken, seen = {"rejected", "failed"}, set()
 
     def name(record):
         return record["dynamodb"]["Keys"]["id"]["S"]
@@ -125,6 +125,10 @@ def test_rejected_records_become_dead_letters_and_are_redriven(dev, tmp_path):
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
         if headers["webhook-signature"] != "v1," + base64.b64encode(hmac.digest(b"right", signed, hashlib.sha256)).decode():
             return 400, {}
+        # Standard Webhooks advises receivers to drop a request whose ID they have seen.
+        if headers["webhook-id"] in seen:
+            return 202, {}
+        seen.add(headers["webhook-id"])
         if "rejected" in broken & set(map(name, records)):
             return 422, {"cause": "too long"}
         return 200, {"batchItemFailures": [{"itemIdentifier": r["dynamodb"]["SequenceNumber"]} for r in records if name(r) in broken]}

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::{HttpClient, HttpConnector};
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
 /// A request is retried only briefly, so that callers notice an outage and can report it.
@@ -33,6 +34,16 @@ pub struct AccessKey {
     pub session_token: Option<String>,
 }
 
+/// Makes object_store use the caller's HTTP client.
+#[derive(Debug)]
+struct Given(reqwest::Client);
+
+impl HttpConnector for Given {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.0.clone()))
+    }
+}
+
 impl Access {
     /// Rejects settings from which no request can be built, because object_store panics on them.
     pub(crate) fn check(&self) -> Result<(), &'static str> {
@@ -56,7 +67,11 @@ impl Access {
         }
     }
 
-    pub(crate) fn connect(&self, bucket: &str) -> object_store::Result<AmazonS3> {
+    pub(crate) fn connect(
+        &self,
+        bucket: &str,
+        http: Option<reqwest::Client>,
+    ) -> object_store::Result<AmazonS3> {
         // reqwest uses the process's default provider. This fails only if there already is one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = match &self.key {
@@ -85,6 +100,9 @@ impl Access {
             for certificate in Certificate::from_pem_bundle(pem.as_bytes())? {
                 options = options.with_root_certificate(certificate);
             }
+        }
+        if let Some(http) = http {
+            builder = builder.with_http_connector(Given(http));
         }
         let retry = RetryConfig {
             max_retries: RETRIES_MAX,

@@ -54,6 +54,16 @@ impl Bucket {
     /// # Errors
     /// Fails if `access` is invalid.
     pub fn open(url: &BucketUrl, access: &Access) -> Result<Bucket, Error> {
+        Bucket::open_with(url, access, None)
+    }
+
+    /// Like [`Bucket::open`]. If `http` is set, it sends all requests, and decides on timeouts, CAs
+    /// and redirects.
+    pub fn open_with(
+        url: &BucketUrl,
+        access: &Access,
+        http: Option<reqwest::Client>,
+    ) -> Result<Bucket, Error> {
         let Some(bucket) = url.bucket() else {
             let path = PathBuf::from(format!("/{}", url.path()));
             return Ok(Bucket::of_directory(Directory::shared(path)));
@@ -63,7 +73,9 @@ impl Bucket {
             cause,
         };
         access.check().map_err(|problem| failed(problem.into()))?;
-        let store = access.connect(bucket).map_err(|e| failed(cause_of(&e)))?;
+        let store = access
+            .connect(bucket, http)
+            .map_err(|e| failed(cause_of(&e)))?;
         Ok(Bucket {
             url: url.to_string(),
             backend: Backend::S3(Arc::new(store)),

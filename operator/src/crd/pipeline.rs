@@ -155,6 +155,16 @@ pub const RULES: &[Rule<KvPipelineSpec>] = &[
                 .is_none_or(shared::is_secret_name)
         }),
     },
+    Rule {
+        field: "sink",
+        cel: "!has(self.sink.objectStore) || self.sink.objectStore.url.startsWith('s3://')",
+        message: "objectStore.url must start with s3://, because a pod's files are lost with it",
+        got: None,
+        check: Check::Spec(|spec| {
+            let store = spec.sink.object_store.as_ref();
+            store.is_none_or(|store| store.url.starts_with("s3://"))
+        }),
+    },
 ];
 
 /// The message for a change of an immutable field.

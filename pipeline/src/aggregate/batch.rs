@@ -86,7 +86,7 @@ impl Batch {
         record: &Record,
     ) -> serde_json::Result<()> {
         let event = record.item()?;
-        if !is_selected(pipeline, aggregation, &record.id, &event) {
+        if !passes(pipeline, &event) || !is_sampled(aggregation, &record.id) {
             self.filtered += 1;
             return Ok(());
         }
@@ -123,17 +123,9 @@ impl Batch {
     }
 }
 
-fn is_selected(
-    pipeline: &Pipeline,
-    aggregation: &Aggregation,
-    identity: &str,
-    event: &kv_model::Item,
-) -> bool {
-    pipeline
-        .filter
-        .as_ref()
-        .is_none_or(|filter| filter.matches(Some(event)))
-        && is_sampled(aggregation, identity)
+fn passes(pipeline: &Pipeline, event: &kv_model::Item) -> bool {
+    let filter = pipeline.filter.as_ref();
+    filter.is_none_or(|filter| filter.matches(Some(event)))
 }
 
 /// Aggregates the events of the post with the idempotency key `key`. Returns the payload for the
@@ -147,6 +139,10 @@ pub fn summarize_post(
 ) -> (Payload, usize) {
     let (mut batch, mut invalid, mut filtered) = (Batch::default(), Vec::new(), 0);
     for (index, text) in events.iter().map(|raw| raw.get()).enumerate() {
+        if !is_sampled(aggregation, &format!("{key} {index}")) {
+            filtered += 1;
+            continue;
+        }
         let parsed = match text.len() <= EVENT_BYTES_MAX {
             true => {
                 plain_json::parse(text).map_err(|error| format!("the event is invalid: {error}"))
@@ -154,7 +150,7 @@ pub fn summarize_post(
             false => Err(format!("the event has more than {EVENT_BYTES_MAX} bytes")),
         };
         let evaluated = match parsed {
-            Ok(event) if !is_selected(pipeline, aggregation, &format!("{key} {index}"), &event) => {
+            Ok(event) if !passes(pipeline, &event) => {
                 filtered += 1;
                 continue;
             }
@@ -219,7 +215,7 @@ mod tests {
                         Decision::Replay(_) => (is_complete, replays) = (false, replays + 1),
                         Decision::Write if random.u8(..6) == 0 => is_complete = false,
                         Decision::Write => {
-                            target::add(&aggregation, group, partial, item).unwrap();
+                            target::add(&aggregation, "owner", group, partial, item).unwrap();
                             marks
                                 .write(item, (&id, Sequence(end as u128)), &BTreeSet::new(), 0)
                                 .unwrap();

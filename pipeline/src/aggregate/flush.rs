@@ -39,12 +39,14 @@ pub struct Flush<'a> {
     pub end: Sequence,
 }
 
-fn unreadable(table: &str, key: &Item, error: &serde_json::Error) -> Problem {
+fn unwritable(table: &str, key: &Item, error: &dyn std::error::Error) -> Problem {
     let mut json = Vec::new();
     kv_model::json::write_item(key, &mut json);
     let key = String::from_utf8_lossy(&json);
-    let message =
-        format!("cannot update the item {key} of table {table}: {error}; delete the item");
+    let message = format!(
+        "cannot update an item of table {table}: {error}; correct the item or the table's \
+        indexes, or use an empty table. The key is {key}"
+    );
     Problem::new(State::Misconfigured, message)
 }
 
@@ -67,6 +69,8 @@ impl Flush<'_> {
 
     async fn write_targets(&self, groups: &[Entry]) -> Vec<Sequence> {
         let (context, table, mut cuts) = (self.context, &self.aggregation.table, Vec::new());
+        let owner = context.id.lock().clone();
+        let owner = owner.as_str();
         for chunk in groups.chunks(KEYS_MAX) {
             let keys: Vec<Item> = chunk.iter().map(|(group, _)| target::key(group)).collect();
             let stored = context
@@ -75,8 +79,9 @@ impl Flush<'_> {
                 .await;
             let mut writes = Vec::new();
             for (((group, (partial, span)), key), stored) in chunk.iter().zip(keys).zip(stored) {
-                let add =
-                    move |item: &mut Item| target::add(self.aggregation, group, partial, item);
+                let add = move |item: &mut Item| {
+                    target::add(self.aggregation, owner, group, partial, item)
+                };
                 writes.push(self.write(table, key, Some(stored), *span, add));
             }
             let outcomes: Vec<_> = iter(writes).buffer_unordered(WRITES_MAX).collect().await;
@@ -146,7 +151,7 @@ impl Flush<'_> {
                 Ok(Decision::Replay(position)) => return Some(position),
                 Ok(Decision::Write) => {}
                 Err(error) => {
-                    backoff.wait(unreadable(table, &key, &error)).await;
+                    backoff.wait(unwritable(table, &key, &error)).await;
                     continue;
                 }
             }
@@ -157,6 +162,10 @@ impl Flush<'_> {
                 Ok(false) => {
                     pause_ms = CONFLICT_PAUSE_MS_MAX.min(pause_ms * 2);
                     tokio::time::sleep(Duration::from_millis(fastrand::u64(..=pause_ms))).await;
+                }
+                // These totals cannot become a dead letter, because a replay may divide them otherwise.
+                Err(error) if error.is("ValidationException") => {
+                    backoff.wait(unwritable(table, &key, &error)).await;
                 }
                 Err(error) => backoff.wait(error.into()).await,
             }
@@ -202,6 +211,13 @@ pub async fn redrive(
             .and_then(|record| record.item())
             .map_err(Into::into),
     };
+    let filter = context.pipeline.filter.as_ref();
+    if event
+        .as_ref()
+        .is_ok_and(|event| filter.is_some_and(|filter| !filter.matches(Some(event))))
+    {
+        return Ok(Some("the event does not pass the filter".into()));
+    }
     let (group, partial) =
         match event.map(|event| event::evaluate(&lenient, &event, letter.time_ms)) {
             Ok(Ok(evaluated)) => evaluated,
@@ -209,10 +225,11 @@ pub async fn redrive(
             Err(error) => return Ok(Some(format!("the event is invalid: {error}"))),
         };
     let (table, key, tombstone) = (&aggregation.table, target::key(&group), letter.tombstone());
+    let owner = context.id.lock().clone();
     while letter.is_stored(context).await? {
         let mut item = context.client.get(table, &key).await?.unwrap_or_default();
-        target::add(aggregation, &group, &partial, &mut item)
-            .map_err(|error| unreadable(table, &key, &error))?;
+        target::add(aggregation, &owner, &group, &partial, &mut item)
+            .map_err(|error| unwritable(table, &key, &error))?;
         let condition = marks::next_revision(&mut item);
         let remove = Put {
             table: &context.tables.dead_letters,

@@ -11,6 +11,10 @@ use crate::client::items::{item, number, string, text_in};
 /// The attribute with the unrounded totals, from which the visible ones are computed.
 const EXACT: &str = "_exact";
 
+/// The attribute with the ID of the pipeline. Another pipeline could replay the same events through
+/// other shards, and would count them again.
+const OWNER: &str = "_pipeline";
+
 /// Returns the key of a group's item.
 pub fn key(Group(id, window): &Group) -> Item {
     let mut key = item([("id", string(id))]);
@@ -18,9 +22,11 @@ pub fn key(Group(id, window): &Group) -> Item {
     key
 }
 
-/// Adds totals to a group's item. The item's other attributes stay as they are.
+/// Adds totals of the pipeline with the ID `owner` to a group's item. The item's other attributes
+/// stay as they are.
 pub fn add(
     aggregation: &Aggregation,
+    owner: &str,
     group: &Group,
     partial: &Partial,
     item: &mut Item,
@@ -28,7 +34,7 @@ pub fn add(
     let mut sum = partial.clone();
     if let Some(text) = text_in(item, EXACT) {
         let stored: Partial = serde_json::from_str(text)?;
-        if stored.1.len() != sum.1.len() {
+        if text_in(item, OWNER) != Some(owner) || stored.1.len() != sum.1.len() {
             return Err(serde_json::Error::custom(
                 "it has the totals of another pipeline",
             ));
@@ -45,6 +51,7 @@ pub fn add(
     let results = sum.results(&aggregation.values);
     item.extend(results.map(|(name, result)| (name.clone(), AttributeValue::N(result))));
     item.insert(EXACT.into(), string(serde_json::to_string(&sum)?));
+    item.insert(OWNER.into(), string(owner));
     // An attribute of `groupBy` may have the name of a key attribute.
     item.extend(key(group));
     Ok(())

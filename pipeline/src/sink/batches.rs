@@ -5,6 +5,7 @@
 //! becomes a dead letter, after bisection has narrowed the batch down to one record.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::StreamExt as _;
 use kv_pipeline_spec::status::State;
@@ -19,6 +20,10 @@ use crate::record::Record;
 
 /// The number of lanes to which one shard sends at a time.
 const LANES_MAX: usize = 32;
+/// A sink that rejects this many records in a row is broken, and the records are not to blame.
+const REJECTIONS_MAX: usize = 100;
+/// The memory for pages that wait for the sink without a permit.
+const WAITING_BYTES: usize = 48 << 20;
 
 /// Why a sink has not accepted a whole batch.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +111,9 @@ pub async fn run(
             .metrics
             .filtered
             .inc_by((read - records.len()) as u64);
+        // A shard that is stuck on one record must not keep the other shards from reading.
+        let fits = fitting(&records, context.share_of(WAITING_BYTES)) >= records.len();
+        let permit = permit.filter(|_| !fits);
         if let Some(first) = records.first() {
             lease.advance_time(first.time_ms);
             deliver_page(context, sink, records).await;
@@ -128,7 +136,7 @@ async fn deliver_page(context: &Context, sink: &impl BatchSink, records: Vec<Rec
             .push(record);
     }
     let deliver_lane = |(lane, records): (usize, Vec<Record>)| async move {
-        let letters = deliver(&context.problems, sink, lane, &records).await;
+        let letters = deliver(&context.problems, &context.rejections, sink, lane, &records).await;
         context
             .metrics
             .delivered
@@ -145,6 +153,7 @@ async fn deliver_page(context: &Context, sink: &impl BatchSink, records: Vec<Rec
 /// Delivers records in order, and returns those that the sink has rejected.
 async fn deliver(
     problems: &Problems,
+    rejections: &AtomicUsize,
     sink: &impl BatchSink,
     lane: usize,
     mut rest: &[Record],
@@ -155,12 +164,21 @@ async fn deliver(
     while !rest.is_empty() {
         let count = fitting(&rest[..size.min(rest.len())], limits.bytes);
         let done = match sink.send(lane, &rest[..count]).await {
-            Ok(()) => count,
+            Ok(()) => {
+                rejections.store(0, Ordering::Relaxed);
+                count
+            }
             Err(Failure::Rejected(_)) if count > 1 => {
                 size = count / 2;
                 continue;
             }
+            Err(Failure::Rejected(_)) if rejections.load(Ordering::Relaxed) >= REJECTIONS_MAX => {
+                let message = format!("it has rejected {REJECTIONS_MAX} records in a row");
+                backoff.wait(Failure::Unavailable(message).into()).await;
+                continue;
+            }
             Err(Failure::Rejected(reason)) => {
+                rejections.fetch_add(1, Ordering::Relaxed);
                 letters.push(Letter::of(&rest[0], reason));
                 1
             }
@@ -236,7 +254,14 @@ mod tests {
     ) -> (Vec<u128>, Vec<String>) {
         let records: Vec<Record> = (0..20).map(|n| fixture(n, "a", "")).collect();
         let sink = Scripted(Mutex::new((decide, Vec::new())));
-        let letters = deliver(&Problems::default(), &sink, 0, &records).await;
+        let letters = deliver(
+            &Problems::default(),
+            &AtomicUsize::new(0),
+            &sink,
+            0,
+            &records,
+        )
+        .await;
         (
             sink.0.into_inner().1,
             letters.into_iter().map(|letter| letter.id).collect(),
@@ -253,6 +278,24 @@ mod tests {
             .await;
         assert_eq!(accepted, (0..19).filter(|n| *n != 5).collect::<Vec<_>>());
         assert_eq!(letters, ["e5", "e19"]);
+    }
+
+    #[tokio::test]
+    async fn a_sink_that_rejects_everything_counts_as_unavailable() {
+        let records = [fixture(1, "a", ""), fixture(2, "a", "")];
+        let mut left = 5;
+        let decide = |_: &[u128]| {
+            left -= 1;
+            match left {
+                0 => Ok(()),
+                _ => Err(Failure::Rejected("no".into())),
+            }
+        };
+        let sink = Scripted(Mutex::new((decide, Vec::new())));
+        let rejections = AtomicUsize::new(REJECTIONS_MAX - 1);
+        let letters = deliver(&Problems::default(), &rejections, &sink, 0, &records).await;
+        assert_eq!((letters.len(), sink.0.into_inner().1), (1, vec![2]));
+        assert_eq!(rejections.into_inner(), 0);
     }
 
     #[tokio::test]

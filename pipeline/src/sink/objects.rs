@@ -12,6 +12,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use kv_bucket::{Access, AccessKey, Bucket, BucketUrl};
 use kv_pipeline_spec::spec::ObjectStore;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::batches::Failure;
@@ -21,11 +22,13 @@ use crate::lease::{Interruption, Lease};
 use crate::reader::Reader;
 use crate::record::{Record, Sequence};
 use crate::secret::{self, Secret};
+use crate::tls;
 
 /// The compressed size at which an object is complete.
 const OBJECT_BYTES: usize = 16 << 20;
 /// The compressed size of all objects that a worker is collecting.
 const WORKER_BYTES: usize = 48 << 20;
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An object storage sink.
 pub struct Objects {
@@ -33,6 +36,8 @@ pub struct Objects {
     interval: Duration,
     secret: Secret,
     connection: Connection<Bucket>,
+    /// Limits the objects that are rebuilt after a takeover, whose size this worker cannot choose.
+    rebuilds: Semaphore,
 }
 
 /// An object that is being collected.
@@ -80,6 +85,17 @@ impl Draft {
     }
 }
 
+/// Cuts the response body from an error of object_store. The status of a pipeline must not reveal
+/// what an arbitrary server responds.
+fn without_body(message: &str) -> &str {
+    const BEFORE_STATUS: &str = "status code: ";
+    let status = message
+        .find(BEFORE_STATUS)
+        .map(|at| at + BEFORE_STATUS.len());
+    let end = status.and_then(|at| Some(at + message[at..].find(':')?));
+    &message[..end.unwrap_or(message.len())]
+}
+
 impl Objects {
     pub fn new(spec: ObjectStore, interval: Duration, secret: Secret) -> Objects {
         Objects {
@@ -87,6 +103,7 @@ impl Objects {
             interval,
             secret,
             connection: Connection::default(),
+            rebuilds: Semaphore::new(WORKER_BYTES / OBJECT_BYTES),
         }
     }
 
@@ -111,14 +128,24 @@ impl Objects {
         let open = async {
             let url: BucketUrl = self.spec.url.parse().map_err(Failure::unavailable)?;
             let access = self.access().map_err(Failure::unavailable)?;
-            Bucket::open(&url, &access).map_err(Failure::unavailable)
+            if let Some(endpoint) = &access.endpoint {
+                tls::check_host(endpoint).map_err(Failure::unavailable)?;
+                // The workload identity's token must not go to a server of the author's choice.
+                if access.key.is_none() {
+                    let message = "endpoint requires a Secret with AWS_ACCESS_KEY_ID";
+                    return Err(Failure::Unavailable(message.into()));
+                }
+            }
+            let http = tls::http_client(access.ca_pem.as_deref(), UPLOAD_TIMEOUT)
+                .map_err(Failure::unavailable)?;
+            Bucket::open_with(&url, &access, Some(http)).map_err(Failure::unavailable)
         };
         let bucket = self.connection.get(open).await?;
         let outcome = bucket.put(name, content).await;
         if outcome.is_err() {
             self.connection.discard(&bucket).await;
         }
-        outcome.map_err(Failure::unavailable)
+        outcome.map_err(|error| Failure::Unavailable(without_body(&error.to_string()).into()))
     }
 
     /// Makes one attempt to write an object with a single record.
@@ -162,7 +189,12 @@ impl Objects {
     ) -> Result<(), Interruption> {
         let mut draft: Option<Draft> = None;
         let mut is_last = false;
+        let mut rebuild = match lease.checkpoint.pending {
+            Some(_) => self.rebuilds.acquire().await.ok(),
+            None => None,
+        };
         while !is_last {
+            rebuild.take_if(|_| lease.checkpoint.pending.is_none());
             let (page, _permit) = reader.next().await?;
             let bytes_max = context.share_of(WORKER_BYTES).min(OBJECT_BYTES);
             for record in &page.records {

@@ -22,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Below the limits of Lambda and of common proxies.
 const BATCH_BYTES: usize = 900 << 10;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The part of a response that a dead letter quotes.
+const REASON_BYTES_MAX: usize = 500;
 const BATCH_SIZE_DEFAULT: i32 = 100;
 
 /// A webhook sink.
@@ -46,6 +48,7 @@ impl Webhook {
     }
 
     async fn open(&self) -> Result<Session, Failure> {
+        tls::check_host(&self.spec.url).map_err(Failure::unavailable)?;
         let entry = |name| self.secret.optional(name).map_err(Failure::unavailable);
         let (key, ca) = (entry("signingKey")?, entry("ca.crt")?);
         if self.secret.is_set() && key.is_none() && ca.is_none() {
@@ -62,8 +65,8 @@ impl Webhook {
     async fn post(&self, session: &Session, records: &[Record]) -> Result<(), Failure> {
         let lines: Vec<&str> = records.iter().map(|record| &*record.json).collect();
         let body = format!(r#"{{"Records":[{}]}}"#, lines.join(","));
-        // Receivers drop repeated IDs, so different batches must not share one.
-        let id = format!("{}-{}", records[0].id, records[records.len() - 1].id);
+        // Receivers drop repeated IDs, and would then skip a record that they have failed on.
+        let id = uuid::Uuid::new_v4().to_string();
         let seconds = now_ms() / 1000;
         let mut request = session
             .http
@@ -136,7 +139,10 @@ fn interpret(status: StatusCode, body: &[u8], records: &[Record]) -> Result<(), 
     if !status.is_success() {
         let message = format!("the webhook responded with status {status}");
         return Err(match status.as_u16() {
-            413 | 422 => Failure::Rejected(format!("{message}: {}", String::from_utf8_lossy(body))),
+            413 | 422 => Failure::Rejected(format!(
+                "{message}: {}",
+                String::from_utf8_lossy(&body[..body.len().min(REASON_BYTES_MAX)])
+            )),
             _ => Failure::Unavailable(message),
         });
     }

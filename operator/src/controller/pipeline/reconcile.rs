@@ -9,6 +9,7 @@ use hyper_util::rt::TokioExecutor;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
+use kube::api::{Patch, PatchParams};
 use kv_pipeline_spec::status::Status;
 
 use super::objects::{self, Access, EVENTS_PORT};
@@ -116,7 +117,14 @@ async fn apply<D: NodeClient>(
     let spec = pipeline.spec.for_workers();
     for name in [access.secret_name.as_deref(), spec.secret_name()] {
         let Some(name) = name else { continue };
-        if writer.reader().user_secret(name).await?.is_none() {
+        let secret = writer.reader().user_secret(name).await;
+        if secret
+            .as_ref()
+            .is_err_and(|error| error.class() == Class::Rejected)
+        {
+            stop_workers(pipeline, context).await?;
+        }
+        if secret?.is_none() {
             let message = format!("waiting for Secret {name}");
             return Ok(Some(
                 Health::Reconciling.because(Reason::WorkersStarting, message),
@@ -140,6 +148,32 @@ async fn apply<D: NodeClient>(
         )
         .await?;
     Ok(None)
+}
+
+/// Stops the workers, which may have mounted a Secret that the pipeline must no longer use.
+async fn stop_workers<D: NodeClient>(
+    pipeline: &KvPipeline,
+    context: &Context<D>,
+) -> Result<(), Error> {
+    let Some(found) = get::<Deployment, D>(pipeline, context).await? else {
+        return Ok(());
+    };
+    let is_own =
+        names::label(&found.metadata, names::PIPELINE) == pipeline.metadata.name.as_deref();
+    if is_own && found.spec.replicas != Some(0) {
+        let (api, name) = (context.api::<Deployment>(pipeline), objects::name(pipeline));
+        let patch = Patch::Merge(serde_json::json!({"spec": {"replicas": 0}}));
+        let params = PatchParams::default();
+        call(
+            &context.metrics,
+            "patch",
+            "Deployment",
+            &name,
+            api.patch(&name, &params, &patch),
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 /// Asks any worker for the status of the whole pipeline.
