@@ -9,6 +9,7 @@ use hyper_util::rt::TokioExecutor;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
+use kube::api::{Patch, PatchParams};
 use kv_pipeline_spec::status::Status;
 
 use super::objects::{self, Access, CA_ENTRY, EVENTS_PORT};
@@ -112,7 +113,14 @@ async fn apply<D: NodeClient>(
     let mut access = Access::of(pipeline, &cluster);
     let namespace = pipeline.namespace().unwrap_or_default();
     let mut writer = Writer::new(context.client.clone(), &namespace, context.metrics.clone());
-    if let Some(name) = missing_secret(&writer.reader(), pipeline, &access).await? {
+    let missing = missing_secret(&writer.reader(), pipeline, &access).await;
+    if missing
+        .as_ref()
+        .is_err_and(|error| error.class() == Class::Rejected)
+    {
+        stop_workers(pipeline, context).await?;
+    }
+    if let Some(name) = missing? {
         let message = format!("waiting for Secret {name}");
         return Ok(Some(
             Health::Reconciling.because(Reason::WorkersStarting, message),
@@ -148,7 +156,7 @@ async fn apply<D: NodeClient>(
     Ok(access.hibernates.then_some(hibernated))
 }
 
-/// Checks that the pipeline may use the Secrets of its workers, and returns the first missing one.
+/// Checks that the pipeline may use the Secrets of its workers, and returns one that is missing.
 /// The workers send what they read to an address of the author's choice, so the cluster's own key
 /// is checked like any Secret that the spec names.
 async fn missing_secret(
@@ -164,12 +172,40 @@ async fn missing_secret(
     for secret in pod.image_pull_secrets.iter().flatten() {
         all.insert(&secret.name);
     }
+    // A missing Secret must not hide one that has lost its label.
+    let mut missing = None;
     for name in all {
         if reader.user_secret(name).await?.is_none() {
-            return Ok(Some(name.to_owned()));
+            missing = Some(name.to_owned());
         }
     }
-    Ok(None)
+    Ok(missing)
+}
+
+/// Stops the workers, which may have mounted a Secret that the pipeline must no longer use.
+async fn stop_workers<D: NodeClient>(
+    pipeline: &KvPipeline,
+    context: &Context<D>,
+) -> Result<(), Error> {
+    let Some(found) = get::<Deployment, D>(pipeline, context).await? else {
+        return Ok(());
+    };
+    let is_own =
+        names::label(&found.metadata, names::PIPELINE) == pipeline.metadata.name.as_deref();
+    if is_own && found.spec.replicas != Some(0) {
+        let (api, name) = (context.api::<Deployment>(pipeline), objects::name(pipeline));
+        let patch = Patch::Merge(serde_json::json!({"spec": {"replicas": 0}}));
+        let params = PatchParams::default();
+        call(
+            &context.metrics,
+            "patch",
+            "Deployment",
+            &name,
+            api.patch(&name, &params, &patch),
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 /// Asks any worker for the status of the whole pipeline.
