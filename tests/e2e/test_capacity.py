@@ -55,8 +55,17 @@ def overdraw(client, attributes=None):
     def put(number):
         client.put_item(TableName=TABLE, Item=item(number, 140) | (attributes or {}))
 
+    def is_admitted(number):
+        try:
+            put(number)
+        except ClientError:
+            return False
+        return True
+
+    # Each write leaves a debt, which throttles the next one if the node's grant is late. The wait
+    # is far too short for the refill to repay that debt, so only the burst can admit the write.
     for number in range(3):
-        put(number)
+        eventually("a write within the burst", lambda: is_admitted(number), 5, every=0.2)
     with pytest.raises(ClientError) as throttled:
         put(3)
     return throttled.value.response

@@ -1,5 +1,6 @@
 """The first steps with a local cluster: a manifest, three nodes, their status, and restarts."""
 
+import re
 import signal
 
 import pytest
@@ -163,8 +164,8 @@ def test_directory_allows_one_operator_and_one_cluster(cluster, tmp_path):
 def test_crds_match_the_repository():
     status, out, err = run(binary("kv-operator"), "crds")
     assert status == 0, err
-    written = sorted((REPOSITORY / "crds").glob("*.yaml"))
-    assert out == "---\n".join(file.read_text() for file in written), "run: make generate"
+    written = [file.read_text() for file in (REPOSITORY / "crds").glob("*.yaml")]
+    assert sorted(re.split(r"^---\n", out, flags=re.MULTILINE)) == sorted(written), "run: make generate"
 
 
 def test_operator_rejects_invalid_invocations(tmp_path):

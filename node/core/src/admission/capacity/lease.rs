@@ -138,8 +138,10 @@ impl Lease {
         let credit = (self.limit.rate * CREDIT_SECONDS).max(CREDIT_MIN);
         let credit = credit.min(self.limit.capacity() * HELD_PART_MAX);
         let needed = if units > EPSILON { EPSILON } else { -EPSILON };
-        // After the pause, the bucket may have refilled, so requests wait for a prompt grant.
-        let expects_grant = now_us >= self.pause_until_us
+        // After the pause, the bucket may have refilled, so requests wait for a prompt grant. They
+        // never wait for a limit that is not enforced, which must count them as rejected instead.
+        let expects_grant = self.limit.is_enforced
+            && now_us >= self.pause_until_us
             && self
                 .asked_at_us
                 .is_none_or(|at_us| now_us < at_us + FALLBACK_AFTER_US);
