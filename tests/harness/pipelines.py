@@ -180,6 +180,8 @@ class Changes:
                 self.client.put(self.table, key, self.count)
                 self.history[key].append(("MODIFY" if key in self.values else "INSERT", self.count))
                 self.values[key] = self.count
+        # The node may close an idle connection before the next call.
+        self.client.close()
 
     def is_delivered(self, records):
         return len({record["eventID"] for record in records}) >= self.count
