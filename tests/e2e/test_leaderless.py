@@ -1,6 +1,7 @@
 """Leaderless tables on real processes: the DynamoDB API, backups, faults and cluster changes."""
 
 import shutil
+import signal
 import time
 
 import pytest
@@ -234,6 +235,24 @@ def test_both_sides_of_a_network_partition_keep_writing(cluster, root, log_resul
         assert native.get("deleted", r=3)[0] == {None}
 
     run_in_namespace(namespace, run)
+
+
+def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(cluster):
+    rides = cluster(nodes=4)
+    rides.write("spec:\n  nodes: 4\n  repair: {after: 10s}\n")
+    rides.start()
+    create(rides.client(), r=1, w=1)
+    rides.send_signal("rides-2", signal.SIGSTOP)
+    until = time.monotonic() + 45
+
+    def has_waited():
+        assert {node["id"] for node in rides.status()["nodes"]} == {1, 2, 3, 4}
+        return time.monotonic() > until
+
+    eventually("several repair delays", has_waited, 60, every=1)
+    rides.send_signal("rides-2", signal.SIGCONT)
+    settle(rides, 4)
+    assert {node["id"] for node in rides.status()["nodes"]} == {1, 2, 3, 4}
 
 
 def test_a_wiped_disk_is_refilled(cluster):

@@ -21,8 +21,6 @@ const ROUNDS_MAX: usize = 16;
 const HANDOFFS_MAX: usize = 4;
 /// The interval between the attempts to fill a new replica, and between handoffs, in µs.
 const RETRY_US: u64 = 1_000_000;
-/// Hints that cannot be deleted yet are delivered again after this many repair intervals.
-const REDELIVERY_INTERVALS: u64 = 6;
 
 /// The anti-entropy of one local replica.
 #[derive(Debug)]
@@ -160,13 +158,15 @@ impl Background {
             return self.handed_off.clear();
         }
         let (view, now_us) = (cx.view.clone(), cx.now.mono_us);
-        let interval_us = REDELIVERY_INTERVALS * cx.config.tuning.leaderless.repair_interval_us;
+
         let mut due = Vec::new();
         for group in view.leaderless.iter().filter(|it| roots.contains(&it.root)) {
             let receivers = reachable(cx, shared, group);
             let (at_us, before) = self.handed_off.get(&group.id).copied().unwrap_or_default();
+            // While a member is missing, the hints stay, so another pass would repeat them.
             let is_useful = receivers.len() > before || receivers.len() >= group.members.len();
-            if now_us >= at_us + if is_useful { RETRY_US } else { interval_us }
+            if is_useful
+                && now_us >= at_us + RETRY_US
                 && (group.target.is_empty() || active(Mutant::LearnerTakesHints))
                 && !receivers.is_empty()
                 && !self.handoffs.contains_key(&group.id)

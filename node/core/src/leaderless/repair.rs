@@ -134,7 +134,14 @@ impl Round {
         if group.replica_on(me).is_none() {
             // A copy of the leaving replica takes its place in every quorum. If that replica is
             // lost, only all the others together have what it had.
-            sources.retain(|id| env.cx.view.node(*id).is_some_and(|node| !node.is_lost()));
+            // They also stand in for one that is overdue, unless it may hold the only copies.
+            let table = state.leaderless(group.table);
+            let has_copies = table.is_some_and(|it| !it.accepts_minority_writes());
+            sources.retain(|id| {
+                let is_dispensable = has_copies && group.target_replica_on(*id).is_none();
+                let node = env.cx.view.node(*id);
+                node.is_some_and(|node| !(node.is_lost() || node.overdue && is_dispensable))
+            });
             if let Some(leaving) = sources
                 .iter()
                 .find(|it| group.target_replica_on(**it).is_none())

@@ -36,6 +36,14 @@ pub struct LeaderlessTable {
     pub may_have_hints: bool,
 }
 
+impl LeaderlessTable {
+    /// Whether a minority of the replicas may hold the only copies of acknowledged writes.
+    pub fn accepts_minority_writes(&self) -> bool {
+        let Replication { n, w, .. } = self.replication;
+        w == 1 || w <= n / 2 || self.may_have_hints
+    }
+}
+
 /// Returns the leaf that holds a row of `table`, or [`LEAVES`] for the end of the table.
 pub fn leaf_of(table: u64, row: &[u8]) -> u32 {
     let Some(token) = row.strip_prefix(&table.to_be_bytes()) else {
@@ -86,6 +94,16 @@ impl MetaState {
     /// Returns the leaderless part of a table's record, if the table exists and has one.
     pub fn leaderless(&self, table: u64) -> Option<&LeaderlessTable> {
         self.tables.get(&table)?.leaderless.as_deref()
+    }
+
+    /// Whether a node that is cut off may still be acknowledging writes. Only an administrator
+    /// may give up such a node.
+    pub fn may_hold_only_copies(&self, node: u64) -> bool {
+        self.groups.values().any(|group| {
+            let table = self.leaderless(group.table);
+            table.is_some_and(LeaderlessTable::accepts_minority_writes)
+                && group.members.iter().any(|member| member.node == node)
+        })
     }
 
     /// Returns the number of replicas that a partition should have.

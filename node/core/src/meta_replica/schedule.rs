@@ -291,7 +291,11 @@ impl Metadata {
                 {
                     NodeEvent::Reachable
                 }
-                NodeState::Down if is_overdue(node) && self.state.can_mark_failed(node) => {
+                NodeState::Down
+                    if is_overdue(node)
+                        && self.state.can_mark_failed(node)
+                        && !self.state.may_hold_only_copies(node.id) =>
+                {
                     NodeEvent::MarkFailed
                 }
                 // If no other node can take over its replicas, the node stays until more nodes

@@ -398,7 +398,7 @@ impl Pending {
             return Progress::Done;
         }
         shared.counts.read_repairs += merged.repairs.len() as u64;
-        // With overlapping quorums, a version is returned only once the next read will find it too.
+        // If R is a majority and the quorums overlap, the next read will find this version too.
         let quorum = self.plan.quorum;
         let needed = if quorum.overlaps() {
             quorum.r.min(quorum.w)
@@ -564,7 +564,10 @@ impl Pending {
             }
             ReplicaRejection::Late => {
                 let clock = response.watermarks.unwrap_or_default().clock;
-                if let Some((write, response)) = &mut self.write {
+                // An attempt that may still succeed must not have another timestamp than the next.
+                if self.attempts == 0
+                    && let Some((write, response)) = &mut self.write
+                {
                     write.timestamp = shared.next_timestamp(clock, cx.now.wall_ms);
                     response.version = write.timestamp;
                 }

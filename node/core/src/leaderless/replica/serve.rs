@@ -141,6 +141,13 @@ impl Replicas {
             call,
             ReplicaCall::StoreHints(_) | ReplicaCall::ScanHints(_) | ReplicaCall::DeleteHints(_)
         );
+        let is_local_only = matches!(
+            call,
+            ReplicaCall::Advance(_) | ReplicaCall::Sweep(_) | ReplicaCall::DeleteHints(_)
+        );
+        if is_local_only && to.node != cx.config.node {
+            return Err(Failure::NotReady);
+        }
         let journal = self.journals.get(&group.root);
         let replica = self.of(&group);
         if journal.is_some_and(|it| !it.is_ready()) || replica.is_none() && !is_about_hints {
@@ -219,10 +226,14 @@ impl Replicas {
     ) -> Result<(), Failure> {
         let journal = self.journal_for(cx, group);
         let clock = journal.state.clock;
+        // A journal's clock never goes back, so it must not follow a wall clock that is ahead.
+        if cx.admission.clock_ahead && marks.clock > clock {
+            return Err(Failure::NotReady);
+        }
         let interval_ms = cx.config.tuning.leaderless.tombstone_ms / PROMISES_PER_RETENTION;
         // The wall clock may also be behind, in which case the clock follows the monotonic one.
         let is_old = HlcTimestamp(clock).wall_ms().abs_diff(cx.now.wall_ms) >= interval_ms;
-        if marks.clock > clock || is_old {
+        if marks.clock > clock || is_old && !cx.admission.clock_ahead {
             journal.tick(marks.clock, cx.now);
         }
         let replica = journal.replicas.get_mut(&group.start);
@@ -514,7 +525,7 @@ fn check_issue(
     // The dot of a replica that is still being filled would cover versions that it has not seen.
     let is_member = group.replica_on(cx.config.node).is_some();
     let context = CausalContext::decode(write.context.clone()).ok();
-    let context = context.filter(|_| is_member && holds(group, &write.row));
+    let context = context.filter(|_| is_member && !space.clock_ahead && holds(group, &write.row));
     let context = context.ok_or(Failure::NotReady)?;
     let row = write.row.clone();
     Ok((row, RowChange::Issue(write, context, to.call.operation)))
