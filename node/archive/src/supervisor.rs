@@ -16,7 +16,9 @@ use futures::future::{Either, RemoteHandle, select};
 use futures::{FutureExt as _, StreamExt as _};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
-use kv_core::meta::backup::{ArchiveState, BackupCommand, CloseArchive, Failure, JobKind, Phase};
+use kv_core::meta::backup::{
+    ArchiveState, BackupCommand, CloseArchive, Failure, Job, JobKind, Phase,
+};
 use kv_core::meta::records::{Node, NodeState};
 use kv_core::meta::wire::MetaRejection;
 use parking_lot::Mutex;
@@ -28,6 +30,8 @@ use crate::{Error, Host, Result, archives, jobs, load, retention, scan, upload};
 const BACK_OFF_MAX: Delay = Delay::from_secs(10);
 /// An error is shown to users once an activity has failed this often in a row.
 const FAILURES_SHOWN: u32 = 3;
+/// The interval between the checks for a high backlog, in µs.
+const BACKLOG_CHECK_US: u64 = 1_000_000;
 
 /// The failures of a node's workers. Elections and splits do not count.
 #[derive(Debug, Default)]
@@ -70,6 +74,7 @@ enum Activity {
         id: u64,
         job: u64,
         rank: u64,
+        from_client: bool,
     },
 }
 
@@ -88,6 +93,17 @@ impl Activity {
         }
     }
 
+    fn is_administrators_task(self) -> bool {
+        matches!(
+            self,
+            Activity::Task {
+                is_scan: false,
+                from_client: false,
+                ..
+            }
+        )
+    }
+
     /// Returns the job or the archive that the activity's errors belong to.
     fn subject(self) -> Option<u64> {
         match self {
@@ -95,6 +111,30 @@ impl Activity {
             Activity::Job(id) | Activity::Task { job: id, .. } => Some(id),
             _ => None,
         }
+    }
+}
+
+/// The slots that running steps hold.
+#[derive(Default)]
+struct Pools {
+    tasks_max: usize,
+    running: BTreeMap<u8, usize>,
+    has_administrators_task: bool,
+}
+
+impl Pools {
+    /// Tasks are not preempted, and a client's task may run for hours. One task of the
+    /// administrator may therefore start even if clients hold all slots.
+    fn has_room(&self, activity: Activity) -> bool {
+        let (pool, size) = activity.pool(self.tasks_max);
+        self.running.get(&pool).copied().unwrap_or(0) < size
+            || (activity.is_administrators_task() && !self.has_administrators_task)
+    }
+
+    fn add(&mut self, activity: Activity) {
+        let (pool, _) = activity.pool(self.tasks_max);
+        *self.running.entry(pool).or_default() += 1;
+        self.has_administrators_task |= activity.is_administrators_task();
     }
 }
 
@@ -155,6 +195,7 @@ fn activities(view: &View, me: NodeId) -> BTreeMap<Activity, u64> {
             id: task.id,
             job: job.id,
             rank: task.id - job.first_task,
+            from_client: job.from_client,
         };
         all.insert(activity, 0);
     }
@@ -219,6 +260,8 @@ async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<De
         Activity::OpenArchive { table } => archives::open(host, state, table).await,
         Activity::Archive(id) => archives::step(host, state, archive(id)?).await,
         Activity::Expire(id) => retention::expire(host, state, archive(id)?, trusted_ms).await,
+        // A job that has just failed has no tasks left, and would look ready to be published.
+        Activity::Job(id) if !job(id)?.is_running() => Err(gone()),
         Activity::Job(id) => jobs::step(host, state, job(id)?).await,
         Activity::Purge(id) => retention::purge(host, state, job(id)?, trusted_ms).await,
         Activity::Upload { archive: id, group } => upload::step(host, archive(id)?, group).await,
@@ -238,13 +281,24 @@ async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<De
     }
 }
 
-/// Counts an error, and records it in the metadata if users need to know.
+/// Returns the number of failures in a row from which an error is shown. Nothing probes the bucket
+/// of an export or an import, and one attempt to reach it already includes many seconds of retries.
+fn failures_shown(job: Option<&Job>, error: &Error) -> u32 {
+    match error {
+        Error::Bucket(_) if job.is_some_and(Job::is_transfer) => 1,
+        _ => FAILURES_SHOWN,
+    }
+}
+
+/// Counts an error, and records it in the metadata if users need to know. `is_last_attempt` is set
+/// for an export or an import that has been failing for too long.
 async fn handle_error(
     host: &dyn Host,
     stats: &Stats,
     activity: Activity,
     error: Error,
     failures: u32,
+    is_last_attempt: bool,
 ) {
     let message = error.to_string();
     match &error {
@@ -262,14 +316,17 @@ async fn handle_error(
     let is_shown =
         job.is_some_and(|j| !j.error.is_empty()) || archive.is_some_and(|a| !a.error.is_empty());
     let code = error.code().to_owned();
-    let command = match error.is_permanent() {
+    // A progress report during the attempt has cleared the job's error.
+    let gives_up =
+        is_last_attempt && is_shown && matches!(error, Error::Bucket(_) | Error::NoLocation);
+    let command = match error.is_permanent() || gives_up {
         true if job.is_some() => BackupCommand::Fail(Failure { id, code, message }),
         true => BackupCommand::CloseArchive(CloseArchive {
             archive: id,
             state: ArchiveState::Interrupted as i32,
             message,
         }),
-        false if is_shown || failures + 1 < FAILURES_SHOWN => return,
+        false if is_shown || failures + 1 < failures_shown(job, &error) => return,
         false => BackupCommand::Note(Failure { id, code, message }),
     };
     // If this fails, the step is repeated and finds the error again.
@@ -294,6 +351,11 @@ struct Supervisor {
     stats: Arc<Stats>,
     slots: BTreeMap<Activity, Slot>,
     clock: retention::TrustedClock,
+    /// Since when each export or import has shown an error, in monotonic µs. A client chooses its
+    /// bucket and cannot cancel an export, so these jobs must not retry forever.
+    failing_since_us: BTreeMap<u64, u64>,
+    /// When the backlog was last checked, in monotonic µs.
+    backlog_checked_us: u64,
     /// The revision and the metadata leader from which the activities were derived.
     derived_from: (u64, Option<NodeId>),
     /// Gets a message whenever a step ends.
@@ -314,6 +376,36 @@ impl Supervisor {
             let slot = self.slots.entry(activity).or_default();
             if std::mem::replace(&mut slot.trigger, trigger) != trigger {
                 slot.due_us = 0;
+            }
+        }
+        let before = std::mem::take(&mut self.failing_since_us);
+        for job in view.state.jobs.values() {
+            if job.is_transfer() && job.is_running() && !job.error.is_empty() {
+                let since_us = before.get(&job.id).copied();
+                let since_us = since_us.unwrap_or_else(|| self.host.now().mono_us);
+                self.failing_since_us.insert(job.id, since_us);
+            }
+        }
+    }
+
+    /// Makes uploads due while the backlog is high. Otherwise the writes of one interval could
+    /// exceed its limit, and leave a gap although the bucket works.
+    fn hasten_uploads(&mut self, now_us: u64) {
+        if now_us < self.backlog_checked_us + BACKLOG_CHECK_US {
+            return;
+        }
+        self.backlog_checked_us = now_us;
+        let conditions = self.host.conditions();
+        if !conditions.is_backlog_high {
+            return;
+        }
+        for (activity, slot) in &mut self.slots {
+            if let Activity::Upload { archive, .. } = activity
+                && slot.step.is_none()
+                && slot.failures == 0
+                && conditions.backlogs.get(archive).is_some_and(|b| *b > 0)
+            {
+                slot.due_us = slot.due_us.min(now_us);
             }
         }
     }
@@ -337,13 +429,17 @@ impl Supervisor {
     }
 
     fn start_steps(&mut self, now_us: u64) {
-        let tasks_max = self.host.settings().tasks_max;
+        let settings = self.host.settings();
+        let (tasks_max, retry_us) = (settings.tasks_max, settings.transfer_retry_ms * 1000);
         let trusted_ms = self.clock.read(&*self.host);
-        let mut running: BTreeMap<u8, usize> = BTreeMap::new();
+        let mut pools = Pools {
+            tasks_max,
+            ..Pools::default()
+        };
         let mut due = Vec::new();
         for (activity, slot) in &mut self.slots {
             if slot.step.is_some() {
-                *running.entry(activity.pool(tasks_max).0).or_default() += 1;
+                pools.add(*activity);
             } else if slot.due_us <= now_us {
                 due.push((*activity, slot));
             }
@@ -354,17 +450,21 @@ impl Supervisor {
             _ => slot.due_us,
         });
         for (activity, slot) in due {
-            let (pool, size) = activity.pool(tasks_max);
-            let running = running.entry(pool).or_default();
-            if *running >= size {
+            if !pools.has_room(activity) {
                 continue;
             }
-            *running += 1;
+            pools.add(activity);
             let (host, stats, failures) = (self.host.clone(), self.stats.clone(), slot.failures);
+            let since_us = activity
+                .subject()
+                .and_then(|id| self.failing_since_us.get(&id).copied());
+            let is_last = since_us.is_some_and(|since_us| now_us >= since_us + retry_us);
             let work = async move {
                 match step(&*host, activity, trusted_ms).await {
                     Ok(delay) => return Some(delay),
-                    Err(error) => handle_error(&*host, &stats, activity, error, failures).await,
+                    Err(error) => {
+                        handle_error(&*host, &stats, activity, error, failures, is_last).await;
+                    }
                 }
                 None
             };
@@ -385,6 +485,8 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         stats,
         slots: BTreeMap::new(),
         clock: Default::default(),
+        failing_since_us: BTreeMap::new(),
+        backlog_checked_us: 0,
         derived_from: (0, None),
         ended,
     };
@@ -394,6 +496,7 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         supervisor.follow_metadata();
         let now_us = host.now().mono_us;
         supervisor.collect_steps(now_us);
+        supervisor.hasten_uploads(now_us);
         supervisor.start_steps(now_us);
         tick = match select(tick, ends.next()).await {
             Either::Left(_) if supervisor.slots.is_empty() => {
@@ -404,3 +507,6 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
         };
     }
 }
+
+#[cfg(test)]
+mod tests;
