@@ -156,6 +156,7 @@ impl World {
         };
         let write = Write {
             is_delete,
+            began: sequence,
             seen: seen.as_ref().map(|Seen(_, tags)| tags.clone()),
             replaces,
             ..Write::default()

@@ -38,6 +38,8 @@ pub enum Fate {
 #[derive(Debug, Default)]
 pub struct Write {
     pub is_delete: bool,
+    /// The position of its start in the order of events.
+    pub began: u64,
     /// The puts that its context covers, or `None` if it has no context and may replace anything.
     pub seen: Option<BTreeSet<u64>>,
     /// The puts that it must replace.
@@ -91,6 +93,7 @@ impl Item {
         self.writes.iter().any(|(other, write)| {
             *other != tag
                 && write.fate != Fate::Rejected
+                && !matches!(write.fate, Fate::Acknowledged(at) if at < self.writes[&tag].began)
                 && write.seen.as_ref().is_none_or(|seen| seen.contains(&tag))
                 && has_happened(write)
         })
