@@ -163,7 +163,7 @@ impl Flush<'_> {
                     pause_ms = CONFLICT_PAUSE_MS_MAX.min(pause_ms * 2);
                     tokio::time::sleep(Duration::from_millis(fastrand::u64(..=pause_ms))).await;
                 }
-                // These totals cannot become a dead letter, because a replay may divide them otherwise.
+                // These totals cannot be a dead letter, because a replay may regroup them.
                 Err(error) if error.is("ValidationException") => {
                     backoff.wait(unwritable(table, &key, &error)).await;
                 }
