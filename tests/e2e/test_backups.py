@@ -78,7 +78,8 @@ def begin(rides, *arguments):
 
 
 def listed(rides, kind, id):
-    """Returns the entry of a backup or a restore in its list, or None while no node responds."""
+    """Returns the entry of a backup, a restore or a transfer in its list, or None while no node
+    responds."""
     status, out, _ = try_command(rides, kind, "list", "-o", "json")
     if status != 0:
         return None
@@ -260,6 +261,8 @@ def test_disaster_recovery_into_a_cluster_of_another_size(cluster, s3, seed, tmp
 
     # The new cluster archives into the same location, beside the old one.
     backups.wait_until_restorable(client, "savings", backups.mark())
+    status, _, err = try_command(new, "restore", "start", "--backup", backup, *renamed("-backup"))
+    assert status != 0 and "--from-cluster" in err, err
     command(new, "restore", "start", "--backup", backup, *origin, *renamed("-backup"))
     ledger.check(client, "-backup", after=asked, before=second)
     logs = "".join(path.read_text() for name in new.names for path in new.node_dir(name).glob("log*"))
@@ -289,7 +292,16 @@ def test_damaged_objects_fail_a_restore_and_are_named(cluster, directory):
     def largest(pattern):
         return max(directory.glob(pattern), key=lambda path: path.stat().st_size)
 
-    of_backup = [largest(f"*/backups/*/*/*/{pattern}") for pattern in ("data/*/*", "data/*/*-index-*", "data/*/manifest", "checkpoints/*")]
+    def is_needed(path):
+        content = path.read_bytes()
+        path.unlink()
+        status, _, _ = run(binary("kv-node"), "backup", "verify", f"file://{directory}")
+        path.write_bytes(content)
+        return status != 0
+
+    # A backup can write several checkpoints before it finds the one that it needs.
+    (checkpoint,) = filter(is_needed, list(directory.glob("*/backups/*/*/*/checkpoints/*")))
+    of_backup = [largest(f"*/backups/*/*/*/data/*/{pattern}") for pattern in ("*", "*-index-*", "manifest")] + [checkpoint]
     cases = [(path, ("--backup", backup)) for path in of_backup] + [(largest("*/pitr/*/*/log/*/*"), ("--time", "latest"))]
     for path, source in cases:
         content = path.read_bytes()
@@ -356,6 +368,22 @@ def test_outage_never_blocks_writes_and_a_long_one_leaves_a_reported_gap(root, c
     for name, at, expected in (("before", timestamp(in_short_outage), count), ("after", "latest", total)):
         command(rides, "restore", "start", "--time", at, f"bulk={name}")
         assert len(scan(client, name, ProjectionExpression="id")) == expected
+
+
+def test_writes_of_one_interval_may_exceed_the_backlog_limit(root, cluster, directory):
+    rides = cluster(nodes=1)
+    # The backlog may reach about 20 MiB.
+    rides.mount_disks(2048)
+    client = start(rides, {"url": f"file://{directory}"}, maxBacklog="1%", interval="5m")
+    create_table(client, BULK)
+    backups.enable_recovery(client, BULK)
+    eventually("the first scan is verified", lambda: list(directory.glob("*/pitr/*/*/scans/*")))
+    for n in range(1, 7):
+        fill(rides.urls()[0], BULK, 8, seed=n)
+        # Less than a quarter of the limit may wait for the interval.
+        least = (8 * n - 6) << 20
+        eventually("the changes are uploaded", lambda least=least: sum(path.stat().st_size for path in directory.glob("*/pitr/*/*/log/*/*") if "#" not in path.name) > least)
+    assert metric(rides, "gaps_total") == 0
 
 
 def test_outage_does_not_fill_a_nearly_full_disk(root, cluster, directory):
@@ -438,3 +466,27 @@ def test_export_and_import_through_s3_with_a_crash(cluster, s3, tmp_path):
         s3.client.delete_object(Bucket="exchange", Key=key)
     assert backups.import_table(client, "beside", "exchange", "rides")["ImportStatus"] == "COMPLETED"
     assert scan(client, "beside") == [{"id": {"S": "plain"}}]
+
+
+def test_transfers_that_cannot_connect_show_the_error_and_can_be_cancelled(cluster, directory):
+    # Nothing listens on port 1. Without an endpoint, the nodes would contact Amazon S3.
+    rides = cluster(env=KEY | {"AWS_ENDPOINT_URL": "https://127.0.0.1:1"})
+    client = start(rides, {"url": f"file://{directory}"}, transferUrls=["s3://exchange"])
+    table_arn = create_table(client, BULK)["TableArn"]
+    backups.protect(client, BULK)
+    exporting = client.export_table_to_point_in_time(TableArn=table_arn, S3Bucket="exchange")
+    importing = client.import_table(**backups.import_request("copy", "exchange", "rides"))
+    arns = {"Export": exporting["ExportDescription"]["ExportArn"], "Import": importing["ImportTableDescription"]["ImportArn"]}
+    for kind, arn in arns.items():
+        id = arn.rpartition("/")[2]
+        eventually(f"the error of {arn}", lambda id=id: (listed(rides, "transfer", id) or {}).get("error"), 30)
+        assert wait_for(rides, "transfer", id, "Running")["kind"] == kind
+        command(rides, "transfer", "cancel", id)
+        wait_for(rides, "transfer", id, "Cancelled")
+
+    exported = backups.wait_for_export(client, exporting)
+    assert (exported["ExportStatus"], exported["FailureCode"]) == ("FAILED", "Cancelled")
+    assert backups.wait_for_import(client, importing)["ImportStatus"] == "CANCELLED"
+    eventually("the import's table is gone", lambda: client.list_tables()["TableNames"] == [BULK])
+    status, _, err = try_command(rides, "transfer", "cancel", "unknown")
+    assert status != 0 and "does not exist" in err, err

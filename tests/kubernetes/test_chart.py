@@ -18,7 +18,7 @@ VALUES = ROOT / "tests/kubernetes/values"
 #: The labels that the PodMonitor and the ServiceMonitor add to every scraped series.
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
-METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer"}
+METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "direction", "enforced"}
 #: The labels of the workers of pipelines, from their PodMonitor and from their metrics.
 PIPELINE_LABELS = {"pipeline", "state"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
@@ -76,8 +76,7 @@ def test_defaults_watch_all_namespaces():
     assert kinds() == [
         "ClusterRole",
         "ClusterRoleBinding",
-        "CustomResourceDefinition",
-        "CustomResourceDefinition",
+        *["CustomResourceDefinition"] * 5,
         "Deployment",
         "PodDisruptionBudget",
         "Role",

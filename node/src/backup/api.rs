@@ -153,6 +153,11 @@ fn transfer_of<R: Message + Default>(state: &MetaState, job: &Job) -> Option<Tra
     let totals = state.job_progress(job, 0).totals;
     let failure = match job.state() {
         JobState::Failed => Some((job.error_code.clone(), job.error.clone())),
+        // DynamoDB has the status CANCELLED only for imports.
+        JobState::Cancelled if job.kind() == JobKind::Export => Some((
+            "Cancelled".to_owned(),
+            "The cluster's administrator cancelled the export.".to_owned(),
+        )),
         // As in DynamoDB, the import has failed, but its table stays with the valid items.
         JobState::Completed if totals.errors > 0 => Some((
             "ItemValidationError".to_owned(),
@@ -258,7 +263,9 @@ impl Backups for Service {
                 .await;
             return Err(ApiError::Unavailable("a partition did not respond in time".into()).into());
         };
-        Ok(backup_of((&job, &job.tables[0])))
+        // The record of a deleted backup has no tables.
+        let deleted = || BackupError::InUse("the backup was deleted as it began".to_owned());
+        Ok(backup_of((&job, job.tables.first().ok_or_else(deleted)?)))
     }
 
     fn backups(&self, account: &str) -> Vec<Backup> {
