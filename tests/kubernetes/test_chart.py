@@ -76,7 +76,7 @@ def test_defaults_watch_all_namespaces():
     assert kinds() == [
         "ClusterRole",
         "ClusterRoleBinding",
-        *["CustomResourceDefinition"] * 5,
+        *["CustomResourceDefinition"] * 6,
         "Deployment",
         "PodDisruptionBudget",
         "Role",
