@@ -5,6 +5,10 @@
 //! - The crates [`kv_dynamo`] and [`kv_grpc`] serve the DynamoDB API and the gRPC API.
 //! - [`router`]: implements [`kv_api::Database`]. It serves local reads and routes other requests.
 //!
+//! The cache tier:
+//! - [`proxy`]: the [`kv_api::Database`] of `kv-node cache`.
+//! - [`proxy_service`]: what a node offers to proxies.
+//!
 //! Running the core:
 //! - [`runtime`]: the tasks and threads that drive the reactors.
 //! - [`storage`]: the data directory, the Raft log and the storage engine.
@@ -24,6 +28,8 @@ pub mod backup;
 pub mod config;
 pub mod exit;
 pub mod machine;
+pub mod proxy;
+pub mod proxy_service;
 pub mod region_transport;
 pub mod regions;
 pub mod router;

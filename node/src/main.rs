@@ -1,5 +1,6 @@
 //! The `kv-node` binary. `run` starts a cluster node, and `dev` starts a single-node cluster for
-//! development and tests. `backup verify` checks backups without a cluster.
+//! development and tests. `cache` starts a proxy of the cache tier. `backup verify` checks backups
+//! without a cluster.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -16,10 +17,11 @@ use kv_node::backup::verify;
 use kv_node::config::NodeConfig;
 use kv_node::exit::ExitStatus;
 use kv_node::router::DEADLINE_MAX;
-use kv_node::server::{DevConfig, Failure, Node};
+use kv_node::server::{CacheServer, DevConfig, Failure, Node};
 use kv_node::{machine, telemetry};
+use kv_proto::cache_config::CacheConfig;
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::spawn_blocking;
 
 #[global_allocator]
@@ -47,6 +49,8 @@ struct Cli {
 enum AnyCommand {
     #[command(flatten)]
     Node(Command),
+    /// Run a caching proxy in front of a cluster. The operator uses this command for a KvCache.
+    Cache(Cache),
     /// Work with backups in their location, without a cluster.
     #[command(subcommand)]
     Backup(Backup),
@@ -168,6 +172,24 @@ struct Run {
     cors: Cors,
 }
 
+#[derive(Debug, Args)]
+struct Cache {
+    /// Path of the proxy's JSON configuration, which the operator writes.
+    #[arg(long, required_unless_present = "config_json")]
+    config: Option<PathBuf>,
+    /// The configuration itself, instead of its path.
+    #[arg(long, env = "RINGKV_CACHE_CONFIG", hide_env_values = true)]
+    config_json: Option<String>,
+    /// Name of this proxy. Each proxy of a cache needs its own.
+    #[arg(long, env = "RINGKV_PROXY_NAME", value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// Request timeout in seconds, at most 100.
+    #[arg(long, default_value_t = 10, value_parser = request_timeout())]
+    request_timeout: u64,
+    #[command(flatten)]
+    cors: Cors,
+}
+
 /// Accepts an id that can appear in a signature header, where spaces, commas and slashes are
 /// delimiters.
 fn access_key_id(text: &str) -> Result<String, &'static str> {
@@ -242,13 +264,14 @@ fn main() -> ExitCode {
             return ExitCode::from(ExitStatus::System.code());
         }
     };
-    let command = match cli.command {
-        AnyCommand::Node(command) => command,
+    let result = match cli.command {
+        AnyCommand::Node(command) => runtime.block_on(run(command, cli.otlp_endpoint)),
+        AnyCommand::Cache(cache) => runtime.block_on(run_cache(cache, cli.otlp_endpoint)),
         AnyCommand::Backup(Backup::Verify(options)) => {
             return ExitCode::from(runtime.block_on(verify::run(options)).code());
         }
     };
-    match runtime.block_on(run(command, cli.otlp_endpoint)) {
+    match result {
         Ok(()) => {
             telemetry::flush_log();
             ExitCode::SUCCESS
@@ -261,14 +284,57 @@ fn main() -> ExitCode {
     }
 }
 
-async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
-    let is_dev = matches!(command, Command::Dev(_));
+/// Returns the streams of SIGINT and SIGTERM.
+fn stop_signals() -> Result<(Signal, Signal), Failure> {
     let system = |error: std::io::Error| Failure {
         status: ExitStatus::System,
         message: format!("cannot install signal handlers: {error}"),
     };
-    let mut interrupt = signal(SignalKind::interrupt()).map_err(system)?;
-    let mut terminate = signal(SignalKind::terminate()).map_err(system)?;
+    let interrupt = signal(SignalKind::interrupt()).map_err(system)?;
+    Ok((interrupt, signal(SignalKind::terminate()).map_err(system)?))
+}
+
+async fn run_cache(cache: Cache, otlp: Option<String>) -> Result<(), Failure> {
+    let (mut interrupt, mut terminate) = stop_signals()?;
+    let config = cache_config(&cache).map_err(|message| Failure {
+        status: ExitStatus::Config,
+        message,
+    })?;
+    init_tracing(otlp.as_deref(), &cache.name)?;
+    let deadline = Duration::from_secs(cache.request_timeout);
+    let mut server = CacheServer::start(config, cache.name, deadline, cache.cors.origins).await?;
+    tracing::info!("listening on {}", server.dynamo);
+    tokio::select! {
+        _ = interrupt.recv() => server.skip_drain(),
+        _ = terminate.recv() => {}
+    }
+    tracing::info!("stopping");
+    server.stop().await;
+    let _ = spawn_blocking(telemetry::flush_traces).await;
+    Ok(())
+}
+
+/// Reads and validates the configuration of a proxy. An error is a message for the user.
+fn cache_config(cache: &Cache) -> Result<CacheConfig, String> {
+    let (source, text) = match &cache.config {
+        Some(path) => (path.display().to_string(), std::fs::read_to_string(path)),
+        None => (
+            "--config-json".to_owned(),
+            Ok(cache.config_json.clone().unwrap_or_default()),
+        ),
+    };
+    let text = text.map_err(|error| format!("{source}: {error}"))?;
+    let config: CacheConfig =
+        serde_json::from_str(&text).map_err(|error| format!("{source}: {error}"))?;
+    match config.problem() {
+        Some(problem) => Err(format!("{source}: {problem}")),
+        None => Ok(config),
+    }
+}
+
+async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
+    let is_dev = matches!(command, Command::Dev(_));
+    let (mut interrupt, mut terminate) = stop_signals()?;
     // Opening the disk blocks, so start on a separate thread and keep handling signals.
     let runtime = Handle::current();
     let starting = spawn_blocking(move || runtime.block_on(start(command, otlp)));

@@ -36,6 +36,11 @@ impl Grant {
         }
     }
 
+    /// Returns the `tables` with which the grant was created.
+    pub fn tables(&self) -> Option<&[String]> {
+        self.tables.as_deref()
+    }
+
     /// Whether the grant applies only to some tables.
     pub fn is_limited(&self) -> bool {
         self.tables.is_some()

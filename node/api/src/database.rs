@@ -7,6 +7,7 @@ use async_trait::async_trait;
 
 use crate::backups::Backups;
 use crate::global_tables::GlobalTables;
+use crate::proxy::CacheReport;
 use crate::tables::{NewTable, Table, TableChange};
 use crate::{
     Caller, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse, TransactError,
@@ -76,6 +77,11 @@ pub trait Database: Send + Sync + 'static {
 
     /// Returns the interface for backups, or `None` if this database has none.
     fn backups(&self) -> Option<Arc<dyn Backups>> {
+        None
+    }
+
+    /// Returns how this request was served, if the database is a session of a proxy.
+    fn cache_report(&self) -> Option<&CacheReport> {
         None
     }
 

@@ -9,6 +9,7 @@
 //! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
 //! - [`regions`]: the replicas and conflicts of global tables.
 //! - [`global_tables`]: the part of the database that involves other regions.
+//! - [`proxy`]: what the front ends need in a proxy of the cache tier.
 //! - [`counts`]: the item counts of a partition.
 //! - [`capacity`]: capacity units, and the limits on them.
 //! - [`ids`], [`time`]: identifiers and timestamps.
@@ -27,6 +28,7 @@ mod database;
 mod error;
 pub mod global_tables;
 pub mod ids;
+pub mod proxy;
 pub mod regions;
 mod requests;
 pub mod table_settings;

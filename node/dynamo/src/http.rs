@@ -16,12 +16,13 @@ use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use kv_access::audit::{self, Reason, Record};
-use kv_api::{Caller, RequestClass};
+use kv_api::proxy::CACHE_HEADER;
+use kv_api::{Caller, Database, RequestClass};
 
 use super::audit::Entry;
 use super::auth::{self, Principal};
 use super::error::Error;
-use super::operations::{Context, Operation, Permissions, forwarding};
+use super::operations::{Context, Operation, Permissions, relay, run_admitted};
 use super::{Metrics, Server, cors, gzip, input, request_id};
 use kv_frontend::Client;
 use kv_frontend::body::{self, Body};
@@ -31,6 +32,7 @@ use kv_frontend::trace;
 const BODY_BYTES_MAX: usize = 16 << 20;
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
+const CACHE: HeaderName = HeaderName::from_static(CACHE_HEADER);
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
 const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -155,8 +157,10 @@ async fn post(
     let operation = Operation::of_target(target);
     let mut out = Vec::with_capacity(RESPONSE_BUFFER_BYTES);
     let known = operation.as_ref().ok().copied();
+    let session = server.config.proxy.clone().map(|proxy| proxy.session());
+    let database = session.as_ref().unwrap_or(&server.database);
     let result = serve(
-        server, client, parts, body, operation, started, id, &mut out,
+        server, database, client, parts, body, operation, started, id, &mut out,
     )
     .await;
     if let Some(operation) = known {
@@ -199,6 +203,9 @@ async fn post(
     let mut response = response_with_crc(status, out);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, response_type);
+    if let Some(report) = session.as_ref().and_then(|session| session.cache_report()) {
+        headers.insert(CACHE, HeaderValue::from_static(report.result().name()));
+    }
     if let Some(coding) = coding {
         headers.insert(
             header::CONTENT_ENCODING,
@@ -211,6 +218,7 @@ async fn post(
 /// Authenticates a request, runs its operation and writes the response to `out`.
 async fn serve(
     server: &Server,
+    database: &Arc<dyn Database>,
     client: &Client,
     parts: &Parts,
     body: Body,
@@ -239,6 +247,7 @@ async fn serve(
     let permissions = Permissions::new(principal.grant());
     let mut entry = Entry::new(&server.config.access.audit, request, &principal, operation);
     let call = Call {
+        database,
         operation,
         principal: &principal,
         permissions: &permissions,
@@ -273,6 +282,7 @@ fn authenticate(
 
 /// An authenticated request.
 struct Call<'a> {
+    database: &'a Arc<dyn Database>,
     operation: Operation,
     principal: &'a Principal,
     permissions: &'a Permissions,
@@ -290,6 +300,7 @@ async fn execute(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let Call {
+        database,
         operation,
         principal,
         permissions,
@@ -311,7 +322,7 @@ async fn execute(
         false => sent,
     };
     let context = Context {
-        database: &server.database,
+        database,
         operation,
         permissions,
         caller: Caller {
@@ -337,25 +348,12 @@ async fn execute(
     context.admit(body).await?;
     drop(upload);
     entry.note_resources(body);
-    // Boxed, because the future of every request would otherwise be larger.
-    if operation.may_be_forwarded() && Box::pin(forwarding::forward(&context, body, out)).await? {
-        return Ok(());
+    match &server.config.proxy {
+        Some(proxy) if !operation.runs_in_proxy() => {
+            Box::pin(relay(&**proxy, &context, body, out)).await
+        }
+        _ => run_admitted(&context, body, out).await,
     }
-    let in_region = |error: Error| error.in_region(&principal.region);
-    let ran = operation.run(&context, body, out).await.map_err(in_region);
-    // A serialization error has no side effects, so the request can be retried after a repair.
-    if ran != Err(Error::Serialization(None)) {
-        return ran;
-    }
-    memory.try_grow(2 * body.len())?;
-    let Some(repaired) = input::replace_lone_surrogates(body) else {
-        return ran;
-    };
-    out.clear();
-    operation
-        .run(&context, &repaired, out)
-        .await
-        .map_err(in_region)
 }
 
 /// Returns the client's `traceparent` header (W3C Trace Context).

@@ -72,7 +72,7 @@ pub use operations::{
     BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
 };
-pub use operations::{ListConflicts, Permissions, run_forwarded};
+pub use operations::{ListConflicts, Permissions, run_forwarded, run_relayed};
 pub use request_id::{Ids, RequestId};
 
 /// The account ID of requests and access keys that do not specify one.
@@ -116,6 +116,8 @@ pub struct Config {
     pub is_stopping: Arc<AtomicBool>,
     /// The clock against which signature dates are checked.
     pub clock: Arc<WallClock>,
+    /// Set in a proxy. Each request then uses a session of it instead of the server's database.
+    pub proxy: Option<Arc<dyn kv_api::proxy::Proxy>>,
 }
 
 impl Default for Config {
@@ -136,6 +138,7 @@ impl Default for Config {
             limits: Arc::default(),
             is_stopping: Arc::default(),
             clock: Arc::default(),
+            proxy: None,
         }
     }
 }

@@ -295,6 +295,11 @@ impl<'r> ItemWriter<'r> {
         Ok(charge(capacity, out.capacity())?)
     }
 
+    /// Whether an item has been left out.
+    pub fn has_failed(&self) -> bool {
+        self.result.is_err()
+    }
+
     /// # Errors
     /// The first error: there was no memory, or an item could not be decoded.
     pub fn finish(self) -> Result<(), Error> {

@@ -75,6 +75,8 @@ pub struct Config {
     pub limits: Arc<Limits>,
     /// The clock against which signature dates are checked.
     pub clock: Arc<WallClock>,
+    /// Set in a proxy. Each call then uses a session of it instead of the server's database.
+    pub proxy: Option<Arc<dyn kv_api::proxy::Proxy>>,
 }
 
 impl Default for Config {
@@ -91,6 +93,7 @@ impl Default for Config {
             in_flight_max: 4096,
             limits: Arc::default(),
             clock: Arc::default(),
+            proxy: None,
         }
     }
 }

@@ -8,6 +8,7 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use kv_access::audit::{self, Reason, Record};
 use kv_access::{Access, Key};
+use kv_api::proxy::{CACHE_HEADER, Proxy};
 use kv_api::{Caller, RequestClass};
 use kv_proto::kv::ListConflictsRequest;
 use kv_proto::kv::server::ListConflictsResponse;
@@ -42,6 +43,7 @@ pub(super) struct Service {
 struct Shared {
     access: Arc<Access>,
     database: Arc<dyn Database>,
+    proxy: Option<Arc<dyn Proxy>>,
     deadline: Duration,
     metrics: Arc<Metrics>,
     in_flight: Semaphore,
@@ -51,6 +53,8 @@ struct Shared {
 /// An authenticated call. Its metrics and trace are recorded when it is dropped.
 struct Call {
     shared: Arc<Shared>,
+    /// The call's own database, in a proxy.
+    session: Option<Arc<dyn Database>>,
     id: RequestId,
     operation: Operation,
     caller: Caller,
@@ -71,6 +75,7 @@ impl Service {
             shared: Arc::new(Shared {
                 access: config.access.clone(),
                 database,
+                proxy: config.proxy.clone(),
                 deadline: config.deadline,
                 metrics,
                 in_flight: Semaphore::new(config.in_flight_max),
@@ -89,6 +94,7 @@ impl Service {
         let (id, metadata) = (self.shared.ids.next(), request.metadata());
         Ok(Call {
             shared: self.shared.clone(),
+            session: self.shared.proxy.clone().map(Proxy::session),
             id,
             operation,
             caller: Caller {
@@ -146,7 +152,7 @@ impl Call {
             None => Instant::now() + shared.deadline,
         };
         let context = Context {
-            database: &shared.database,
+            database: self.session.as_ref().unwrap_or(&shared.database),
             operation: self.operation,
             caller: self.caller.clone(),
             permissions: &permissions,
@@ -212,7 +218,14 @@ impl Call {
         reply: impl FnOnce(R::Output, &Reservation) -> Result<A, Error>,
     ) -> Result<Response<A>, Status> {
         match self.run(request, reply).await {
-            Ok(response) => Ok(self.respond(response)),
+            Ok(output) => {
+                let mut response = self.respond(output);
+                if let Some(report) = self.session.as_ref().and_then(|s| s.cache_report()) {
+                    let result = MetadataValue::from_static(report.result().name());
+                    response.metadata_mut().insert(CACHE_HEADER, result);
+                }
+                Ok(response)
+            }
             Err(call_error) => Err(self.fail(call_error)),
         }
     }

@@ -1,5 +1,5 @@
-//! The identity in a cluster certificate, encoded as a URI SAN: `ringkv://<cluster-id>/node/<id>`
-//! or `ringkv://<cluster-id>/operator`.
+//! The identity in a cluster certificate, encoded as a URI SAN: `ringkv://<cluster-id>/node/<id>`,
+//! `ringkv://<cluster-id>/operator` or `ringkv://<cluster-id>/proxy`.
 //!
 //! Every node certificate also has the DNS name [`TLS_SERVER_NAME`]. Addresses are not stable
 //! (pods, port forwards, loopback), so clients verify this fixed name against the cluster's CA, and
@@ -30,11 +30,13 @@ pub enum Role {
     Node(u64),
     /// The operator. It may call the admin service.
     Operator,
+    /// A proxy of the cache tier. It may call only the proxy service.
+    Proxy,
 }
 
 /// The error for a URI that is not a valid ringkv identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not of the form ringkv://<cluster-id>/node/<id> or ringkv://<cluster-id>/operator")]
+#[error("not of the form ringkv://<cluster-id>/ followed by node/<id>, operator or proxy")]
 pub struct InvalidIdentity;
 
 impl Identity {
@@ -52,6 +54,13 @@ impl Identity {
         }
     }
 
+    pub fn proxy(cluster_id: impl Into<String>) -> Self {
+        Identity {
+            cluster_id: cluster_id.into(),
+            role: Role::Proxy,
+        }
+    }
+
     /// Returns whether `uri` has the `ringkv://` scheme. The rest may be malformed.
     pub fn claims(uri: &str) -> bool {
         uri.starts_with(SCHEME)
@@ -64,6 +73,7 @@ impl fmt::Display for Identity {
         match self.role {
             Role::Node(id) => write!(f, "node/{id}"),
             Role::Operator => f.write_str("operator"),
+            Role::Proxy => f.write_str("proxy"),
         }
     }
 }
@@ -86,6 +96,7 @@ impl FromStr for Identity {
         }
         let role = match path.split_once('/') {
             None if path == "operator" => Role::Operator,
+            None if path == "proxy" => Role::Proxy,
             Some(("node", id)) => Role::Node(parse_node_id(id)?),
             _ => return Err(InvalidIdentity),
         };
@@ -114,6 +125,7 @@ mod tests {
             Identity::node("0b9e-A", 7),
             Identity::node("c", u64::MAX),
             Identity::operator("c-1"),
+            Identity::proxy("c-1"),
         ] {
             assert_eq!(identity.to_string().parse(), Ok(identity));
         }

@@ -2,14 +2,16 @@
 //!
 //! - [`admin`], [`peer`] and [`kv`]: the code generated from the .proto files.
 //! - [`backup_config`]: the file from which a node reads its backup location.
+//! - [`cache_config`]: the configuration of a proxy of the cache tier.
 //! - [`client`]: connects to a node over mutual TLS.
 //! - [`identity`]: the identities in the cluster's certificates.
 
 pub mod backup_config;
+pub mod cache_config;
 pub mod client;
 pub mod identity;
 
-/// The API that the operator calls on a node.
+/// The APIs that the operator and the proxies of a cache call on a node.
 pub mod admin {
     tonic::include_proto!("ringkv.admin.v1");
 }

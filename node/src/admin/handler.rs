@@ -23,6 +23,7 @@ use kv_proto::admin::{
 use tonic::Status;
 
 use crate::backup;
+use crate::proxy_service::ProxyService;
 
 /// The admin operations of a node, one method per RPC. All are idempotent, because the operator
 /// retries calls that get no response.
@@ -152,6 +153,11 @@ pub trait Control: Send + Sync + 'static {
 
     /// Returns the pending moves and index builds, as far as this node knows them.
     fn progress(&self) -> impl Future<Output = Result<GetProgressResponse, ControlError>> + Send;
+
+    /// Returns the service that knows the proxies of the cache tier.
+    fn proxy_service(&self) -> Result<&ProxyService, ControlError> {
+        Err(ControlError::NotJoined)
+    }
 
     /// Returns the service to which all calls for backups and restores go.
     fn backup_service(&self) -> Result<Arc<backup::Service>, ControlError> {

@@ -72,7 +72,7 @@ fn authorize(cluster_id: &str, request: Request<()>) -> Result<Request<()>, Stat
         )),
         Ok(identity) => match identity.role {
             Role::Operator => Ok(request),
-            Role::Node(_) => Err(Status::permission_denied(format!(
+            Role::Node(_) | Role::Proxy => Err(Status::permission_denied(format!(
                 "{identity} may not call the admin service; use the operator's certificate"
             ))),
         },
@@ -131,6 +131,24 @@ impl<C: Control> Admin for Service<C> {
             )));
         }
         respond(self.control.reserve_node(request).await)
+    }
+
+    async fn control_cache(
+        &self,
+        request: Request<proto::ControlCacheRequest>,
+    ) -> Result<Response<proto::ControlCacheResponse>, Status> {
+        let request = request.into_inner();
+        // Keys are data, which the operator may not read.
+        if request.action() == proto::CacheAction::ListHotKeys {
+            return Err(Status::invalid_argument("only proxies may list hot keys"));
+        }
+        let proxies = self
+            .control
+            .proxy_service()?
+            .registry
+            .control(request)
+            .await;
+        Ok(Response::new(proto::ControlCacheResponse { proxies }))
     }
 
     async fn create_backup(

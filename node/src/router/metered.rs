@@ -17,6 +17,7 @@ use kv_api::capacity::{
     Direction, READ_UNIT_BYTES, TRANSACTION_FACTOR, WRITE_UNIT_BYTES, read_units, write_units,
 };
 use kv_api::global_tables::GlobalTables;
+use kv_api::proxy::CacheReport;
 use kv_api::tables::{NewTable, Table, TableChange};
 use kv_api::{
     Action, Caller, Consistency, Database, Error, Get, GetResponse, Page, PageResponse,
@@ -271,6 +272,56 @@ impl Metered {
         }
     }
 
+    /// Admits, runs and charges a read. `is_strong` selects its price, which is the lower one for
+    /// the strongly consistent read that fills a cache.
+    pub(crate) async fn charged_get(
+        &self,
+        caller: &Caller,
+        get: Get,
+        is_strong: bool,
+        deadline: Instant,
+    ) -> Result<GetResponse, Error> {
+        let demand = single(get.table, Direction::Read, read_units(0, is_strong));
+        let reservation = self.admit(caller, demand, deadline).await?;
+        let result = self.0.get(caller, get, deadline).await;
+        match (reservation, &result) {
+            (None, _) => {}
+            (Some(reservation), Ok(got)) => {
+                reservation.finish(get_units(got, is_strong), |_| 0.0, self.now_us())
+            }
+            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
+        }
+        result
+    }
+
+    /// Like [`Self::charged_get`], for a page.
+    pub(crate) async fn charged_page(
+        &self,
+        caller: &Caller,
+        page: Page,
+        is_strong: bool,
+        deadline: Instant,
+    ) -> Result<PageResponse, Error> {
+        let unit = read_units(0, is_strong);
+        let token = page.start.get(..TOKEN_END);
+        let is_query = token.is_some_and(|token| page.end.starts_with(token));
+        let demand = Demand {
+            shape: if is_query { Shape::Query } else { Shape::Scan },
+            ..single(page.table, Direction::Read, unit)
+        };
+        let reservation = self.admit(caller, demand, deadline).await?;
+        let result = self.0.page(caller, page, deadline).await;
+        match (reservation, &result) {
+            (None, _) => {}
+            (Some(reservation), Ok(paged)) => {
+                let units = read_units(paged.bytes, is_strong) + paged.fetched as f64 * unit;
+                reservation.finish(units, |_| 0.0, self.now_us());
+            }
+            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
+        }
+        result
+    }
+
     /// Admits, runs and charges a write. With `measures_failure`, a failed condition is charged by
     /// the size of the stored item, which the partition must then send.
     async fn charged_write(
@@ -332,17 +383,7 @@ impl Database for Metered {
         deadline: Instant,
     ) -> Result<GetResponse, Error> {
         let is_strong = get.consistency() == Consistency::Strong;
-        let demand = single(get.table, Direction::Read, read_units(0, is_strong));
-        let reservation = self.admit(caller, demand, deadline).await?;
-        let result = self.0.get(caller, get, deadline).await;
-        match (reservation, &result) {
-            (None, _) => {}
-            (Some(reservation), Ok(got)) => {
-                reservation.finish(get_units(got, is_strong), |_| 0.0, self.now_us())
-            }
-            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
-        }
-        result
+        self.charged_get(caller, get, is_strong, deadline).await
     }
 
     async fn page(
@@ -352,24 +393,7 @@ impl Database for Metered {
         deadline: Instant,
     ) -> Result<PageResponse, Error> {
         let is_strong = page.consistency() == Consistency::Strong;
-        let unit = read_units(0, is_strong);
-        let token = page.start.get(..TOKEN_END);
-        let is_query = token.is_some_and(|token| page.end.starts_with(token));
-        let demand = Demand {
-            shape: if is_query { Shape::Query } else { Shape::Scan },
-            ..single(page.table, Direction::Read, unit)
-        };
-        let reservation = self.admit(caller, demand, deadline).await?;
-        let result = self.0.page(caller, page, deadline).await;
-        match (reservation, &result) {
-            (None, _) => {}
-            (Some(reservation), Ok(paged)) => {
-                let units = read_units(paged.bytes, is_strong) + paged.fetched as f64 * unit;
-                reservation.finish(units, |_| 0.0, self.now_us());
-            }
-            (Some(reservation), Err(error)) => reservation.fail(failure_of(error), self.now_us()),
-        }
-        result
+        self.charged_page(caller, page, is_strong, deadline).await
     }
 
     async fn transact(
@@ -477,6 +501,10 @@ impl Database for Metered {
 
     fn backups(&self) -> Option<Arc<dyn Backups>> {
         self.0.backups()
+    }
+
+    fn cache_report(&self) -> Option<&CacheReport> {
+        None
     }
 
     async fn rows(

@@ -118,6 +118,8 @@ pub struct Mailboxes {
     pub(super) drop_log: DropLog,
     pub events: EventLog,
     pub(super) reject_entries: AtomicBool,
+    /// The recent changes of the partitions that proxies watch.
+    pub rings: kv_cache::Rings,
     /// The connections to other regions. A single-node cluster has none.
     pub region_network: OnceLock<Arc<region_transport::Network>>,
 }

@@ -13,6 +13,7 @@
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
 //! - [`reads`]: engine reads with bounded latency and memory.
 //! - [`large_responses`]: limits the memory and CPU time of large responses.
+//! - `invalidations`: records changed rows for the proxies of the cache tier.
 //! - `disk_full`: retries on a full disk.
 //! - [`clock`]: the monotonic clock and the wall clock.
 //!
@@ -25,6 +26,7 @@
 pub mod clock;
 mod disk_full;
 mod engine_thread;
+mod invalidations;
 pub mod large_responses;
 mod log_thread;
 pub mod mailbox;
@@ -239,6 +241,7 @@ impl Prepared {
             drop_log: Default::default(),
             events: Default::default(),
             reject_entries: AtomicBool::new(false),
+            rings: invalidations::rings(Memory::detect().usable()),
             region_network: Default::default(),
         });
         Prepared {

@@ -30,10 +30,10 @@ use tokio::task::{block_in_place, yield_now};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::disk_full::SpaceWaiter;
-use super::large_responses;
 use super::mailbox::{ChargedResponse, Event, Mailboxes, TransactResponse};
 use super::reads::{self, InlineReader};
 use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
+use super::{invalidations, large_responses};
 use crate::region_transport::{self, Method};
 
 /// The maximum number of events in one step.
@@ -347,6 +347,7 @@ impl ReactorTask {
                     Err(error) => (self.fatal)(error.into()),
                 }
             }
+            Output::Applied(applied) => invalidations::record(&self.mailboxes.rings, &applied),
             Output::Read {
                 id,
                 group,

@@ -23,6 +23,12 @@ impl Bounds {
         Bounds::of(machine::open_files(), Memory::detect().usable())
     }
 
+    /// Returns the bounds of a proxy whose entries take `cache_bytes`.
+    pub(super) fn beside_cache(cache_bytes: u64) -> Bounds {
+        let memory = Memory::detect().usable().saturating_sub(cache_bytes);
+        Bounds::of(machine::open_files(), memory)
+    }
+
     /// Logs a warning if the limit of open files reduces the number of connections.
     pub(super) fn warn_if_low(self) {
         if self.clients.connections < Sizes::CONNECTIONS_MAX {

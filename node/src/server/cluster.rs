@@ -87,6 +87,7 @@ impl Node {
             backups: OnceLock::new(),
             scheduler_status: Default::default(),
             trust_reports: Arc::default(),
+            proxies: Arc::default(),
             access,
         });
         let tls = TlsFiles {
@@ -112,6 +113,7 @@ impl Node {
             mailboxes: prepared.mailboxes(),
         });
         let services = crate::admin::service(&cluster_id, control.clone());
+        let services = control.proxies.add_to(services, &cluster_id);
         let transport = Transport::start(transport_config, inbound, services)
             .await
             .map_err(|error| {

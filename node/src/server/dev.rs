@@ -168,6 +168,7 @@ impl Node {
             backups: OnceLock::new(),
             scheduler_status: Default::default(),
             trust_reports: Arc::default(),
+            proxies: Arc::default(),
             access,
         });
         let backup_source = backup::Source::BuiltIn {

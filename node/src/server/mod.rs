@@ -1,6 +1,7 @@
 //! Assembles a node from its storage, runtime and front ends, and shuts it down gracefully.
 //!
 //! - `cluster` and `dev`: start a cluster node and a single-node cluster.
+//! - `cache`: starts and stops a proxy of the cache tier, which has no storage.
 //! - `disk`: opens the data directory, the log and the engine.
 //! - `peers`: connects the runtime to the transport and to gossip.
 //! - `serve`: starts the APIs, the probes and the periodic monitor.
@@ -9,6 +10,7 @@
 //! - `failure`: maps fatal errors to exit statuses.
 
 mod bounds;
+mod cache;
 mod cluster;
 mod dev;
 mod disk;
@@ -27,6 +29,7 @@ use futures::future::BoxFuture;
 use kv_core::reactor::Input;
 use tokio_util::sync::CancellationToken;
 
+pub use self::cache::CacheServer;
 pub use self::dev::DevConfig;
 pub use self::failure::Failure;
 use crate::admin::control::NodeControl;
@@ -134,6 +137,7 @@ impl Node {
             tokio::time::sleep(drain).await;
         }
         frontend_shutdown.cancel();
+        control.proxies.drain().await;
         for task in frontend_tasks {
             let _ = task.await;
         }

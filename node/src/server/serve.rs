@@ -22,6 +22,7 @@ use super::hooks::{apply_write_mode, on_fatal};
 use crate::admin::control::NodeControl;
 use crate::backup;
 use crate::exit::ExitStatus;
+use crate::proxy_service;
 use crate::regions::{self, Regions};
 use crate::router::{Client, Metered};
 use crate::runtime::Runtime;
@@ -187,6 +188,12 @@ impl Parts {
             ..kv_grpc::Config::default()
         };
         let is_stopping: Arc<AtomicBool> = Arc::default();
+        let _ = control.proxies.backend.set(proxy_service::Backend {
+            client: client.clone(),
+            mailboxes: runtime.mailboxes.clone(),
+            limits: limits.clone(),
+            is_stopping: is_stopping.clone(),
+        });
         let config = kv_dynamo::Config {
             access,
             cors_origins,
@@ -355,6 +362,7 @@ async fn monitor(
         metrics.background.update(reactors.await);
         metrics.set_queued_events(mailboxes.queued_events());
         mailboxes.events.tick(&mailboxes.admission);
+        proxy_service::expire_rings(&mailboxes);
         if let Some(gossip) = control.gossip.get() {
             let in_flight: usize = counts.iter().map(|(_, _, memory)| memory.2).sum();
             gossip.publish(Hint::Load, &in_flight.to_string());

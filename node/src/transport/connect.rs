@@ -42,6 +42,22 @@ pub(super) async fn dial(
     config: Arc<ClientConfig>,
     expected: &Identity,
 ) -> Result<TlsStream<TcpStream>, DialError> {
+    let (stream, found) = dial_any(address, config).await?;
+    if found != *expected {
+        return Err(DialError::OtherIdentity {
+            address: address.to_owned(),
+            found,
+            expected: expected.clone(),
+        });
+    }
+    Ok(stream)
+}
+
+/// Like [`dial`], but returns the peer's identity for the caller to check.
+pub(super) async fn dial_any(
+    address: &str,
+    config: Arc<ClientConfig>,
+) -> Result<(TlsStream<TcpStream>, Identity), DialError> {
     let named = || address.to_owned();
     let tcp = connect(address).await?;
     tcp.set_nodelay(true).map_err(|source| DialError::Connect {
@@ -69,14 +85,7 @@ pub(super) async fn dial(
         address: named(),
         source,
     })?;
-    if found != *expected {
-        return Err(DialError::OtherIdentity {
-            address: named(),
-            found,
-            expected: expected.clone(),
-        });
-    }
-    Ok(stream)
+    Ok((stream, found))
 }
 
 async fn connect(address: &str) -> Result<TcpStream, DialError> {

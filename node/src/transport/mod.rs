@@ -20,11 +20,13 @@
 //! - Receiving: `listen` (TLS handshakes), `connections` (open connections), `serve` (the gRPC
 //!   service), `sessions` (open streams) and `rejection` (rejection reasons).
 //! - `tls`: loads and reloads certificates.
+//! - `dialer`: the connections of a proxy to the nodes.
 //! - `gossip`: failure detection and hints.
 //! - `metrics`: the transport's metrics.
 
 mod connect;
 mod connections;
+mod dialer;
 mod gossip;
 mod link;
 mod listen;
@@ -64,6 +66,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic::transport::Server;
 
+pub use dialer::Dialer;
 pub use gossip::{Gossip, GossipConfig, GossipError, Hint, PeerHints};
 pub use listen::Caller;
 pub(crate) use listen::{HANDSHAKE_TIMEOUT, accept_each};

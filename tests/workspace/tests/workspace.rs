@@ -105,6 +105,7 @@ fn crates_have_no_forbidden_dependencies() {
         // An edit of the core must not rebuild the front ends.
         // The simulator runs these workers, so they cannot use a runtime.
         ("kv-archive", &["tokio", "tonic", "rocksdb", "kube"]),
+        ("kv-cache", &["kv-core", "tokio", "tonic", "rocksdb"]),
         ("kv-access", &["kv-core", "kv-api", "rocksdb", "kube"]),
         ("kv-frontend", &["kv-core", "rocksdb", "kube"]),
         ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),

@@ -18,7 +18,7 @@ use crate::meta::View;
 use crate::meta::wire::{Change, Outcome, TableName};
 use crate::partition::ReadResult;
 use crate::partition::split::SplitInit;
-use crate::store::{Batch, ColumnFamily, KeyRange, LogWrite};
+use crate::store::{Batch, ColumnFamily, KeyRange, LogWrite, Op};
 
 /// A write transaction. Either all of its writes happen or none does.
 #[derive(Clone, Debug, PartialEq)]
@@ -192,6 +192,8 @@ pub enum Output {
     },
     /// Applies a batch to the engine.
     Write(Batch),
+    /// Reports the rows that an earlier `Write` has changed in a partition that a proxy watches.
+    Applied(Box<AppliedRows>),
     /// Reads from the engine. If `raw` is set, the result is the row's stored record.
     Read {
         id: u64,
@@ -269,4 +271,39 @@ pub enum Output {
     /// Logs and counts an event. No input follows, and nothing depends on it.
     Event(Box<Event>),
     Fatal(Fatal),
+}
+
+/// The rows that the entries `(after, through]` of a partition have changed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AppliedRows {
+    pub group: GroupId,
+    pub after: u64,
+    pub through: u64,
+    /// Each row with its new record, in order. `None` if a whole range has been deleted.
+    pub rows: Option<Vec<(Bytes, Option<Bytes>)>>,
+}
+
+impl AppliedRows {
+    /// Takes the rows from the engine's batch, so that no kind of write can be overlooked.
+    pub(crate) fn new(group: GroupId, after: u64, through: u64, batch: &Batch) -> AppliedRows {
+        let rows = batch.ops.iter().filter_map(|op| match op {
+            Op::Put {
+                column_family: ColumnFamily::Data,
+                key,
+                value,
+            } => Some(Some((key.clone(), Some(value.clone())))),
+            Op::Delete {
+                column_family: ColumnFamily::Data,
+                key,
+            } => Some(Some((key.clone(), None))),
+            Op::DeleteRange(range) if range.column_family == ColumnFamily::Data => Some(None),
+            Op::Put { .. } | Op::Delete { .. } | Op::DeleteRange(_) => None,
+        });
+        AppliedRows {
+            group,
+            after,
+            through,
+            rows: rows.collect(),
+        }
+    }
 }

@@ -35,6 +35,8 @@ pub struct ReadDelegate {
     needs_reactor: AtomicBool,
     /// A global index may lack some of this partition's writes.
     indexes_behind: AtomicBool,
+    /// A proxy caches the partition's rows, so the reactor reports the rows that it changes.
+    is_watched: AtomicBool,
     /// The load on the local replica.
     pub meter: Meter,
 }
@@ -99,6 +101,15 @@ impl ReadDelegate {
         Some(self.leader.load(Ordering::Relaxed))
             .filter(|&id| id > 0)
             .map(NodeId)
+    }
+
+    /// Sets whether the reactor reports the rows that the replica changes.
+    pub fn set_watched(&self, is_watched: bool) {
+        self.is_watched.store(is_watched, Ordering::Release);
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.is_watched.load(Ordering::Acquire)
     }
 
     pub(crate) fn take_strong_reads(&self) -> u64 {

@@ -4,7 +4,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::Reactor;
 use crate::consensus::{RaftGroup, Ready};
-use crate::context::io::Output;
+use crate::context::io::{AppliedRows, Output};
 use crate::context::replicas::{Replica, StateMachine};
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
@@ -193,7 +193,14 @@ impl Reactor {
         // This must precede the batch, which may already use the new version.
         self.cx.learn_version(raised);
         let split_children = std::mem::take(&mut fx.split_children);
+        let delegate = self.cx.view.read_delegate(id);
+        let applied = delegate.filter(|delegate| delegate.is_watched()).map(|_| {
+            let (first, last) = (&committed[0], &committed[committed.len() - 1]);
+            Box::new(AppliedRows::new(id, first.index - 1, last.index, &fx.batch))
+        });
         self.apply_effects(id, fx);
+        // This must follow the batch, so that a read after the invalidation finds the new row.
+        self.cx.outbox.outputs.extend(applied.map(Output::Applied));
         self.cx.send_all(sends);
         if !split_children.is_empty() {
             self.lifecycle

@@ -16,6 +16,7 @@
 //! - Account limits and endpoints: `account`.
 //! - Backups, restores, exports and imports: `backups`, with `arns`.
 //! - Roles and table limits of access keys: `permissions`.
+//! - The operations that a proxy passes to a node: `relay`.
 //! - Unsupported features: `unsupported`.
 
 mod account;
@@ -31,7 +32,7 @@ mod delete_item;
 mod delete_table;
 mod describe_table;
 mod encryption;
-pub(crate) mod forwarding;
+mod forwarding;
 mod get_item;
 mod global_tables;
 mod indexes;
@@ -42,6 +43,7 @@ mod permissions;
 mod policies;
 mod put_item;
 mod query;
+mod relay;
 mod scan;
 mod search_vectors;
 mod statements;
@@ -77,6 +79,8 @@ pub use forwarding::run_forwarded;
 pub use get_item::GetOutput;
 pub use pages::PageOutput;
 pub use permissions::Permissions;
+pub(crate) use relay::relay;
+pub use relay::run_relayed;
 pub use transactions::{TransactGetOutput, TransactWriteOutput};
 pub use update_item::check as check_update_item;
 pub use write::WriteOutput;
@@ -617,6 +621,35 @@ impl Context<'_> {
             ..self.caller.clone()
         }
     }
+}
+
+/// Runs the operation of a request in JSON whose memory is reserved, here or in the region that it
+/// is signed for.
+pub(crate) async fn run_admitted(
+    context: &Context<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let operation = context.operation;
+    // Boxed, because the future of every request would otherwise be larger.
+    if operation.may_be_forwarded() && Box::pin(forwarding::forward(context, body, out)).await? {
+        return Ok(());
+    }
+    let in_region = |error: Error| error.in_region(context.region);
+    let ran = operation.run(context, body, out).await.map_err(in_region);
+    // A serialization error has no side effects, so the request can be retried after a repair.
+    if ran != Err(Error::Serialization(None)) {
+        return ran;
+    }
+    context.memory.try_grow(2 * body.len())?;
+    let Some(repaired) = input::replace_lone_surrogates(body) else {
+        return ran;
+    };
+    out.clear();
+    operation
+        .run(context, &repaired, out)
+        .await
+        .map_err(in_region)
 }
 
 /// Converts the error of a table operation, adding the table's name if it was not found.

@@ -6,6 +6,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use kv_api::proxy::CachedPage;
 use kv_api::{Consistency, Expression, Page, PageResponse};
 use kv_model::encoding::key::Range;
 use kv_model::json::write_item;
@@ -17,7 +18,6 @@ use crate::capacity::{self, Consumed, Kind, Report};
 use crate::error::Error;
 use crate::memory::ItemWriter;
 use crate::output;
-use kv_frontend::Reservation;
 
 /// The maximum number of bytes that one page scans.
 pub const PAGE_BYTES: u64 = 1024 * 1024;
@@ -230,14 +230,18 @@ impl PageOutput {
         }
     }
 
-    pub(super) fn write_json(&self, memory: &Reservation, out: &mut Vec<u8>) -> Result<(), Error> {
-        let mut writer = ItemWriter::new(memory);
+    pub(super) fn write_json(&self, context: &Context<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut writer = ItemWriter::new(context.memory);
         writer.reserve(self.items.iter().flatten(), out);
         output::object(out, |o| {
             o.number("Count", self.count);
             o.number("ScannedCount", self.scanned);
             if let Some(items) = &self.items {
-                o.array("Items", items, |encoded, out| writer.item(encoded, out));
+                let report = context.database.cache_report();
+                let cached = report.and_then(|report| report.page_of(items));
+                o.value("Items", |out| {
+                    write_items(items, cached.as_deref(), &mut writer, out)
+                });
             }
             if let Some(key) = &self.last_key {
                 o.value("LastEvaluatedKey", |out| write_item(key, out));
@@ -245,5 +249,25 @@ impl PageOutput {
             capacity::write(o, self.consumed.as_ref());
         });
         writer.finish()
+    }
+}
+
+/// Appends the JSON array of `items`. If they are a page of a cache, it converts them only once.
+fn write_items(
+    items: &[Bytes],
+    cached: Option<&CachedPage>,
+    writer: &mut ItemWriter<'_>,
+    out: &mut Vec<u8>,
+) {
+    if let Some(json) = cached.and_then(CachedPage::json) {
+        return writer.write(json.len(), out, |out| {
+            out.extend_from_slice(json);
+            Ok(())
+        });
+    }
+    let start = out.len();
+    output::array(out, items, |encoded, out| writer.item(encoded, out));
+    if let Some(cached) = cached.filter(|_| !writer.has_failed()) {
+        cached.keep_json(&out[start..]);
     }
 }

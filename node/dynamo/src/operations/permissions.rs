@@ -35,6 +35,10 @@ impl Permissions {
         }
     }
 
+    pub(super) fn grant(&self) -> &Grant {
+        &self.grant
+    }
+
     pub(super) fn is_admin(&self) -> bool {
         self.grant.role == Role::Admin
     }

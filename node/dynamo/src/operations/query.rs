@@ -26,7 +26,7 @@ struct Parsed {
 
 pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let page = query(context, read(&QUERY, body)?, PAGE_BYTES).await?;
-    page.write_json(context.memory, out)
+    page.write_json(context, out)
 }
 
 #[async_trait]

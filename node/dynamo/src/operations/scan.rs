@@ -28,7 +28,7 @@ struct Segment {
 
 pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let page = scan(context, read(&SCAN, body)?).await?;
-    page.write_json(context.memory, out)
+    page.write_json(context, out)
 }
 
 #[async_trait]

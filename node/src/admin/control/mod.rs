@@ -41,6 +41,7 @@ use tokio::sync::{Mutex, oneshot};
 use crate::admin::backups::archive_status;
 use crate::admin::{Control, ControlError};
 use crate::backup;
+use crate::proxy_service::ProxyService;
 use crate::regions::TrustReports;
 use crate::router::Client;
 use crate::runtime::mailbox::{Event, Mailboxes};
@@ -74,6 +75,7 @@ pub struct NodeControl {
     pub scheduler_status: Mutex<Option<(Instant, Arc<SchedulerStatus>)>>,
     pub trust_reports: Arc<TrustReports>,
     pub access: Arc<kv_access::Access>,
+    pub proxies: Arc<ProxyService>,
 }
 
 impl NodeControl {
@@ -360,6 +362,7 @@ impl Control for NodeControl {
             backup: self.backups.get().and_then(|all| all.locations.status()),
             access_revision: self.access.current().revision.clone(),
             access_error: self.access.problem().unwrap_or_default(),
+            proxies: self.proxies.registry.statuses(),
             writes_rejected: self.mailboxes.rejects_writes(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             certificate_fingerprint: fingerprint
@@ -579,6 +582,11 @@ impl Control for NodeControl {
             archive: archive_status(&view.state, self.mailboxes.clock.now().wall_ms),
             ..topology::progress(&view, &scheduler_status)
         })
+    }
+
+    fn proxy_service(&self) -> Result<&ProxyService, ControlError> {
+        self.joined()?;
+        Ok(&self.proxies)
     }
 
     fn backup_service(&self) -> Result<Arc<backup::Service>, ControlError> {

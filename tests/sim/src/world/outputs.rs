@@ -139,6 +139,8 @@ impl World {
                     self.deliver(id, other, Input::View(view.clone()));
                 }
             }
+            // No proxy watches a simulated partition.
+            Output::Applied(_) => {}
             Output::Measure {
                 group,
                 range,
@@ -314,6 +316,7 @@ fn fingerprint(output: &Output) -> [u64; 2] {
         Output::Measure { group, .. } => [17, group.0],
         Output::SplitInit(_) => [18, 0],
         Output::Fatal(_) => [19, 0],
+        Output::Applied(applied) => [83, applied.through],
         Output::RegionRequest { payload, .. } => [41, payload.len() as u64],
         Output::RegionResponse { payload, .. } => [42, payload.len() as u64],
         Output::Event(_) => unreachable!("events are dropped after each step"),

@@ -1,0 +1,127 @@
+//! Runs the operations that do not access items on a node, when a client sends them to a proxy.
+//!
+//! The proxy authenticates the client, writes the audit log, and passes on what the client's key
+//! allows. The node checks that and the resource policies, as it does for its own clients.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::StatusCode;
+use kv_access::{Grant, Role};
+use kv_api::proxy::{Proxy, RelayedCall, RelayedResponse};
+use kv_api::{Database, RequestClass};
+use kv_frontend::Reservation;
+
+use super::{Context, Operation, Permissions};
+use crate::error::Error;
+
+impl Operation {
+    /// Returns whether a proxy runs the operation itself. Such an operation may use only the item
+    /// operations and the table lookup of its [`Database`].
+    pub(crate) fn runs_in_proxy(self) -> bool {
+        self.is_partiql()
+            || matches!(
+                self,
+                Operation::GetItem
+                    | Operation::PutItem
+                    | Operation::UpdateItem
+                    | Operation::DeleteItem
+                    | Operation::Query
+                    | Operation::Scan
+                    | Operation::BatchGetItem
+                    | Operation::BatchWriteItem
+                    | Operation::TransactWriteItems
+                    | Operation::TransactGetItems
+            )
+    }
+}
+
+/// Sends a request to a node, and writes its response to `out`.
+///
+/// # Errors
+/// The node's error, or the reason why no node responded.
+pub(crate) async fn relay(
+    proxy: &dyn Proxy,
+    context: &Context<'_>,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    let grant = context.permissions.grant();
+    let grant = serde_json::to_vec(&(grant.role, grant.tables()));
+    // The call and its encoding each hold a copy of the body.
+    context.memory.try_grow(2 * body.len())?;
+    let call = RelayedCall {
+        operation: context.operation.name().to_owned(),
+        caller: context.caller.clone(),
+        grant: grant.map_err(|e| Error::Internal(e.to_string()))?.into(),
+        region: context.region.to_owned(),
+        endpoint: context.endpoint.map(str::to_owned),
+        body: Bytes::copy_from_slice(body),
+    };
+    let is_read = context.operation.role() == Role::ReadOnly;
+    let response = proxy.relay(call, is_read, context.deadline).await?;
+    if let Some(message) = response.denial {
+        return Err(Error::AccessDenied(message));
+    }
+    let status = u16::try_from(response.status).ok();
+    let status = status.and_then(|status| StatusCode::from_u16(status).ok());
+    match status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR) {
+        StatusCode::OK => out.extend_from_slice(&response.body),
+        status => return Err(Error::Forwarded(status, response.body)),
+    }
+    Ok(())
+}
+
+/// Runs a call that an authenticated proxy has relayed. It resizes `memory` to what it needs.
+pub async fn run_relayed(
+    database: &Arc<dyn Database>,
+    call: RelayedCall,
+    deadline: Instant,
+    memory: &Arc<Reservation>,
+) -> RelayedResponse {
+    let mut out = Vec::new();
+    let result = run(database, call, deadline, memory, &mut out).await;
+    if let Err(error) = &result {
+        out.clear();
+        error.write(&mut out);
+    }
+    let status = result
+        .as_ref()
+        .map_or_else(Error::status, |()| StatusCode::OK);
+    RelayedResponse {
+        status: status.as_u16().into(),
+        body: out.into(),
+        denial: match result {
+            Err(Error::AccessDenied(message)) => Some(message),
+            _ => None,
+        },
+    }
+}
+
+async fn run(
+    database: &Arc<dyn Database>,
+    mut call: RelayedCall,
+    deadline: Instant,
+    memory: &Arc<Reservation>,
+    out: &mut Vec<u8>,
+) -> Result<(), Error> {
+    // Items must take the path on which the proxy invalidates its own cache.
+    let operation = Operation::of_name(call.operation.as_bytes());
+    let operation = operation.filter(|operation| !operation.runs_in_proxy());
+    let (role, tables): (Role, Option<Vec<String>>) = serde_json::from_slice(&call.grant)
+        .map_err(|_| Error::Unavailable("the node does not know the role of the key".into()))?;
+    call.caller.class = RequestClass::Foreground.into();
+    let context = Context {
+        database,
+        operation: operation.ok_or(Error::UnknownOperation)?,
+        caller: call.caller,
+        permissions: &Permissions::new(Grant::new(role, tables.as_deref())),
+        region: &call.region,
+        endpoint: call.endpoint.as_deref(),
+        deadline,
+        memory,
+    };
+    context.admit(&call.body).await?;
+    super::run_admitted(&context, &call.body, out).await
+}

@@ -1,0 +1,368 @@
+//! The connections from a proxy to the nodes.
+//!
+//! Each node has [`DATA_CONNECTIONS`] for the requests of clients, and one more for heartbeats and
+//! polls. Heartbeats decide which nodes get requests.
+//!
+//! **Invariant:** a write is sent again only if it is certain that no node has run it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use kv_api::Error;
+use kv_proto::admin::ProxyFrame;
+use kv_proto::admin::proxy_client::ProxyClient;
+use prost::Message as _;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout_at};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::proxy_service::wire::{
+    FRAME_BYTES_MAX, ProxyCall, ProxyCallKind, ProxyReply, ProxyReplyKind,
+};
+use crate::transport::Dialer;
+
+/// A node accepts 256 concurrent calls on each.
+const DATA_CONNECTIONS: usize = 3;
+/// The calls to one node share this many slots. A call takes one, and one more for each
+/// [`SLOT_BYTES`] that it sends or is likely to receive.
+const SLOTS: usize = DATA_CONNECTIONS * 256;
+const SLOT_BYTES: usize = 64 << 10;
+const PAGE_BYTES: usize = 1 << 20;
+/// How long a reply may arrive after the deadline. The node itself responds by then.
+const REPLY_GRACE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+const CERTIFICATE_POLL: Duration = Duration::from_secs(2);
+
+/// What the last heartbeat or call has shown of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Health {
+    Up,
+    /// The node still serves requests, but gets them only if no other node is up.
+    Stopping,
+    Down,
+}
+
+/// Why a call has no reply.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("{0}")]
+    NotRun(String),
+    /// The node may have run the call.
+    #[error("{0}")]
+    Lost(String),
+}
+
+/// The connections to one node.
+pub(super) struct Link {
+    /// 0 for a seed, whose id is unknown.
+    pub node: u64,
+    pub address: String,
+    /// The first is the control connection.
+    clients: ArcSwap<Vec<ProxyClient<Channel>>>,
+    next_client: AtomicUsize,
+    slots: Arc<Semaphore>,
+    health: watch::Sender<Health>,
+    /// A heartbeat is in flight.
+    pub is_beating: AtomicBool,
+}
+
+fn clients(dialer: &Arc<Dialer>, address: &str) -> Arc<Vec<ProxyClient<Channel>>> {
+    let client =
+        |_| ProxyClient::new(dialer.channel(address)).max_decoding_message_size(FRAME_BYTES_MAX);
+    Arc::new((0..=DATA_CONNECTIONS).map(client).collect())
+}
+
+impl Link {
+    fn new(dialer: &Arc<Dialer>, node: u64, address: &str) -> Arc<Link> {
+        Arc::new(Link {
+            node,
+            address: address.to_owned(),
+            clients: ArcSwap::new(clients(dialer, address)),
+            next_client: AtomicUsize::new(0),
+            slots: Arc::new(Semaphore::new(SLOTS)),
+            health: watch::Sender::new(Health::Down),
+            is_beating: AtomicBool::new(false),
+        })
+    }
+
+    pub fn health(&self) -> Health {
+        *self.health.borrow()
+    }
+
+    /// Records the node's health, and returns whether it has changed.
+    pub fn set_health(&self, health: Health) -> bool {
+        self.health
+            .send_if_modified(|known| std::mem::replace(known, health) != health)
+    }
+
+    pub fn control(&self) -> ProxyClient<Channel> {
+        self.clients.load()[0].clone()
+    }
+
+    /// Sends a call that changes nothing on the control connection.
+    pub async fn query(
+        &self,
+        mut call: ProxyCall,
+        deadline: Instant,
+    ) -> Result<ProxyReply, Failure> {
+        let exchange = self.exchange(self.control(), encode(&mut call, deadline), deadline);
+        self.unless_down(exchange).await
+    }
+
+    /// Sends the request of a client.
+    async fn send(
+        self: Arc<Self>,
+        call: &mut ProxyCall,
+        is_read: bool,
+        deadline: Instant,
+    ) -> Result<ProxyReply, Failure> {
+        let expected_bytes = match &call.kind {
+            Some(ProxyCallKind::Page(_) | ProxyCallKind::TransactRead(_)) => PAGE_BYTES,
+            _ => 0,
+        };
+        let slots = (1 + (call.encoded_len() + expected_bytes) / SLOT_BYTES).min(SLOTS);
+        let slots = self.slots.clone().acquire_many_owned(slots as u32);
+        let Ok(Ok(slots)) = timeout_at(deadline.into(), slots).await else {
+            return Err(Failure::NotRun(
+                "too many requests are waiting for it".into(),
+            ));
+        };
+        let next = self.next_client.fetch_add(1, Ordering::Relaxed);
+        let client = self.clients.load()[1 + next % DATA_CONNECTIONS].clone();
+        let (link, frame) = (self.clone(), encode(call, deadline));
+        // The call continues if its client leaves. A node closes a connection on which many calls
+        // are cancelled, and that would fail the calls of other clients.
+        let task = tokio::spawn(async move {
+            let _slots = slots;
+            link.exchange(client, frame, deadline).await
+        });
+        let reply = async { task.await.map_err(|e| Failure::Lost(e.to_string()))? };
+        match is_read {
+            true => self.unless_down(reply).await,
+            false => reply.await,
+        }
+    }
+
+    /// Stops waiting for a read when the node stops responding to heartbeats.
+    async fn unless_down(
+        &self,
+        reply: impl Future<Output = Result<ProxyReply, Failure>>,
+    ) -> Result<ProxyReply, Failure> {
+        let mut health = self.health.subscribe();
+        let is_down = async {
+            health
+                .wait_for(|health| *health == Health::Down)
+                .await
+                .is_ok()
+        };
+        tokio::select! {
+            biased;
+            reply = reply => reply,
+            _ = is_down => Err(Failure::Lost("it has stopped responding".into())),
+        }
+    }
+
+    async fn exchange(
+        &self,
+        mut client: ProxyClient<Channel>,
+        frame: ProxyFrame,
+        deadline: Instant,
+    ) -> Result<ProxyReply, Failure> {
+        match timeout_at((deadline + REPLY_GRACE).into(), client.call(frame)).await {
+            Ok(Ok(frame)) => ProxyReply::decode(frame.into_inner().payload)
+                .map_err(|error| Failure::Lost(error.to_string())),
+            Ok(Err(status)) => Err(self.on_failure(&status)),
+            Err(_) => Err(Failure::Lost("it did not respond in time".into())),
+        }
+    }
+
+    fn on_failure(&self, status: &Status) -> Failure {
+        let message = status.message().to_owned();
+        // The transport never produces this code, so it comes from the node.
+        if status.code() == Code::FailedPrecondition {
+            return Failure::NotRun(message);
+        }
+        self.set_health(Health::Down);
+        match Dialer::was_not_sent(status) {
+            true => Failure::NotRun(message),
+            false => Failure::Lost(message),
+        }
+    }
+}
+
+fn encode(call: &mut ProxyCall, deadline: Instant) -> ProxyFrame {
+    let left = deadline.saturating_duration_since(Instant::now());
+    call.timeout_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
+    ProxyFrame {
+        payload: call.encode_to_vec().into(),
+    }
+}
+
+impl ProxyReply {
+    /// Returns the content of the reply.
+    ///
+    /// # Errors
+    /// The node's error.
+    pub(super) fn into_kind(self) -> Result<ProxyReplyKind, Error> {
+        match self.kind {
+            Some(ProxyReplyKind::Error(error)) => Err(error.into()),
+            kind => kind.ok_or_else(unexpected_reply),
+        }
+    }
+}
+
+/// The error for a reply of another kind than its call.
+pub(super) fn unexpected_reply() -> Error {
+    Error::OutcomeUnknown("the node returned an unexpected response".into())
+}
+
+/// The links to all nodes.
+pub(super) struct Pool {
+    pub dialer: Arc<Dialer>,
+    seeds: Vec<Arc<Link>>,
+    nodes: ArcSwap<BTreeMap<u64, Arc<Link>>>,
+    next_link: AtomicUsize,
+}
+
+impl Pool {
+    pub fn new(dialer: Dialer, seeds: &[String]) -> Pool {
+        let dialer = Arc::new(dialer);
+        Pool {
+            seeds: seeds
+                .iter()
+                .map(|seed| Link::new(&dialer, 0, seed))
+                .collect(),
+            nodes: ArcSwap::default(),
+            next_link: AtomicUsize::new(0),
+            dialer,
+        }
+    }
+
+    /// Replaces the peer addresses of the nodes. Calls in flight keep their connections.
+    pub fn set_nodes(&self, addresses: &BTreeMap<u64, String>) {
+        let known = self.nodes.load();
+        let links = addresses.iter().map(|(&node, address)| {
+            let link = known
+                .get(&node)
+                .filter(|link| link.address == *address)
+                .cloned();
+            (
+                node,
+                link.unwrap_or_else(|| Link::new(&self.dialer, node, address)),
+            )
+        });
+        self.nodes.store(Arc::new(links.collect()));
+    }
+
+    /// Returns the links that are in use. The seeds are among them only while no node responds.
+    pub fn links(&self) -> Vec<Arc<Link>> {
+        let mut links: Vec<Arc<Link>> = self.nodes.load().values().cloned().collect();
+        if links.iter().all(|link| link.health() == Health::Down) {
+            links.extend(self.seeds.iter().cloned());
+        }
+        links
+    }
+
+    pub fn reachable(&self) -> usize {
+        let links = self.links();
+        links
+            .iter()
+            .filter(|link| link.health() != Health::Down)
+            .count()
+    }
+
+    /// Returns the link to a node if that node is up.
+    pub fn link(&self, node: u64) -> Option<Arc<Link>> {
+        let nodes = self.nodes.load();
+        nodes
+            .get(&node)
+            .filter(|link| link.health() == Health::Up)
+            .cloned()
+    }
+
+    /// Returns the link to any node that responds. Each node can route any request.
+    pub fn any_link(&self) -> Option<Arc<Link>> {
+        let links = self.links();
+        let next = self.next_link.fetch_add(1, Ordering::Relaxed);
+        [Health::Up, Health::Stopping]
+            .into_iter()
+            .find_map(|health| {
+                let usable: Vec<_> = links
+                    .iter()
+                    .filter(|link| link.health() == health)
+                    .collect();
+                Some(usable[next.checked_rem(usable.len())?].clone())
+            })
+    }
+
+    /// Waits until a node responds.
+    pub async fn wait_for_node(&self) -> Arc<Link> {
+        loop {
+            match self.any_link() {
+                Some(link) => return link,
+                None => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    /// Sends a call to the node `preferred`, or else to any other, until one replies.
+    ///
+    /// # Errors
+    /// [`Error::OutcomeUnknown`] if a call that is not a read may have run, and otherwise
+    /// [`Error::Unavailable`] at the deadline.
+    pub async fn call(
+        &self,
+        mut preferred: u64,
+        mut call: ProxyCall,
+        is_read: bool,
+        deadline: Instant,
+    ) -> Result<ProxyReply, Error> {
+        let mut problem = None;
+        while Instant::now() < deadline {
+            if let Some(link) = self.link(preferred).or_else(|| self.any_link()) {
+                let node = link.node;
+                match link.send(&mut call, is_read, deadline).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(Failure::Lost(why)) if !is_read => {
+                        return Err(Error::OutcomeUnknown(format!(
+                            "the proxy has sent the request to node {node}, but got no response: {why}"
+                        )));
+                    }
+                    Err(why) => problem = Some(format!("node {node} failed the request: {why}")),
+                }
+                preferred = 0;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        let unreachable = || "no node has responded to the proxy in time".to_owned();
+        Err(Error::Unavailable(problem.unwrap_or_else(unreachable)))
+    }
+
+    /// Reloads the certificates, and reconnects when they change. The nodes would otherwise close
+    /// the connections under running calls when the old CA is dropped.
+    pub async fn follow_certificates(self: Arc<Self>) {
+        let mut last_error = String::new();
+        loop {
+            sleep(CERTIFICATE_POLL).await;
+            let dialer = self.dialer.clone();
+            match spawn_blocking(move || dialer.reload()).await {
+                Ok(Ok(true)) => {
+                    tracing::info!("loaded new certificates");
+                    for link in self.nodes.load().values().chain(&self.seeds) {
+                        link.clients.store(clients(&self.dialer, &link.address));
+                    }
+                }
+                Ok(Err(error)) if error.to_string() != last_error => {
+                    last_error = error.to_string();
+                    tracing::warn!(%error, "cannot load the new certificates; keeping the old ones");
+                }
+                _ => {}
+            }
+        }
+    }
+}
