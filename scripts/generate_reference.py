@@ -192,6 +192,11 @@ CLUSTER = {
     "metadata": {"name": "docs"},
     "spec": {"nodes": 1, "drainSeconds": 0},
 }
+CACHE = CLUSTER | {
+    "kind": "KvCache",
+    "metadata": {"name": "cache"},
+    "spec": {"clusterName": "docs", "replicas": 1},
+}
 #: Nothing listens on port 1. The operator serves its metrics while it waits for an API server.
 KUBECONFIG = {
     "current-context": "none",
@@ -235,18 +240,19 @@ def scrape(address):
 
 
 def scrape_node(programs, folder):
-    manifest, config = folder / "cluster.yaml", folder / "cluster/nodes/docs-1/node.json"
-    manifest.write_text(json.dumps(CLUSTER))
+    """Scrapes a proxy and a node."""
+    manifest = folder / "cluster.yaml"
+    manifest.write_text("\n---\n".join(map(json.dumps, (CLUSTER, CACHE))))
 
-    def address():
-        listen = json.loads(config.read_text())["listen"]
+    def address(process):
+        listen = json.loads((folder / "cluster" / process / "node.json").read_text())["listen"]
         # A node has registered all its metrics by the time that it is ready.
         urllib.request.urlopen(f"http://{listen['metrics']}/readyz", timeout=10).close()
         return listen["metrics"]
 
     options = ("-f", manifest, "--dir", folder / "cluster", "--any-ports")
     with running(programs / "kv-operator", "local", *options):
-        return scrape(address)
+        return scrape(lambda: address("caches/cache-1")) + scrape(lambda: address("nodes/docs-1"))
 
 
 def scrape_operator(programs, folder):
@@ -274,11 +280,12 @@ def metrics(programs):
     missing = [name for name, description in registered.items() if description not in descriptions]
     assert not missing, f"a scrape lacks {missing}; rebuild, or add them to ABSENT_AT_START"
 
-    for title, of_operator in (("Node metrics", False), ("Operator metrics", True)):
+    others = {"cache": "Proxy metrics", "operator": "Operator metrics"}
+    for title in ("Node metrics", *others.values()):
         rows = [
             (f"`{name}{'_total' * (kind == 'counter')}`", kind, code(sorted(labels)), description)
             for name, (kind, labels, description) in sorted(found.items())
-            if name.startswith("ringkv_operator_") == of_operator
+            if others.get(name.split("_")[1], "Node metrics") == title
         ]
         yield f"## {title}"
         yield table(("Metric", "Type", "Labels", "Description"), rows)

@@ -105,8 +105,8 @@ networkPolicy:
   # Namespaces that get a NetworkPolicy for nodes. They must exist. Defaults to watchNamespaces. If
   # both lists are empty, nodes get no NetworkPolicy.
   nodeNamespaces: []
-  # Clients that may use the nodes' DynamoDB and gRPC APIs, in the format of a NetworkPolicy's
-  # `from`. If empty, all clients may.
+  # Clients that may use the DynamoDB and gRPC APIs of nodes and proxies, in the format of a
+  # NetworkPolicy's `from`. If empty, all clients may.
   clientsFrom: []
   # Clients that may read the metrics and health endpoints of the operator and the nodes. If empty,
   # all clients may. Kubelets always may.

@@ -11,8 +11,10 @@ EXPORTED_ON_FAILURE = {"ringkv_peer_dropped_messages", "ringkv_peer_rejections",
 BUILDS = {"ringkv_index_build_done_ratio", "ringkv_index_build_remaining_seconds"}
 #: The prefix of the metrics that need a peer region. `test_regions.py` checks them.
 REGIONS = "ringkv_region_"
+#: The prefix of the metrics that only a proxy exports. `test_cache.py` checks them.
+CACHES = "ringkv_cache_"
 #: Labels that Prometheus adds from the scrape target.
-TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
+TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster", "cache"}
 #: The suffixes of sample names, by metric type.
 SUFFIXES = {"counter": ("_total",), "histogram": ("_bucket", "_sum", "_count"), "gauge": ("",)}
 
@@ -32,7 +34,7 @@ def test_alerts_and_dashboards_use_exported_metrics(cluster):
     for where, expression in expressions():
         for metric, by in selectors(expression):
             name = family(metric)
-            if not metric.startswith("ringkv_") or metric.startswith(("ringkv_operator_", REGIONS)) or name in EXPORTED_ON_FAILURE | BUILDS:
+            if not metric.startswith("ringkv_") or metric.startswith(("ringkv_operator_", REGIONS, CACHES)) or name in EXPORTED_ON_FAILURE | BUILDS:
                 continue
             assert name in kinds, f"{where}: no node exports {metric}"
             assert metric in {name + suffix for suffix in SUFFIXES[kinds[name]]}, f"{where}: {metric} is a {kinds[name]}"

@@ -19,6 +19,8 @@ VALUES = ROOT / "tests/kubernetes/values"
 TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 #: The labels that the metrics themselves have.
 METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "transport"}
+#: The labels of proxies, from their PodMonitor and from their metrics.
+CACHE_LABELS = {"cache", "result"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
@@ -35,8 +37,13 @@ def template(*values, check=True):
     return run(HELM, "template", "x", str(CHART), "-n", "there", "--skip-tests", *options, check=check)
 
 
-def objects(*values):
-    return [one for one in yaml.safe_load_all(template(*values)) if one]
+def objects(*values, of_proxies=False):
+    """Returns either the monitor and the policies of proxies, or all other objects."""
+
+    def is_of_proxies(one):
+        return one["kind"] in ("PodMonitor", "NetworkPolicy") and one["metadata"]["name"].endswith("-caches")
+
+    return [one for one in yaml.safe_load_all(template(*values)) if one and is_of_proxies(one) == of_proxies]
 
 
 def kinds(*values):
@@ -86,7 +93,7 @@ def test_defaults_watch_all_namespaces():
     assert deployment["spec"]["replicas"] == 2 and pod["securityContext"]["runAsNonRoot"] is True
     assert pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"] is True
     definitions = {one["metadata"]["name"]: one for one in found if one["kind"] == "CustomResourceDefinition"}
-    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores", "kvaccesskeys")}
+    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores", "kvaccesskeys", "kvcaches")}
     for definition in definitions.values():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
 
@@ -171,7 +178,7 @@ def test_privileges_are_minimal():
                 assert set(rule["verbs"]) == {"get", "list", "watch"}, "a spec is never written"
             if "kvtables" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch", "patch"}, "the finalizer is patched"
-            if {"kvaccesskeys", "kvbackupschedules", "kvrestores"} & set(rule["resources"]):
+            if {"kvaccesskeys", "kvbackupschedules", "kvcaches", "kvrestores"} & set(rule["resources"]):
                 assert not {"create", "update", "delete"} & set(rule["verbs"]), "only users create and delete these"
 
 
@@ -184,7 +191,7 @@ def test_built_in_roles_get_every_kind_but_no_status():
         return {resource for rule in rules(role) if verb in rule["verbs"] for resource in rule["resources"]}
 
     plurals = {one["spec"]["names"]["plural"] for one in objects() if one["kind"] == "CustomResourceDefinition"}
-    assert allowed("view", "get") == allowed("edit", "patch") == plurals | {"kvclusters/scale"}
+    assert allowed("view", "get") == allowed("edit", "patch") == plurals | {"kvclusters/scale", "kvcaches/scale"}
     assert {verb for rule in rules("view") for verb in rule["verbs"]} == {"get", "list", "watch"}
     assert rules("admin") == rules("edit")
 
@@ -233,7 +240,7 @@ def test_optional_integrations_are_off_by_default():
 
 def test_all_features_enabled():
     found = kinds("all.yaml")
-    for kind, count in {"ServiceMonitor": 1, "PodMonitor": 1, "PrometheusRule": 1, "ConfigMap": 2, "NetworkPolicy": 3, "Deployment": 1}.items():
+    for kind, count in {"ServiceMonitor": 1, "PodMonitor": 1, "PrometheusRule": 1, "ConfigMap": 3, "NetworkPolicy": 3, "Deployment": 1}.items():
         assert found.count(kind) == count, found
     for one in objects("all.yaml"):
         assert one["metadata"].get("namespace") or one["kind"] in ("ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition"), one
@@ -257,7 +264,7 @@ def test_monitors_add_the_labels_that_rules_use():
     # The operator's metrics describe clusters in other namespaces than its own.
     assert operator["spec"]["endpoints"][0]["honorLabels"] is True
     jobs = set(re.findall(r'job="([^"]*)"', " ".join(expression for _, expression in expressions())))
-    assert jobs == {"ringkv-node", "ringkv-operator"}
+    assert jobs == {"ringkv-cache", "ringkv-node", "ringkv-operator"}
     assert only("PodMonitor", "namespaced.yaml")["spec"]["namespaceSelector"] == {"matchNames": ["rides", "shops"]}
     assert nodes["metadata"]["labels"]["release"] == "prometheus" and nodes["metadata"]["labels"]["app.kubernetes.io/name"] == "ringkv-operator"
 
@@ -277,7 +284,7 @@ def test_names_and_ports_match_the_operator():
         assert [one["port"] for one in metrics["ports"]] == [ports["METRICS"]]
         assert clients["from"] == [{"podSelector": {"matchLabels": {"app": "shop"}}}]
         assert metrics["from"] == operator["spec"]["ingress"][0]["from"]
-        own, operators = peers["from"]
+        own, operators, _proxies = peers["from"]
         assert own["podSelector"] == policy["spec"]["podSelector"]
         assert operators["namespaceSelector"]["matchLabels"] == {"kubernetes.io/metadata.name": "there"}
         assert operators["podSelector"] == operator["spec"]["podSelector"]
@@ -295,6 +302,23 @@ def test_network_policies_allow_all_clients_by_default():
     peers, clients, metrics, regions = policies[1]["spec"]["ingress"]
     assert "from" in peers and "from" not in clients and "from" not in metrics and "from" not in regions
     assert [one["kind"] for one in objects("networkPolicy.enabled=true")].count("NetworkPolicy") == 1, "no namespaces of nodes are configured"
+
+
+def test_proxies_are_monitored_and_accept_the_same_clients_as_nodes():
+    assert not objects(of_proxies=True)
+    found = objects("all.yaml", of_proxies=True)
+    (monitor,) = [one["spec"] for one in found if one["kind"] == "PodMonitor"]
+    policies = [one for one in found if one["kind"] == "NetworkPolicy"]
+    assert [one["metadata"]["namespace"] for one in policies] == ["rides", "shops"]
+    of_nodes = [one for one in objects("all.yaml") if one["kind"] == "NetworkPolicy"][1]
+    peers, clients, metrics, _ = of_nodes["spec"]["ingress"]
+    assert policies[0]["spec"]["ingress"] == [clients, metrics]
+    assert policies[0]["spec"]["podSelector"] == peers["from"][2]["podSelector"] == monitor["selector"]
+    relabelings = monitor["podMetricsEndpoints"][0]["relabelings"]
+    assert [one["targetLabel"] for one in relabelings] == ["job", "ringkv_cluster", "cache"]
+    source = (ROOT / "operator/src/platform/kubernetes/names.rs").read_text()
+    labels = {re.sub(r"\W", "_", label) for label in re.findall(r'"(ringkv\.dev/[\w-]+)"', source)}
+    assert {one["sourceLabels"][0].removeprefix("__meta_kubernetes_pod_label_") for one in relabelings[1:]} <= labels
 
 
 def test_node_egress_is_restricted_only_on_request():
@@ -450,7 +474,7 @@ def test_alert_and_dashboard_names_are_unique():
     names = [rule["alert"] for _, rule in alerts()]
     assert len(names) == len(set(names))
     all_dashboards = dashboards()
-    assert set(all_dashboards) == {"nodes.json", "operator.json"}
+    assert set(all_dashboards) == {"caches.json", "nodes.json", "operator.json"}
     for key in ("uid", "title"):
         assert len({dashboard[key] for dashboard in all_dashboards.values()}) == len(all_dashboards)
 
@@ -498,7 +522,7 @@ def test_expressions_use_existing_metrics_and_labels(where, expression):
     queried = selectors(expression)
     assert queried, where
     for metric, labels in queried:
-        assert labels <= TARGET_LABELS | METRIC_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
+        assert labels <= TARGET_LABELS | METRIC_LABELS | CACHE_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
         assert metric == "up" or is_registered(metric), f"{where}: nothing registers {metric}"
 
 

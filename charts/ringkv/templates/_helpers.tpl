@@ -47,6 +47,12 @@ create and delete KvBackups. */}}
   resources: [kvaccesskeys/status]
   verbs: [patch]
 - apiGroups: [ringkv.dev]
+  resources: [kvcaches]
+  verbs: [list, watch]
+- apiGroups: [ringkv.dev]
+  resources: [kvcaches/status]
+  verbs: [patch]
+- apiGroups: [ringkv.dev]
   resources: [kvbackups]
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [ringkv.dev]
@@ -58,6 +64,9 @@ create and delete KvBackups. */}}
 - apiGroups: [ringkv.dev]
   resources: [kvbackups/status, kvbackupschedules/status, kvrestores/status]
   verbs: [patch]
+- apiGroups: [apps]
+  resources: [deployments]
+  verbs: [get, create, patch]
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get, list, watch, create, patch, delete]
@@ -87,6 +96,12 @@ create and delete KvBackups. */}}
 {{/* Selects the node pods of all clusters. */}}
 {{- define "ringkv.nodes" -}}
 app.kubernetes.io/component: node
+app.kubernetes.io/managed-by: ringkv-operator
+{{- end -}}
+
+{{/* Selects the proxy pods of all caches. */}}
+{{- define "ringkv.proxies" -}}
+app.kubernetes.io/component: cache
 app.kubernetes.io/managed-by: ringkv-operator
 {{- end -}}
 

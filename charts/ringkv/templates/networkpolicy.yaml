@@ -41,7 +41,7 @@ spec:
   policyTypes: [Ingress]
   {{- end }}
   ingress:
-  # Peers and the operator. Mutual TLS rejects the nodes of other clusters in this namespace.
+  # Peers, the operator and proxies. Mutual TLS rejects those of other clusters in this namespace.
   - ports: [{port: 7001, protocol: TCP}]
     from:
     - podSelector:
@@ -50,6 +50,8 @@ spec:
         matchLabels: {kubernetes.io/metadata.name: {{ $.Release.Namespace }}}
       podSelector:
         matchLabels: {{- include "ringkv.selector" $ | nindent 10 }}
+    - podSelector:
+        matchLabels: {{- include "ringkv.proxies" $ | nindent 10 }}
   - ports: [{port: 8000, protocol: TCP}, {port: 7000, protocol: TCP}]
     {{- with $policy.clientsFrom }}
     from: {{- toYaml . | nindent 4 }}

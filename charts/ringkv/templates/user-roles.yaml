@@ -1,7 +1,7 @@
 {{- if .Values.userRoles.enabled }}
 {{- $name := printf "%s-%s" .Release.Namespace (include "ringkv.name" .) }}
 {{- $labels := include "ringkv.labels" . }}
-{{- $kinds := "kvclusters, kvtables, kvaccesskeys, kvbackups, kvbackupschedules, kvrestores" }}
+{{- $kinds := "kvclusters, kvtables, kvaccesskeys, kvcaches, kvbackups, kvbackupschedules, kvrestores" }}
 # No spec or status holds a secret.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -13,7 +13,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [ringkv.dev]
-  resources: [{{ $kinds }}, kvclusters/scale]
+  resources: [{{ $kinds }}, kvclusters/scale, kvcaches/scale]
   verbs: [get, list, watch]
 ---
 # `edit` and `admin` can already read Secrets and create pods, so these rules give them no more
@@ -30,6 +30,6 @@ rules:
   resources: [{{ $kinds }}]
   verbs: [create, update, patch, delete, deletecollection]
 - apiGroups: [ringkv.dev]
-  resources: [kvclusters/scale]
+  resources: [kvclusters/scale, kvcaches/scale]
   verbs: [update, patch]
 {{- end }}

@@ -46,8 +46,11 @@ impl Metrics {
             requests: Kind::ALL.map(|kind| CacheResult::ALL.map(|result| counter(kind, result))),
             ..Metrics::default()
         };
-        let help = "Reads through a proxy, by what they read and how they were served";
-        registry.register("cache_requests", help, requests);
+        registry.register(
+            "cache_requests",
+            "Reads through a proxy, by what they read and how they were served",
+            requests,
+        );
         metrics.register(registry);
         metrics
     }
@@ -62,7 +65,7 @@ impl Metrics {
             ),
             (
                 "cache_resets",
-                "Times that a proxy has discarded the entries of a partition, because it missed changes",
+                "Times that a proxy has discarded a partition's entries after missing changes",
                 &self.resets,
             ),
             (
@@ -105,7 +108,7 @@ impl Metrics {
             ),
             (
                 "cache_limit",
-                "Limit on the memory of those entries",
+                "Limit on the memory of the entries in a proxy's cache",
                 &self.bytes_max,
             ),
             (

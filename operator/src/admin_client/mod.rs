@@ -3,11 +3,13 @@
 //! - `traits`: [`ObserveNodes`] and [`DataPlane`], which the simulator also implements.
 //! - `client`: [`AdminClients`], the implementation over gRPC with mutual TLS.
 //! - [`backups`]: the calls for backups and restores.
+//! - `caches`: the call that reaches the proxies of a cache.
 //! - [`dial`]: direct and port-forwarded connections.
 //! - `regions`: the calls of the commands for regions and conflicts.
 //! - [`tables`]: DynamoDB table operations through the admin service.
 
 pub mod backups;
+mod caches;
 mod client;
 pub mod dial;
 mod regions;

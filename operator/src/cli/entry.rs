@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::args::{AdminCommand, AdminRequest, Conflicts, Cost, Dir, Output, RegionsCommand, Top};
-use super::commands::backup;
+use super::commands::{backup, cache};
 use super::local::{self, run};
 use super::{crds, kubectl};
 use crate::controller;
@@ -46,6 +46,8 @@ enum Command {
         config: PathBuf,
         #[arg(long)]
         node_binary: PathBuf,
+        #[arg(long)]
+        proxy: bool,
     },
 }
 
@@ -159,6 +161,9 @@ enum LocalCommand {
         #[command(flatten)]
         conflicts: Conflicts,
     },
+    /// Show, flush or warm the proxies of a KvCache.
+    #[command(subcommand)]
+    Cache(cache::Command<Dir>),
     /// Compare the cost of billing modes and table classes for the recorded usage.
     Cost {
         #[command(flatten)]
@@ -205,7 +210,8 @@ pub fn main() -> Exit {
         Command::NodeLauncher {
             config,
             node_binary,
-        } => match launch::exec_node(&config, &node_binary) {
+            proxy,
+        } => match launch::exec_node(&config, &node_binary, proxy) {
             Ok(never) => match never {},
             Err(error) => fail(&error, error.advice(), error.exit()),
         },
@@ -371,6 +377,10 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
         LocalCommand::Conflicts { cluster, conflicts } => {
             let (request, format) = conflicts.into_request();
             local::admin::conflicts(&cluster.dir, request, format).await?
+        }
+        LocalCommand::Cache(command) => {
+            let (request, Dir { dir }) = command.into_request();
+            local::admin::cache(&dir, request).await?
         }
         LocalCommand::Cost {
             cluster: Dir { dir },

@@ -202,8 +202,8 @@ async fn report_readiness(synced: impl Future, readiness: &Readiness) {
             seconds = SYNC_TIMEOUT.as_secs(),
             "caches have not synced, so nothing is reconciled yet; check that the API server is \
              reachable, that the CRDs are installed, and that the operator may list KvClusters, \
-             KvTables, KvAccessKeys, KvBackups, KvBackupSchedules, KvRestores, StatefulSets, Pods, \
-             PersistentVolumeClaims, Services and PodDisruptionBudgets"
+             KvTables, KvAccessKeys, KvBackups, KvBackupSchedules, KvRestores, KvCaches, \
+             StatefulSets, Pods, PersistentVolumeClaims, Services and PodDisruptionBudgets"
         );
     }
     readiness.set(true);

@@ -4,6 +4,7 @@
 //! lease ──► scope ─┬─► cluster: watches KvClusters and the objects that carry their label
 //!                  ├─► table:   watches KvTables
 //!                  ├─► access_key: watches KvAccessKeys, and queues their clusters
+//!                  ├─► cache:   watches KvCaches
 //!                  └─► backup:  watches KvBackups, KvBackupSchedules and KvRestores
 //! ```
 //!
@@ -20,6 +21,7 @@
 
 mod access_key;
 mod backup;
+mod cache;
 mod cluster;
 mod connections;
 mod events;

@@ -22,6 +22,7 @@ use crate::admin_client::backups::Backups;
 use crate::controller::events::Publisher;
 use crate::crd::access::KvAccessKey;
 use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
+use crate::crd::cache::KvCache;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
@@ -42,6 +43,8 @@ pub struct Scope {
     listed: [Synced; 5],
     keys: Controller<KvAccessKey>,
     keys_listed: Synced,
+    cache_tiers: Controller<KvCache>,
+    cache_tiers_listed: Synced,
 }
 
 impl Scope {
@@ -106,7 +109,19 @@ impl Scope {
             count_rejections(metrics, "KvRestore"),
         );
         let (clusters, keys, keys_listed) = watch_keys(clusters, api(client, namespace), metrics);
+        let (cache_tiers, cache_tiers_listed) = watch_custom_resource::<KvCache>(
+            api(client, namespace),
+            |metadata| KvCache {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvCache"),
+        );
         Self {
+            cache_tiers,
+            cache_tiers_listed,
             keys,
             keys_listed,
             clusters,
@@ -135,8 +150,10 @@ impl Scope {
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
         let keys_listed = self.keys_listed.clone();
+        let cache_tiers_listed = self.cache_tiers_listed.clone();
         async move {
             keys_listed.wait().await;
+            cache_tiers_listed.wait().await;
             for kind in listed {
                 kind.wait().await;
             }
@@ -153,6 +170,8 @@ impl Scope {
         environment: &Environment<D>,
     ) {
         let Self {
+            cache_tiers,
+            cache_tiers_listed: _,
             keys,
             keys_listed,
             clusters,
@@ -164,6 +183,10 @@ impl Scope {
             listed: [clusters_listed, _, backups_listed, _, restores_listed],
         } = self;
         let connections = ConnectionPool::default();
+        let node_defaults = NodeDefaults {
+            image: options.node_image.clone(),
+            pull_secrets: options.node_pull_secrets.clone(),
+        };
         let for_backups = Arc::new(backup::Context {
             client: client.clone(),
             metrics: metrics.clone(),
@@ -172,6 +195,7 @@ impl Scope {
             clusters: clusters.store(),
             backups: backups.store(),
             listed: [clusters_listed.clone(), backups_listed],
+            node_defaults: node_defaults.clone(),
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
         });
@@ -202,10 +226,7 @@ impl Scope {
             keys_listed,
             metrics: metrics.clone(),
             publisher,
-            node_defaults: NodeDefaults {
-                image: options.node_image.clone(),
-                pull_secrets: options.node_pull_secrets.clone(),
-            },
+            node_defaults,
             now: environment.now,
             dataplane: Arc::clone(&environment.dataplane),
             connections,
@@ -216,6 +237,7 @@ impl Scope {
             clusters,
             tables,
             access_key::run(keys, for_keys),
+            backup::run(cache_tiers, Arc::clone(&for_backups)),
             backup::run(backups, Arc::clone(&for_backups)),
             backup::run(schedules, Arc::clone(&for_backups)),
             backup::run(restores, for_backups),

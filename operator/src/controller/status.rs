@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use crate::crd::access::KvAccessKeyStatus;
 use crate::crd::backup::{KvBackupScheduleStatus, KvBackupStatus, KvRestoreStatus};
+use crate::crd::cache::KvCacheStatus;
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
@@ -60,6 +61,7 @@ statuses! {
     KvBackupStatus = "KvBackup",
     KvBackupScheduleStatus = "KvBackupSchedule",
     KvRestoreStatus = "KvRestore",
+    KvCacheStatus = "KvCache",
 }
 
 /// Writes the status of one object, and remembers the last write.

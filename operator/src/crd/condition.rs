@@ -183,6 +183,14 @@ reasons! {
     RestoreFailed,
     /// Ready (table): the table is not created, because a `KvRestore` is to create it.
     WaitingForRestore,
+    /// Ready (cache): all proxies are available with the current spec.
+    ProxiesAvailable,
+    /// Ready (cache): proxies are being started, warmed or replaced.
+    ProxiesStarting,
+    /// Ready (cache): proxies cannot be created, or do not become ready.
+    ProxiesUnavailable,
+    /// Ready (cache): a name is taken, or a Secret that the spec names is unusable.
+    CacheMisconfigured,
     /// AccessReady: all running nodes have loaded the current access configuration.
     AccessCurrent,
     /// AccessReady: nodes have not confirmed the current access configuration yet.

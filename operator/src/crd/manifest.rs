@@ -1,4 +1,5 @@
-//! Reads a `KvCluster` or a `KvAccessKey` from YAML, and reports the path and line of each error.
+//! Reads a `KvCluster`, a `KvAccessKey` or a `KvCache` from YAML, and reports the path and line of
+//! each error.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,9 +8,10 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, Visitor};
 
 use super::access::KvAccessKey;
+use super::cache::KvCache;
 use super::condition::Reason;
 use super::rules::{self, Violation};
-use super::{GROUP, KvCluster, KvClusterSpec, VERSION, access_rules};
+use super::{GROUP, KvCluster, KvClusterSpec, VERSION, access_rules, cache_rules};
 
 /// An error in a manifest. It is formatted to follow the file name and a colon.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,6 +154,20 @@ pub fn parse_access_key(text: &str) -> Result<KvAccessKey, Vec<ManifestError>> {
     let broken = access_rules::violations(&key);
     if broken.is_empty() {
         return Ok(key);
+    }
+    Err(broken.into_iter().map(|one| locate(text, one)).collect())
+}
+
+/// Parses and validates the manifest of a `KvCache`.
+///
+/// # Errors
+/// All rule violations, or the first error if the text cannot be parsed as a `KvCache`.
+pub fn parse_cache(text: &str) -> Result<KvCache, Vec<ManifestError>> {
+    let manifest = read(text, "KvCache").map_err(|error| vec![error])?;
+    let cache = KvCache::new(&manifest.metadata.name, manifest.spec);
+    let broken = cache_rules::violations(&cache);
+    if broken.is_empty() {
+        return Ok(cache);
     }
     Err(broken.into_iter().map(|one| locate(text, one)).collect())
 }

@@ -4,6 +4,7 @@
 //! - [`backup`]: the resources for backups and restores, with their rules.
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - `capacity`: the capacity settings of both.
+//! - [`cache`], [`cache_rules`]: `KvCache`, with its rules.
 //! - [`regions`]: the types and the rules of `spec.regions`.
 //! - [`rules`], [`table_rules`]: validation. Each rule is one row with both a CEL expression and a
 //!   Rust check, so the API server and the operator reject a spec with the same message.
@@ -13,6 +14,8 @@
 pub mod access;
 pub mod access_rules;
 pub mod backup;
+pub mod cache;
+pub mod cache_rules;
 mod capacity;
 pub mod condition;
 mod definitions;

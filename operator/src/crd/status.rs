@@ -124,9 +124,10 @@ pub struct UpgradeStatus {
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoint {
-    /// Protocol: `dynamodb` for the DynamoDB API over HTTP, or `grpc` for the native API.
+    /// Protocol: `dynamodb` for the DynamoDB API over HTTP, or `grpc` for the native API. On the
+    /// local platform, `cache` and `cache-grpc` are the same at a proxy.
     pub name: String,
-    /// Name of the node, if the endpoint belongs to a single node.
+    /// Name of the node or the proxy, if the endpoint belongs to a single one.
     pub node: String,
     /// URL for clients, such as `http://127.0.0.1:8000`.
     pub url: String,

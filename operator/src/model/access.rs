@@ -185,6 +185,13 @@ impl AccessState {
         nodes.map(|(&id, _)| id).collect()
     }
 
+    /// Returns the names of the cache proxies that report another revision than the stored one.
+    #[must_use]
+    pub fn lagging_proxies(&self, view: &ClusterView) -> Vec<String> {
+        let stored = self.revision.as_ref();
+        view.proxies(|proxy| stored.is_some_and(|stored| *stored != proxy.access_revision))
+    }
+
     /// Whether the configuration is stored and has reached all responding nodes, of which there is
     /// at least one.
     #[must_use]
@@ -193,11 +200,15 @@ impl AccessState {
             && !self.is_outdated
             && view.nodes.values().any(|node| node.status.is_some())
             && self.lagging(view).is_empty()
+            && self.lagging_proxies(view).is_empty()
     }
 
     /// Whether a change is on its way to the nodes or to the Secrets for clients.
     #[must_use]
     pub fn is_changing(&self, view: &ClusterView) -> bool {
-        self.is_outdated || self.secrets_are_outdated || !self.lagging(view).is_empty()
+        self.is_outdated
+            || self.secrets_are_outdated
+            || !self.lagging(view).is_empty()
+            || !self.lagging_proxies(view).is_empty()
     }
 }

@@ -1,10 +1,10 @@
 //! The state of a cluster as its nodes report it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kv_proto::admin::{
     GetClusterResponse, GetIdentityResponse, GetNodeStatusResponse, GetProgressResponse,
-    GetRegionsResponse,
+    GetRegionsResponse, ProxyStatus,
 };
 use kv_ring::NodeId;
 
@@ -34,6 +34,15 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Returns the names of the cache proxies that any node reports and that `is_selected` accepts.
+    pub fn proxies(&self, is_selected: impl Fn(&ProxyStatus) -> bool) -> Vec<String> {
+        let statuses = self.members().filter_map(|(_, node)| node.status.as_ref());
+        let proxies = statuses.flat_map(|status| &status.proxies);
+        let selected = proxies.filter(|proxy| is_selected(proxy));
+        let names: BTreeSet<&String> = selected.map(|proxy| &proxy.name).collect();
+        names.into_iter().cloned().collect()
+    }
+
     /// Returns the joined nodes that responded in time. Plans rely only on them, and calls go to
     /// them.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {

@@ -22,7 +22,8 @@ fn due(access: &AccessState, view: &ClusterView, now: i64) -> Vec<ResourceStep> 
     }
     let lagging = access.lagging(view);
     let is_overdue = now.saturating_sub(access.stored_at) >= PUBLISH_WITHIN_SECONDS;
-    let publishes = access.secrets_are_outdated && (lagging.is_empty() || is_overdue);
+    let is_loaded = lagging.is_empty() && access.lagging_proxies(view).is_empty();
+    let publishes = access.secrets_are_outdated && (is_loaded || is_overdue);
     let refreshes = lagging.into_iter().map(ResourceStep::RefreshAccessConfig);
     let publish = publishes.then_some(ResourceStep::PublishClientSecrets);
     refreshes.chain(publish).collect()

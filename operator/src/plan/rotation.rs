@@ -10,7 +10,8 @@
 //! Invariant: a CA issues certificates only once every node trusts it, and is dropped only once no
 //! node presents a certificate from it. Both checks use what the nodes report to have loaded, so a
 //! node that does not report blocks the rotation until it returns or is replaced. The new CA also
-//! issues only once the peer regions trust it (see `regions::delays_rotation`).
+//! issues only once the peer regions trust it (see `regions::delays_rotation`). Both stages also
+//! wait for the running proxies of caches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ use kv_ring::NodeId;
 
 use super::{Activity, Plan, PlanInput, Step, regions};
 use crate::model::tls::{Policy, Trust, UserProvidedCa, is_due};
-use crate::model::{Phase, RotationStep};
+use crate::model::{ClusterView, Phase, RotationStep};
 
 /// The maximum number of nodes that a message names.
 const NAMES_MAX: usize = 5;
@@ -89,6 +90,17 @@ pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
         steps.retain(|step| *step != RotationStep::IssueByNext);
         waiting = Some(why);
     }
+    let behind = lagging_proxies(input.view, trust);
+    let is_gated =
+        |step: &RotationStep| matches!(step, RotationStep::IssueByNext | RotationStep::DropOld);
+    if !behind.is_empty() && steps.iter().any(is_gated) {
+        steps.retain(|step| !is_gated(step));
+        let names: Vec<&str> = behind.iter().map(String::as_str).collect();
+        waiting = Some(format!(
+            "CA rotation is waiting for the proxies {} to load new certificates",
+            named(&names)
+        ));
+    }
     plan.steps.extend(steps.into_iter().map(Step::RotationStep));
     plan.certificates = stage;
     if stage.is_some() {
@@ -99,6 +111,18 @@ pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
         plan.activity = Some(first);
         plan.waiting.extend(waiting);
     }
+}
+
+/// Returns the proxies of caches that the next stage of a rotation would lock out. One that is not
+/// running loads the current certificates when it starts.
+fn lagging_proxies(view: &ClusterView, trust: &Trust) -> Vec<String> {
+    let Some(next) = &trust.next else {
+        return Vec::new();
+    };
+    view.proxies(|proxy| {
+        !proxy.ca_fingerprints.contains(&next.fingerprint)
+            || trust.is_issuing && proxy.certificate_issuer != next.fingerprint
+    })
 }
 
 /// Returns the nodes that have certificates and may use them again.

@@ -4,6 +4,7 @@
 //! - [`local`]: each node is a child process.
 //! - [`pki`], [`authorities`]: certificates and the CAs of a cluster, for both platforms.
 //! - [`node_config`], [`access`], [`backup_config`]: the configuration files of a node.
+//! - [`cache_config`]: the configuration of a cache's proxy.
 //! - [`trust_secret`]: the Secret by which a region trusts a peer.
 //!
 //! A platform never reports a process as absent when it merely cannot tell; it reports
@@ -12,6 +13,7 @@
 pub mod access;
 pub mod authorities;
 pub mod backup_config;
+pub mod cache_config;
 pub mod kubernetes;
 pub mod local;
 pub mod node_config;

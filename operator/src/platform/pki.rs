@@ -51,6 +51,8 @@ pub enum Subject<'a> {
     Node(u64, &'a str),
     /// The operator.
     Operator,
+    /// The proxies of a cache. They only connect to nodes, so the certificate has no DNS name.
+    Proxy,
     /// The client ports, with their DNS names and IP addresses. This subject has no identity, so it
     /// cannot act as a node.
     Service(&'a [String]),
@@ -135,6 +137,11 @@ fn leaf(
         Subject::Operator => (
             "operator",
             vec![uri(Identity::operator(cluster_id))?],
+            vec![ExtendedKeyUsagePurpose::ClientAuth],
+        ),
+        Subject::Proxy => (
+            "proxy",
+            vec![uri(Identity::proxy(cluster_id))?],
             vec![ExtendedKeyUsagePurpose::ClientAuth],
         ),
         Subject::Service(names) => (

@@ -21,7 +21,7 @@ GROUPS = {
     "apis/coordination.k8s.io/v1": ("leases",),
     "apis/policy/v1": ("poddisruptionbudgets",),
     "apis/rbac.authorization.k8s.io/v1": ("rolebindings", "roles"),
-    "apis/ringkv.dev/v1alpha1": ("kvaccesskeys", "kvbackups", "kvbackupschedules", "kvclusters", "kvrestores", "kvtables"),
+    "apis/ringkv.dev/v1alpha1": ("kvaccesskeys", "kvbackups", "kvbackupschedules", "kvcaches", "kvclusters", "kvrestores", "kvtables"),
 }
 GROUP_OF = {resource: group for group, resources in GROUPS.items() for resource in resources}
 SHORT_NAMES = {"pdb": "poddisruptionbudgets", "pvc": "persistentvolumeclaims"}

@@ -65,6 +65,9 @@ pub enum Error {
     /// A Secret that the command names is unusable.
     #[error("{0}")]
     Secret(String),
+    /// A `cache` command found no proxy, or a proxy has failed it.
+    #[error("{0}")]
+    Cache(String),
     /// No node responds.
     #[error("no node of the cluster {location} responds; {advice}")]
     Unreachable {
@@ -154,6 +157,7 @@ impl Error {
             Self::Request {
                 is_invalid: false, ..
             }
+            | Self::Cache(_)
             | Self::Unreachable { .. } => Exit::Unavailable,
             Self::Request {
                 is_invalid: true, ..

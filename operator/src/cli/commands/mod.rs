@@ -3,11 +3,13 @@
 //! - [`show`]: the `status` command.
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`backup`]: `backup` and `restore`.
+//! - [`cache`]: the commands for the proxies of a cache.
 //! - [`cost`], [`plan`], [`split`], [`top`]: the commands of the same names.
 //! - [`regions`], [`conflicts`]: the commands for global tables.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
 pub mod backup;
+pub mod cache;
 pub mod conflicts;
 pub mod cost;
 mod error;

@@ -10,7 +10,7 @@ use super::{Error, Options, handlers};
 use crate::cli::args::{
     AdminCommand, AdminRequest, Conflicts, Cost, NoArgs, Output, RegionsCommand, Top,
 };
-use crate::cli::commands::backup;
+use crate::cli::commands::{backup, cache};
 use crate::error_chain::chain;
 use crate::exit::Exit;
 
@@ -82,6 +82,9 @@ enum KubectlCommand {
     },
     /// List the versions of items that lost to a concurrent write in another region.
     Conflicts(Conflicts),
+    /// Show, flush or warm the proxies of a KvCache.
+    #[command(subcommand)]
+    Cache(cache::Command<NoArgs>),
     /// Compare the cost of billing modes and table classes for the recorded usage.
     Cost {
         #[command(flatten)]
@@ -149,6 +152,9 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
         }
         KubectlCommand::Backup(command) => {
             handlers::backup(&options, command.into_request().0).await?
+        }
+        KubectlCommand::Cache(command) => {
+            handlers::cache(&options, command.into_request().0).await?
         }
         KubectlCommand::Cost { cost } => handlers::cost(&options, cost.into()).await?,
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {

@@ -20,7 +20,7 @@ use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
 use crate::cli::commands::{
-    self, ObservedCluster, backup, conflicts, manifest_file, plan, regions,
+    self, ObservedCluster, backup, cache, conflicts, manifest_file, plan, regions,
 };
 use crate::crd::{KvCluster, KvClusterStatus, NodeState};
 use crate::metrics::Metrics;
@@ -193,6 +193,16 @@ pub async fn split(options: &Options, target: SplitTarget) -> Result<String, Err
     let (server, object) = cluster(options, None).await?;
     let mut observed = observe(&server, &object, ANY).await?;
     Ok(split::split(&mut observed, target).await?)
+}
+
+/// Runs a `cache` command, and returns the text to print.
+///
+/// # Errors
+/// Fails if no node responds or a proxy fails the command.
+pub async fn cache(options: &Options, request: cache::Request) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(cache::run(&mut observed, request).await?)
 }
 
 /// Formats the state of the peer regions.

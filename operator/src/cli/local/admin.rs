@@ -12,7 +12,7 @@ use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
 use crate::cli::commands::{
-    self, ObservedCluster, backup, conflicts, manifest_file, plan, regions,
+    self, ObservedCluster, backup, cache, conflicts, manifest_file, plan, regions,
 };
 use crate::crd::KvCluster;
 use crate::model::Phase;
@@ -91,6 +91,15 @@ pub async fn cost(root: &Path, request: CostRequest) -> Result<String, Error> {
 pub async fn split(root: &Path, target: SplitTarget) -> Result<String, Error> {
     let (_, _, mut observed) = observe(root).await?;
     Ok(split::split(&mut observed, target).await?)
+}
+
+/// Runs a `cache` command, and returns the text to print.
+///
+/// # Errors
+/// Fails if no node responds or a proxy fails the command.
+pub async fn cache(root: &Path, request: cache::Request) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(cache::run(&mut observed, request).await?)
 }
 
 /// Formats the state of the peer regions.

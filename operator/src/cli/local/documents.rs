@@ -6,10 +6,13 @@ use super::Error;
 use crate::platform::local;
 use crate::platform::local::dir::Dir;
 
+const KEY: &str = "KvAccessKey";
+const CACHE: &str = "KvCache";
+
 /// Returns the documents of the clusters, or the text itself if there are none.
 pub fn split(text: &str) -> Vec<String> {
     let mut documents = all(text);
-    documents.retain(|document| !is_key(document));
+    documents.retain(|document| !has_kind(document, KEY) && !has_kind(document, CACHE));
     if documents.is_empty() {
         documents.push(text.to_owned());
     }
@@ -19,16 +22,22 @@ pub fn split(text: &str) -> Vec<String> {
 /// Returns the documents of the `KvAccessKey`s.
 pub fn keys(text: &str) -> Vec<String> {
     let mut documents = all(text);
-    documents.retain(|document| is_key(document));
+    documents.retain(|document| has_kind(document, KEY));
     documents
 }
 
-/// A key with a syntax error still counts as one. Skipping it would revoke it.
-fn is_key(document: &str) -> bool {
-    const KIND: &str = "KvAccessKey";
+/// Returns the documents of the `KvCache`s.
+pub fn caches(text: &str) -> Vec<String> {
+    let mut documents = all(text);
+    documents.retain(|document| has_kind(document, CACHE));
+    documents
+}
+
+/// A document with a syntax error still counts. Skipping it would revoke a key or stop a cache.
+fn has_kind(document: &str, kind: &str) -> bool {
     match serde_yaml::from_str::<serde_yaml::Value>(document) {
-        Ok(value) => value.get("kind").and_then(|kind| kind.as_str()) == Some(KIND),
-        Err(_) => document.contains(KIND),
+        Ok(value) => value.get("kind").and_then(|kind| kind.as_str()) == Some(kind),
+        Err(_) => document.contains(kind),
     }
 }
 

@@ -3,10 +3,12 @@
 //!
 //! - [`run`]: the main loop, with `watch` (the manifest), `signals` and `terminal`.
 //!   `documents` and `hints` serve a manifest with several clusters, and `keys` reads its keys.
+//!   `caches` reads its caches.
 //! - [`object`], [`operations`]: store the `KvCluster` and the operation requests.
 //! - [`status`], [`admin`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
 
 pub mod admin;
+mod caches;
 pub mod delete;
 mod documents;
 pub mod error;

@@ -23,9 +23,10 @@ use super::shutdown::{self, GRACE};
 use super::signals::Signals;
 use super::terminal::{self, Terminal};
 use super::watch::{Change, Watch};
-use super::{Error, documents, hints, keys, operations, program, status};
+use super::{Error, caches, documents, hints, keys, operations, program, status};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::{self, manifest_file};
+use crate::crd::cache::KvCache;
 use crate::crd::condition::{self, ConditionType, Reason};
 use crate::crd::manifest::ManifestError;
 use crate::crd::{KvCluster, KvClusterStatus};
@@ -36,6 +37,7 @@ use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, Lock};
 use crate::platform::local::launch::Binaries;
 use crate::platform::local::ports::Preference;
+use crate::platform::local::proxies::Proxies;
 use crate::platform::local::{self, LocalPlatform, Options, identity, tls};
 use crate::reconcile::status::RejectedSpec;
 use crate::reconcile::{self, Outcome};
@@ -124,6 +126,7 @@ fn open_all(arguments: &Arguments) -> Result<Vec<Operator>, Error> {
     for document in &documents {
         let object = parse_document(file, document, None)?;
         keys::declared(file, &text, &object)?;
+        caches::declared(file, &text, &object)?;
         let name = object.metadata.name.unwrap_or_default();
         documents::select(file, &text, &name)?;
         let dir = arguments.dir.as_deref();
@@ -199,6 +202,7 @@ struct Operator {
     watch: Watch,
     store: Store,
     platform: LocalPlatform,
+    proxies: Proxies,
     dataplane: AdminClients,
     journal: Journal,
     terminal: Terminal,
@@ -220,6 +224,8 @@ impl Operator {
         let document = documents::select(file, text, name)?;
         let object = parse_document(file, &document, store.get())?;
         let keys = keys::declared(file, text, &object)?;
+        let mut proxies = Proxies::new(dir.clone(), options.clone());
+        proxies.set_caches(caches::declared(file, text, &object)?);
         store.apply(object, Timestamp::now())?;
         let terminal = if options.siblings.is_empty() {
             Terminal::new(dir.clone())
@@ -232,6 +238,7 @@ impl Operator {
         Ok(Self {
             watch: Watch::new(file, text.to_owned()),
             platform,
+            proxies,
             dataplane: AdminClients::new(tls::operator_paths(&dir)),
             file: file.to_owned(),
             count: documents::split(text).len(),
@@ -248,10 +255,11 @@ impl Operator {
         })
     }
 
-    fn parse_with_keys(&self, text: &str) -> Result<(KvCluster, Vec<DeclaredKey>), Error> {
+    fn parse_all(&self, text: &str) -> Result<(KvCluster, Vec<DeclaredKey>, Vec<KvCache>), Error> {
         let object = parse(&self.file, text, self.store.get())?;
         let keys = keys::declared(&self.file, text, &object)?;
-        Ok((object, keys))
+        let caches = caches::declared(&self.file, text, &object)?;
+        Ok((object, keys, caches))
     }
 
     /// Applies a changed manifest. If it is invalid, the previous spec remains in effect.
@@ -263,13 +271,14 @@ impl Operator {
             Change::Unreadable(error) => {
                 (Reason::InvalidSpec, format!("cannot read {file}: {error}"))
             }
-            Change::Text(text) => match self.parse_with_keys(&text) {
-                Ok((object, keys)) => {
+            Change::Text(text) => match self.parse_all(&text) {
+                Ok((object, keys, caches)) => {
                     let applied = self.store.apply(object, Timestamp::now());
                     let is_new = applied.inspect_err(|_| self.watch.reset())?;
                     let was_rejected = self.rejected.take().is_some();
                     let has_new_keys = self.platform.set_access_keys(keys);
-                    if is_new || has_new_keys {
+                    let has_new_caches = self.proxies.set_caches(caches);
+                    if is_new || has_new_keys || has_new_caches {
                         self.terminal.print_line(&format!("{file} applied"));
                     } else if was_rejected {
                         self.terminal.print_line(&format!("{file} is valid again"));
@@ -351,8 +360,11 @@ impl Operator {
         for event in self.platform.take_events() {
             self.terminal.event(&event);
         }
+        // A failure of one must not keep the other from running.
+        let report = |line: String| self.terminal.print_line(&line);
+        let proxies = self.proxies.reconcile(&cluster.tls, report);
         let Outcome {
-            status,
+            mut status,
             moves,
             is_busy,
             is_stuck: _,
@@ -360,6 +372,7 @@ impl Operator {
             volumes_grow: _,
             observed: _,
         } = result?;
+        caches::add_endpoints(&self.dir, &object, &mut status)?;
         self.terminal
             .status(&self.last_status, &status, self.dir.root());
         self.terminal.moves(&moves, &status);
@@ -372,7 +385,7 @@ impl Operator {
         self.last_status = status.clone();
         self.store.set_status(status)?;
         self.platform.trim_logs();
-        Ok(())
+        Ok(proxies?)
     }
 
     async fn stop(&mut self) -> Result<(), Error> {

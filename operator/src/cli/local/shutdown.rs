@@ -46,13 +46,14 @@ impl fmt::Display for Progress {
     }
 }
 
-/// Returns the running nodes. The caller must hold the cluster's lock.
+/// Returns the running nodes, followed by the proxies, which must stop first to commit their
+/// buffered writes. The caller must hold the cluster's lock.
 ///
 /// # Errors
 /// Fails on an I/O error.
 pub fn running(dir: &Dir) -> Result<Vec<NodeDir>, Error> {
     let mut running = Vec::new();
-    for node in dir.node_dirs()? {
+    for node in dir.node_dirs()?.into_iter().chain(dir.proxy_dirs()?) {
         if launch::is_locked(&node)? {
             running.push(node);
         }

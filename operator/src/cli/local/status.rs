@@ -116,5 +116,7 @@ pub(super) async fn dry_run(
         rejected_spec: None,
         now: seconds(Timestamp::now()),
     };
-    Ok(reconcile::dry_run(&mut platform, &mut dataplane, &request, dry_run).await?)
+    let mut status = reconcile::dry_run(&mut platform, &mut dataplane, &request, dry_run).await?;
+    super::caches::add_endpoints(dir, object, &mut status)?;
+    Ok(status)
 }

@@ -15,6 +15,7 @@ use crate::crd::condition::Reason;
 use crate::crd::{KvCluster, NodeState};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::call;
+use crate::platform::kubernetes::desired::NodeDefaults;
 use crate::platform::kubernetes::watches::Synced;
 use crate::platform::kubernetes::{Error, names};
 
@@ -28,6 +29,8 @@ pub struct Context<D> {
     pub backups: Store<KvBackup>,
     /// Signals that `clusters` and `backups` have received their initial lists.
     pub listed: [Synced; 2],
+    /// The image of the proxies of caches, and its pull Secrets, unless their cluster has its own.
+    pub node_defaults: NodeDefaults,
     pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
     pub now: fn() -> Timestamp,
 }

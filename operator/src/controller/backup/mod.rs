@@ -9,7 +9,7 @@
 //! state into the status. The ID of the work is the UID of its object, so an operator that crashes
 //! before it has recorded the start repeats the same request, which starts nothing.
 //!
-//! - `controller`: the loop that all three kinds share.
+//! - `controller`: the loop that all three kinds share. `KvCache`s use it as well.
 //! - `start_order`: the order in which that loop starts reconciles.
 //! - `context`: the shared state, and the connection to a cluster.
 //! - `report`: the conditions.
@@ -24,5 +24,6 @@ mod schedule;
 mod start_order;
 
 pub use context::Context;
-pub use controller::run;
+pub use controller::{NodeClient, Progress, Reconciled, run};
+pub use report::{Health, Report};
 pub use restore::will_create;

@@ -191,6 +191,15 @@ impl Observer {
         let mut all_names = Vec::from(access::service_names(cluster, namespace));
         let nodes = names::nodes_service(cluster);
         all_names.push(format!("*.{nodes}.{namespace}.svc"));
+        // The proxies of the cluster's caches serve the same certificate.
+        for service in self.all(&self.caches.services) {
+            let cache = names::label(&service.metadata, names::CACHE);
+            if let Some(cache) =
+                cache.filter(|cache| service.metadata.name.as_deref() == Some(cache))
+            {
+                all_names.extend(access::service_names(cache, namespace));
+            }
+        }
         let published = self.declared_keys().iter().filter_map(|key| {
             let secret = self.for_clients(&key.secret_name);
             let secret = secret.filter(|secret| is_owned_by(secret, &key.uid))?;

@@ -9,6 +9,10 @@ use crate::model::Addresses;
 
 /// Label: the cluster that an object belongs to.
 pub const CLUSTER: &str = "ringkv.dev/cluster";
+/// Label: the `KvCache` that an object belongs to.
+pub const CACHE: &str = "ringkv.dev/cache";
+/// Label of a proxy: the name of the cluster behind it. Only monitoring uses it.
+pub const CACHED_CLUSTER: &str = "ringkv.dev/cached-cluster";
 /// Label: the node that an object belongs to.
 pub const NODE_ID: &str = "ringkv.dev/node-id";
 /// Label: the node's zone.
@@ -200,11 +204,11 @@ pub fn label<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.labels.as_ref()?.get(name).map(String::as_str)
 }
 
-/// Whether an existing object has the same manager, cluster and node labels as the desired one.
-/// Every release of the operator sets these labels.
+/// Whether an existing object has the same manager, cluster, node and cache labels as the desired
+/// one. Every release of the operator sets these labels.
 #[must_use]
 pub fn has_same_owner_labels(desired: &ObjectMeta, existing: &ObjectMeta) -> bool {
-    [MANAGED_BY, CLUSTER, NODE_ID]
+    [MANAGED_BY, CLUSTER, NODE_ID, CACHE]
         .iter()
         .all(|name| label(desired, name) == label(existing, name))
 }

@@ -14,6 +14,7 @@
 //! DIR/secrets/         the Secrets that the user provides, each as <name>.yaml
 //! DIR/tls/             the CA and the operator's certificate
 //! DIR/nodes/<name>/    node.json, meta.json, TLS files, pid, log, log.1, data/
+//! DIR/caches/<name>/   the same for a proxy of a cache, without meta.json and data/
 //! ```
 //!
 //! Any other files in these directories are left untouched.
@@ -175,7 +176,32 @@ impl Dir {
     /// # Errors
     /// Fails if the directory cannot be read.
     pub fn node_dirs(&self) -> Result<Vec<NodeDir>, Error> {
-        let nodes = entries(&self.nodes())?.into_iter().map(NodeDir::at);
+        Self::numbered_dirs(&self.nodes())
+    }
+
+    fn caches(&self) -> PathBuf {
+        self.root.join("caches")
+    }
+
+    /// The directory of one proxy.
+    #[must_use]
+    pub fn proxy(&self, name: &str) -> NodeDir {
+        NodeDir::at(self.caches().join(name))
+    }
+
+    /// Like [`Self::node_dirs`], for the proxies. Only directories with a proxy's key count,
+    /// because those that the manifest does not declare are deleted.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read.
+    pub fn proxy_dirs(&self) -> Result<Vec<NodeDir>, Error> {
+        let mut proxies = Self::numbered_dirs(&self.caches())?;
+        proxies.retain(|proxy| proxy.key().exists());
+        Ok(proxies)
+    }
+
+    fn numbered_dirs(parent: &Path) -> Result<Vec<NodeDir>, Error> {
+        let nodes = entries(parent)?.into_iter().map(NodeDir::at);
         let mut found = BTreeMap::new();
         for node in nodes.filter(|node| node.root().is_dir()) {
             let number = node.name().rsplit_once('-').map(|(_, number)| number);
@@ -250,6 +276,9 @@ impl Dir {
         for node in self.node_dirs()?.iter().filter(is_node) {
             remove_if_exists(node.root())?;
         }
+        for proxy in self.proxy_dirs()? {
+            remove_if_exists(proxy.root())?;
+        }
         let retired = self.root.join(RETIRED);
         for path in entries(&retired)? {
             let name = path.file_name().and_then(|name| name.to_str());
@@ -276,7 +305,13 @@ impl Dir {
             remove_if_exists(&file)?;
         }
         remove_if_exists(&self.lock_file())?;
-        let folders = [self.nodes(), retired, self.tls(), self.credentials()];
+        let folders = [
+            self.nodes(),
+            self.caches(),
+            retired,
+            self.tls(),
+            self.credentials(),
+        ];
         for dir_path in folders.iter().chain([&self.root]) {
             // This fails if the directory contains unrelated files or is a mount point.
             let _ = fs::remove_dir(dir_path);

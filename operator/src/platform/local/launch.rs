@@ -94,6 +94,23 @@ fn threads(nodes: usize) -> usize {
 /// Fails if another process is running this node, or on an I/O error.
 pub fn spawn(binaries: &Binaries, node: &NodeDir, nodes: usize) -> Result<Child, Error> {
     create_dir(&node.data())?;
+    let threads = std::env::var_os(THREADS).unwrap_or_else(|| threads(nodes).to_string().into());
+    let mut launcher = Command::new(&binaries.launcher);
+    launcher.env(THREADS, threads).arg(SUBCOMMAND);
+    launch(launcher, binaries, node)
+}
+
+/// Starts a proxy of a cache, like [`spawn`].
+///
+/// # Errors
+/// Fails if another process is running this proxy, or on an I/O error.
+pub fn spawn_proxy(binaries: &Binaries, proxy: &NodeDir) -> Result<Child, Error> {
+    let mut launcher = Command::new(&binaries.launcher);
+    launcher.args([SUBCOMMAND, "--proxy"]);
+    launch(launcher, binaries, proxy)
+}
+
+fn launch(mut launcher: Command, binaries: &Binaries, node: &NodeDir) -> Result<Child, Error> {
     log::rotate(node).map_err(Error::io("rotate", &node.log()))?;
     let log = File::options()
         .append(true)
@@ -101,12 +118,9 @@ pub fn spawn(binaries: &Binaries, node: &NodeDir, nodes: usize) -> Result<Child,
         .open(node.log())
         .map_err(Error::io("open", &node.log()))?;
     let errors = log.try_clone().map_err(Error::io("open", &node.log()))?;
-    let threads = std::env::var_os(THREADS).unwrap_or_else(|| threads(nodes).to_string().into());
     // The child inherits the lock and keeps it.
     let _lock = lock(node)?;
-    Command::new(&binaries.launcher)
-        .env(THREADS, threads)
-        .arg(SUBCOMMAND)
+    launcher
         .arg("--config")
         .arg(node.config())
         .arg("--node-binary")
@@ -119,19 +133,20 @@ pub fn spawn(binaries: &Binaries, node: &NodeDir, nodes: usize) -> Result<Child,
         .map_err(Error::io("start", &binaries.node))
 }
 
-/// Runs the launcher, which execs the node. Returns only on failure.
+/// Runs the launcher, which execs the node or the proxy. Returns only on failure.
 ///
 /// # Errors
 /// Fails if a system call fails.
-pub fn exec_node(config: &Path, node_binary: &Path) -> Result<Infallible, Error> {
+pub fn exec_node(config: &Path, node_binary: &Path, is_proxy: bool) -> Result<Infallible, Error> {
     let root = config.parent().unwrap_or(Path::new("/"));
     let node = NodeDir::at(root.to_owned());
     // A new session shields the node from the terminal's signals.
     rustix::process::setsid()
         .map_err(|errno| Error::io("create a session for", root)(errno.into()))?;
     Process::current()?.write(&node.pid())?;
+    let proxy = ["cache", "--name", node.name()];
     let error = Command::new(node_binary)
-        .arg("run")
+        .args(if is_proxy { &proxy[..] } else { &["run"] })
         .arg("--config")
         .arg(config)
         .exec();

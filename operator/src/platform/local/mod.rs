@@ -6,6 +6,7 @@
 //!
 //! - `platform`: [`LocalPlatform`]. `supervisor` supervises one node, with a restart [`backoff`].
 //! - [`launch`], [`process`]: start and identify processes. [`ports`]: allocates their ports.
+//! - [`proxies`]: runs the proxies of the cluster's caches in the same way.
 //! - [`dir`]: the directory layout. [`identity`], [`node_config`], `node_meta`, [`tls`],
 //!   [`access`], [`backup`] and [`log`] each manage one kind of file in it. [`peers`]: finds the
 //!   peer regions.
@@ -24,6 +25,7 @@ pub mod peers;
 mod platform;
 pub mod ports;
 pub mod process;
+pub mod proxies;
 mod supervisor;
 pub mod tls;
 

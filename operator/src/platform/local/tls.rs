@@ -219,6 +219,22 @@ pub fn ensure_all<'a>(
     Ok(is_new)
 }
 
+/// Issues a proxy's certificate if it is missing or outdated. Returns false if there is no CA yet.
+pub(super) fn ensure_proxy(
+    dir: &Dir,
+    cluster_id: &str,
+    policy: &Policy,
+    proxy: &NodeDir,
+) -> Result<bool, Error> {
+    let Some(authorities) = read(dir)? else {
+        return Ok(false);
+    };
+    create_dir(proxy.root())?;
+    let issuer = Issuer::new(authorities, cluster_id, policy);
+    issuer.issue(Subject::Proxy, &proxy.cert(), &proxy.key())?;
+    Ok(true)
+}
+
 /// Executes one step of a rotation. `nodes` are the nodes that the step issues certificates to. If
 /// the CAs were deleted, they are recreated, and running nodes keep their loaded certificates until
 /// they receive new ones.

@@ -56,7 +56,8 @@ fn ready(inventory: &Inventory, view: &ClusterView, before: &[Condition]) -> Con
         .map(|node| node.id)
         .filter(|id| status_of(id).is_none());
     let missing = lagging.iter().copied().chain(silent);
-    let missing: Vec<String> = missing.map(|id| name_of(&inventory.nodes, id)).collect();
+    let missing = missing.map(|id| name_of(&inventory.nodes, id));
+    let missing: Vec<String> = missing.chain(access.lagging_proxies(view)).collect();
     if !missing.is_empty() {
         let nodes = listed(&missing);
         pending(format!("waiting for {nodes} to load revision {revision}"))

@@ -70,8 +70,9 @@ pub static ACCESS_KEY: Kind = kind(
     true,
     true,
 );
+pub static CACHE: Kind = kind("kvcaches", "KvCache", "ringkv.dev/v1alpha1", true, true);
 
-static ALL: [&Kind; 15] = [
+static ALL: [&Kind; 16] = [
     &CONFIG_MAP,
     &SECRET,
     &SERVICE,
@@ -87,6 +88,7 @@ static ALL: [&Kind; 15] = [
     &SCHEDULE,
     &RESTORE,
     &ACCESS_KEY,
+    &CACHE,
 ];
 
 /// Returns the kind that a URL path names.

@@ -1,0 +1,53 @@
+//! Checks that the CEL and Rust versions of the rules of a `KvCache` agree.
+
+mod rule_cases;
+mod rule_checker;
+
+use kv_operator::crd::cache::KvCache;
+use kv_operator::crd::cache_rules;
+use kv_operator::crd::rules::broken;
+use rule_cases::check;
+use rule_checker::RuleChecker;
+use serde_json::json;
+
+#[test]
+fn cache_rules_agree() {
+    let checker = RuleChecker {
+        name: "rides-cache",
+        rules: cache_rules::CACHE,
+        make: KvCache::new,
+        violations: |new, old| broken(cache_rules::CACHE, new, old),
+    };
+    let delayed = |delay: &str| json!([{"name": "abc", "writePolicy": "WriteBack", "writeBack": {"delay": delay}}]);
+    let cases = [
+        ("clusterName", json!(["r"]), json!(["", "Rides"])),
+        ("replicas", json!([0, 100]), json!([-1, 101])),
+        (
+            "memory",
+            json!(["1Mi", "64Gi"]),
+            json!(["", "0Mi", "01Gi", "1G", "1.5Gi", "1024"]),
+        ),
+        ("itemTtl", json!(["0s", "5m"]), json!(["", "5", "1d"])),
+        ("queryTtl", json!(["0s", "1h"]), json!(["", "20ms"])),
+        (
+            "maxStaleness",
+            json!(["1s", "999s", "59m"]),
+            json!(["0s", "60m", "1h", "50ms", "+1s"]),
+        ),
+        (
+            "tables",
+            json!([[], [{"name": "*"}, {"name": "a*"}, {"name": "abc"}], delayed("999ms"), delayed("5s")]),
+            json!([
+                [{"name": "ab"}],
+                [{"name": "a*b"}],
+                [{"name": "abc"}, {"name": "abc"}],
+                [{"name": "abc", "writeBack": {}}],
+                [{"name": "abc", "writePolicy": "WriteAround", "writeBack": {}}],
+                delayed("0ms"),
+                delayed("6s"),
+            ]),
+        ),
+    ];
+    let valid = json!({"clusterName": "rides"});
+    check(&checker, &valid, &cases, &json!({"clusterName": "other"}));
+}
