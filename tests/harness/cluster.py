@@ -12,6 +12,8 @@ from .process import STARTED, Process, find_pids, is_alive, is_running, send_sig
 from .wait import eventually
 
 NAME = "rides"
+#: The name of the cluster's cache, if it has one. Its proxies are managed like nodes.
+CACHE = "rides-cache"
 
 
 class Cluster:
@@ -131,7 +133,10 @@ class Cluster:
     # Nodes
 
     def node_dir(self, name):
-        return self.dir / "nodes" / name
+        return self.dir / ("caches" if name.startswith(CACHE) else "nodes") / name
+
+    def proxies(self):
+        return sorted(path.name for path in (self.dir / "caches").glob(f"{CACHE}-*"))
 
     def config(self, name):
         return json.loads((self.node_dir(name) / "node.json").read_text())
@@ -182,7 +187,7 @@ class Cluster:
         """Kills the operator and then all nodes, including added ones, like a machine crash."""
         if self.operator:
             self.kill_operator()
-        names = sorted({*self.names, *(path.name for path in (self.dir / "nodes").glob(f"{NAME}-*"))})
+        names = sorted({*self.names, *self.proxies(), *(path.name for path in (self.dir / "nodes").glob(f"{NAME}-*"))})
 
         def all_exited():
             # A node that the operator had just forked shows its arguments only a moment later.
@@ -219,7 +224,7 @@ class Cluster:
 
     def logs(self):
         logs = {"operator": tail(self.log)}
-        for name in self.names:
+        for name in (*self.names, *self.proxies()):
             logs[name] = tail(self.node_dir(name) / "log")
         return logs
 

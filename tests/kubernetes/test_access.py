@@ -104,7 +104,7 @@ def test_the_built_in_roles_cover_the_resources(kind, operator, namespace):
     for role in ("view", "edit", "admin"):
         kind.kubectl("create", "rolebinding", role, f"--clusterrole={role}", f"--user={role}", "-n", namespace)
         eventually(f"the binding of {role}", lambda role=role: may(role, "list", "kvclusters"))
-        for resource in ("kvclusters", "kvtables", "kvaccesskeys", "kvbackups", "kvbackupschedules", "kvrestores"):
+        for resource in ("kvclusters", "kvtables", "kvaccesskeys", "kvcaches", "kvbackups", "kvbackupschedules", "kvrestores"):
             assert may(role, "get", resource)
             assert may(role, "create", resource) == (role != "view")
         assert not may(role, "patch", "kvclusters", "--subresource=status")

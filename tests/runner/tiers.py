@@ -150,6 +150,7 @@ PARTS = {
         ),
     ],
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
+    "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
@@ -157,6 +158,7 @@ PARTS = {
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
     "kubernetes-backup": on_kind("kubernetes-backup"),
+    "kubernetes-cache": on_kind("kubernetes-cache"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
     "kubernetes-regions": on_kind("kubernetes-regions"),
     "thousand-clusters": [

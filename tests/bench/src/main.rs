@@ -94,6 +94,8 @@ enum Part {
     Lag,
     /// The lag, the write latency and the catch-up of a global table in two regions.
     Regions,
+    /// Hits, repeated queries and invalidations of a proxy, against the cluster.
+    Cache,
     /// Throughput limits, fairness between tables, and the CPU time of admission.
     Capacity,
     /// Parsing and validating an UpdateItem request.
@@ -274,6 +276,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         cases::regions::run(setup, &mut report)
             .await
             .context("regions")?;
+    }
+    if setup.wants(Part::Cache) {
+        cases::cache::run(setup, &mut report)
+            .await
+            .context("cache")?;
     }
     if setup.wants(Part::Capacity) {
         cases::capacity::run(setup, &mut report)

@@ -58,7 +58,8 @@ async fn measure(
     drive(connections, keys, &[pid], setup.time()).await
 }
 
-async fn constant(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
+/// Starts the handler that returns a constant.
+pub async fn constant(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
     let own = std::env::current_exe()?;
     let log = setup.dir("constant")?.join("log");
     let bytes = BYTES.to_string();

@@ -179,6 +179,26 @@ impl Local {
         self.nodes()?.into_iter().map(listener).collect()
     }
 
+    /// Waits until a proxy is ready, and returns its address and its PID.
+    pub async fn wait_for_proxy(&self, name: &str) -> anyhow::Result<(SocketAddr, u32)> {
+        let (began, folder) = (Instant::now(), self.dir.join("caches").join(name));
+        let is_ready = || -> anyhow::Result<bool> {
+            let status = self.command(&["cache", "status", "-o", "json"])?;
+            Ok(serde_json::from_slice::<Value>(&status)?["proxies"][0]["ready"] == true)
+        };
+        while !is_ready()? {
+            ensure!(began.elapsed() < TIMEOUT, "{name} was not ready in time");
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let read = |file: &str| -> anyhow::Result<Value> {
+            Ok(serde_json::from_slice(&std::fs::read(folder.join(file))?)?)
+        };
+        let (config, process) = (read("node.json")?, read("pid")?);
+        let address = config["listen"]["dynamo"].as_str().context("an address")?;
+        let pid = process["pid"].as_u64().context("a PID")?;
+        Ok((address.parse()?, u32::try_from(pid)?))
+    }
+
     /// Stores the manifest of a Secret that the cluster's spec can refer to.
     pub fn store_secret(&self, name: &str, manifest: &[u8]) -> anyhow::Result<()> {
         let folder = self.dir.join("secrets");

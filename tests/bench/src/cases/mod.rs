@@ -5,6 +5,7 @@
 //! - Global tables: [`regions`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Limits and fairness: [`capacity`].
+//! - The cache tier: [`cache`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Backups, restores and imports: [`backup`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
@@ -12,6 +13,7 @@
 pub mod backfill;
 pub mod backup;
 pub mod balance;
+pub mod cache;
 pub mod capacity;
 pub mod cluster;
 pub mod foreground;

@@ -14,7 +14,7 @@ use crate::load::{Measured, drive, fill, median};
 use crate::report::Report;
 
 /// The number of partition keys. Each has `ITEMS` items.
-const KEYS: u64 = 50;
+pub const KEYS: u64 = 50;
 const ITEMS: u64 = 100;
 const BYTES: usize = 1000;
 /// The minimum throughput, as a multiple of DynamoDB Local's.
@@ -28,7 +28,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     if let Some((_, address)) = &baseline {
         prepare(setup, *address).await?;
     }
-    let queries = queries();
+    let queries = queries(true);
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         ours.push(measure(setup, address, node.pid(), &queries).await?);
@@ -65,7 +65,7 @@ async fn measure(
 }
 
 /// Creates the table and writes all items.
-async fn prepare(setup: &Setup, address: SocketAddr) -> anyhow::Result<()> {
+pub async fn prepare(setup: &Setup, address: SocketAddr) -> anyhow::Result<()> {
     create_table_of(address, TABLE, SCHEMA).await?;
     let body = |number: u64| {
         let (key, n, value) = (
@@ -81,12 +81,11 @@ async fn prepare(setup: &Setup, address: SocketAddr) -> anyhow::Result<()> {
     fill(connections, KEYS * ITEMS).await
 }
 
-/// Builds a strongly consistent query for each key. Its response must contain all items, from the
-/// first to the last.
-fn queries() -> Arc<Requests> {
+/// Builds a query for each key. Its response must contain all items, from the first to the last.
+pub fn queries(is_strong: bool) -> Arc<Requests> {
     let body = |key: u64| {
         let key = key_name(key);
-        format!(r#"{{"TableName":"{TABLE}","KeyConditionExpression":"p = :p","ExpressionAttributeValues":{{":p":{{"S":"{key}"}}}},"ConsistentRead":true}}"#).into()
+        format!(r#"{{"TableName":"{TABLE}","KeyConditionExpression":"p = :p","ExpressionAttributeValues":{{":p":{{"S":"{key}"}}}},"ConsistentRead":{is_strong}}}"#).into()
     };
     let expected = |key: u64| {
         let value = |number| format!("\"{}\"", value_of(number, BYTES)).into();

@@ -1,0 +1,210 @@
+//! Measures one proxy in front of three nodes: the cost and the latency of a hit, repeated queries,
+//! the time until a direct write is visible, and the load that remains on the nodes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+
+use super::local::Local;
+use super::{get, query};
+use crate::Setup;
+use crate::clients::http::{Http, Link, Requests, create_table};
+use crate::clients::{key_name, value_of};
+use crate::load::{Measured, drive, fill, median, percentile};
+use crate::report::Report;
+
+const SPEC: &str = "  nodes: 3
+---
+apiVersion: ringkv.dev/v1alpha1
+kind: KvCache
+metadata: {name: cache}
+spec: {clusterName: bench, replicas: 1, itemTtl: 1h, queryTtl: 1h, tables: [{name: '*'}]}
+";
+const ITEMS: &str = "items";
+const KEYS: u64 = 10_000;
+const BYTES: usize = 1000;
+/// The number of direct writes whose invalidation is timed.
+const WRITES: u64 = 300;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The addresses that receive a load, and the processes whose CPU time it is charged.
+#[derive(Debug)]
+struct Servers {
+    addresses: Vec<SocketAddr>,
+    pids: Vec<u32>,
+}
+
+impl Servers {
+    fn one(address: SocketAddr, pid: u32) -> Servers {
+        Servers {
+            addresses: vec![address],
+            pids: vec![pid],
+        }
+    }
+
+    /// Sends each request once.
+    async fn fill(&self, setup: &Setup, requests: &Arc<Requests>, keys: u64) -> anyhow::Result<()> {
+        let connections = Http::connect(&self.addresses, setup.connections, requests).await?;
+        fill(connections, keys).await
+    }
+
+    async fn measure(
+        &self,
+        setup: &Setup,
+        requests: &Arc<Requests>,
+        keys: u64,
+    ) -> anyhow::Result<Measured> {
+        let mut runs = Vec::new();
+        for _ in 0..setup.runs {
+            let connections = Http::connect(&self.addresses, setup.connections, requests).await?;
+            runs.push(drive(connections, keys, &self.pids, setup.time()).await?);
+        }
+        Ok(median(runs))
+    }
+}
+
+pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    let local = Local::start_with(setup, SPEC).await?;
+    let nodes = local.nodes()?;
+    let nodes = Servers {
+        addresses: nodes.iter().map(|node| node.address).collect(),
+        pids: nodes.iter().map(|node| node.pid).collect(),
+    };
+    let (address, pid) = local.wait_for_proxy("cache-1").await?;
+    let proxy = Servers::one(address, pid);
+    create_table(address, ITEMS).await?;
+    let items = super::items(&[ITEMS.to_owned()], KEYS);
+    nodes
+        .fill(setup, &Requests::puts_of(&items, BYTES), KEYS)
+        .await?;
+    proxy.fill(setup, &gets(|_| false), KEYS).await?;
+    hits(setup, report, &proxy, &nodes).await?;
+    queries(setup, report, &proxy, &nodes).await?;
+    let p99 = invalidation(address, nodes.addresses[0]).await?;
+    report.target(
+        "Cache: p99 from a direct write to its invalidation (under 250 ms)",
+        format!("{} ms", p99.as_millis()),
+        p99 < Duration::from_millis(250),
+    );
+    Ok(())
+}
+
+/// Builds a read of each item.
+fn gets(is_strong: impl Fn(u64) -> bool) -> Arc<Requests> {
+    let body = |key: u64| {
+        let (name, is_strong) = (key_name(key), is_strong(key));
+        format!(r#"{{"TableName":"{ITEMS}","Key":{{"id":{{"S":"{name}"}}}},"ConsistentRead":{is_strong}}}"#).into()
+    };
+    let expected = |key: u64| vec![Bytes::from(format!("\"{}\"", value_of(key, BYTES)))];
+    Requests::of(
+        "GetItem",
+        (0..KEYS).map(body).collect(),
+        (0..KEYS).map(expected).collect(),
+    )
+}
+
+async fn hits(
+    setup: &Setup,
+    report: &mut Report,
+    proxy: &Servers,
+    nodes: &Servers,
+) -> anyhow::Result<()> {
+    let eventual = gets(|_| false);
+    let (server, address) = get::constant(setup).await?;
+    // The constant handler always returns the value of key 0.
+    let constant = Servers::one(address, server.pid())
+        .measure(setup, &eventual, 1)
+        .await?;
+    let hits = proxy.measure(setup, &eventual, KEYS).await?;
+    let direct = nodes.measure(setup, &eventual, KEYS).await?;
+    let one_connection = Setup {
+        connections: 1,
+        ..setup.clone()
+    };
+    let alone = proxy.measure(&one_connection, &eventual, KEYS).await?;
+    // For a node, a miss is a strong read.
+    let behind = Servers {
+        addresses: proxy.addresses.clone(),
+        pids: nodes.pids.clone(),
+    };
+    let remaining = behind
+        .measure(setup, &gets(|key| key % 20 == 0), KEYS)
+        .await?;
+    report.heading("Eventual GetItem 1 KB, one proxy and three nodes");
+    report.side("hits", &hits);
+    report.side("hits on one connection", &alone);
+    report.side("constant handler", &constant);
+    report.side("the nodes directly", &direct);
+    report.side("95 % hits, CPU of the nodes", &remaining);
+    let ratio = hits.server_us / constant.server_us;
+    report.target(
+        "Cache: CPU of a hit, times the constant handler's (at most 1.5)",
+        format!("{ratio:.2} ({:.1} µs)", hits.server_us),
+        ratio <= 1.5,
+    );
+    report.target(
+        "Cache: p50 of a hit on one connection (under 100 µs)",
+        format!("{} µs", alone.p50_us),
+        alone.p50_us < 100,
+    );
+    let share = remaining.server_us / direct.server_us;
+    report.target(
+        "Cache: CPU of the nodes at 95 % hits, times that without a cache (at most 0.1)",
+        format!("{share:.2}"),
+        share <= 0.1,
+    );
+    Ok(())
+}
+
+async fn queries(
+    setup: &Setup,
+    report: &mut Report,
+    proxy: &Servers,
+    nodes: &Servers,
+) -> anyhow::Result<()> {
+    query::prepare(setup, nodes.addresses[0]).await?;
+    let queries = query::queries(false);
+    let cached = proxy.measure(setup, &queries, query::KEYS).await?;
+    let direct = nodes.measure(setup, &queries, query::KEYS).await?;
+    report.heading("Repeated eventual Query of 100 items of 1 KB");
+    report.side("one proxy", &cached);
+    report.side("three nodes", &direct);
+    let ratio = cached.per_second / direct.per_second;
+    report.target(
+        "Cache: throughput of a repeated Query, times the cluster's (at least 5)",
+        format!("{ratio:.1} ({:.0} per second)", cached.per_second),
+        ratio >= 5.0,
+    );
+    Ok(())
+}
+
+/// Returns the p99 of the time from sending a write to a node until the proxy returns its value.
+async fn invalidation(proxy: SocketAddr, node: SocketAddr) -> anyhow::Result<Duration> {
+    let (mut proxy, mut node) = (Link::to(proxy).await?, Link::to(node).await?);
+    let mut times = Vec::new();
+    for key in 0..WRITES {
+        // Without this, each write would follow a poll by the same time.
+        tokio::time::sleep(Duration::from_millis(key * 37 % 100)).await;
+        let (id, began) = (
+            format!(r#""id":{{"S":"{}"}}"#, key_name(key)),
+            Instant::now(),
+        );
+        let put = format!(r#"{{"TableName":"{ITEMS}","Item":{{{id},"v":{{"S":"new"}}}}}}"#);
+        node.call_json("PutItem", put).await?;
+        loop {
+            let get = format!(r#"{{"TableName":"{ITEMS}","Key":{{{id}}}}}"#);
+            let response = proxy.call_json("GetItem", get).await?;
+            if response["Item"]["v"]["S"].as_str().context("an item")? == "new" {
+                break;
+            }
+            ensure!(began.elapsed() < TIMEOUT, "the item was not invalidated");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        times.push(began.elapsed());
+    }
+    times.sort_unstable();
+    Ok(percentile(&times, 990))
+}
