@@ -40,7 +40,7 @@ pub enum Lookup<W> {
     Join(W),
     /// Read with strong consistency, and pass the result to [`Cache::complete`]. An eventually
     /// consistent read could return a value whose invalidation has already been processed.
-    Fill(Ticket, W),
+    Fill(Reservation, W),
     /// Read without the cache, because a partition has never been confirmed. That may soon change.
     Starting,
     /// Read without the cache, because it cannot prove its bound or does not keep such entries.
@@ -50,7 +50,7 @@ pub enum Lookup<W> {
 /// A pending fill or write. It must be returned to the cache that has issued it.
 #[derive(Debug)]
 #[must_use]
-pub struct Ticket {
+pub struct Reservation {
     key: Key,
     tick: u64,
     began_us: u64,
@@ -166,8 +166,8 @@ impl<W: Clone> Cache<W> {
             return Lookup::Join(shared);
         }
         let shared = share();
-        let ticket = self.begin(&mut stripe, key, Some(shared.clone()), now_us);
-        Lookup::Fill(ticket, shared)
+        let reservation = self.begin(&mut stripe, key, Some(shared.clone()), now_us);
+        Lookup::Fill(reservation, shared)
     }
 
     /// Returns why the cache must not be used, or `None` if it may be.
@@ -195,7 +195,13 @@ impl<W: Clone> Cache<W> {
         refusal
     }
 
-    fn begin(&self, stripe: &mut Stripe<W>, key: &Key, shared: Option<W>, now_us: u64) -> Ticket {
+    fn begin(
+        &self,
+        stripe: &mut Stripe<W>,
+        key: &Key,
+        shared: Option<W>,
+        now_us: u64,
+    ) -> Reservation {
         let (key, tick) = (key.detached(), self.tick());
         let pending = Pending {
             shared,
@@ -203,7 +209,7 @@ impl<W: Clone> Cache<W> {
             is_cancelled: false,
         };
         stripe.pending.insert((key.clone(), tick), pending);
-        Ticket {
+        Reservation {
             key,
             tick,
             began_us: now_us,
@@ -211,39 +217,43 @@ impl<W: Clone> Cache<W> {
     }
 
     /// Ends a fill, and stores its result unless a change may have overtaken it.
-    pub fn complete(&self, ticket: Ticket, value: Option<Value>) {
-        let mut stripe = self.stripe(&ticket.key.bytes);
-        let pending = stripe.pending.remove(&(ticket.key.clone(), ticket.tick));
+    pub fn complete(&self, reservation: Reservation, value: Option<Value>) {
+        let mut stripe = self.stripe(&reservation.key.bytes);
+        let pending = stripe
+            .pending
+            .remove(&(reservation.key.clone(), reservation.tick));
         let pending = pending.map(|pending| forgetting(pending, Mutant::StoresInvalidatedFill));
-        self.store(&mut stripe, ticket, pending, value);
+        self.store(&mut stripe, reservation, pending, value);
     }
 
     /// Registers a write. Call it before the write is sent.
-    pub fn begin_write(&self, row: &Bytes, now_us: u64) -> Ticket {
+    pub fn begin_write(&self, row: &Bytes, now_us: u64) -> Reservation {
         let key = Key::item(row.clone());
         self.begin(&mut self.stripe(row), &key, None, now_us)
     }
 
     /// Ends a write, whatever its outcome. Call it before the client gets the response. `written`
     /// is the new item with its version, if it is known and should be cached.
-    pub fn end_write(&self, keyspace: &Keyspace, ticket: Ticket, written: Option<Value>) {
-        let row = &ticket.key.bytes;
+    pub fn end_write(&self, keyspace: &Keyspace, reservation: Reservation, written: Option<Value>) {
+        let row = &reservation.key.bytes;
         for partition in keyspace.overlapping(row, row) {
             partition
                 .change_tick
                 .fetch_max(self.tick(), Ordering::AcqRel);
         }
         let mut stripe = self.stripe(row);
-        let pending = stripe.pending.remove(&(ticket.key.clone(), ticket.tick));
+        let pending = stripe
+            .pending
+            .remove(&(reservation.key.clone(), reservation.tick));
         let pending = pending.map(|pending| forgetting(pending, Mutant::StoresInvalidatedWrite));
-        stripe.invalidate_written(&ticket.key);
-        self.store(&mut stripe, ticket, pending, written);
+        stripe.invalidate_written(&reservation.key);
+        self.store(&mut stripe, reservation, pending, written);
     }
 
     fn store(
         &self,
         stripe: &mut Stripe<W>,
-        ticket: Ticket,
+        reservation: Reservation,
         pending: Option<Pending<W>>,
         value: Option<Value>,
     ) {
@@ -251,14 +261,14 @@ impl<W: Clone> Cache<W> {
             return;
         };
         let is_latest = pending.announced.is_none_or(|last| value.has_version(last));
-        let ttl_us = self.ttl_us(ticket.key.kind);
+        let ttl_us = self.ttl_us(reservation.key.kind);
         if is_latest && !pending.is_cancelled && ttl_us > 0 {
             let entry = Entry {
                 value,
-                tick: ticket.tick,
-                expires_us: ticket.began_us.saturating_add(ttl_us),
+                tick: reservation.tick,
+                expires_us: reservation.began_us.saturating_add(ttl_us),
             };
-            stripe.insert(ticket.key, entry);
+            stripe.insert(reservation.key, entry);
         }
     }
 
@@ -389,7 +399,7 @@ mod tests {
         fn read(&self, number: u8, now_us: u64) -> bool {
             match self.lookup(number, now_us) {
                 Lookup::Hit(_) => return true,
-                Lookup::Fill(ticket, ()) => self.cache.complete(ticket, value(1)),
+                Lookup::Fill(reservation, ()) => self.cache.complete(reservation, value(1)),
                 other => panic!("{other:?}"),
             }
             false
@@ -426,8 +436,10 @@ mod tests {
     #[test]
     fn a_written_item_survives_only_its_own_announcement() {
         let fixture = Fixture::new();
-        let ticket = fixture.cache.begin_write(&row(1), 1);
-        fixture.cache.end_write(&fixture.keyspace, ticket, value(7));
+        let reservation = fixture.cache.begin_write(&row(1), 1);
+        fixture
+            .cache
+            .end_write(&fixture.keyspace, reservation, value(7));
         for (version, is_hit) in [(7, true), (8, false)] {
             let row = row(1);
             fixture.announce(vec![Invalidation { row, version }]);
@@ -439,11 +451,11 @@ mod tests {
     fn a_flush_also_discards_pending_fills() {
         let fixture = Fixture::new();
         fixture.read(1, 1);
-        let Lookup::Fill(ticket, ()) = fixture.lookup(2, 1) else {
+        let Lookup::Fill(reservation, ()) = fixture.lookup(2, 1) else {
             panic!("expected a fill");
         };
         assert_eq!(fixture.cache.flush(|_| true), 1);
-        fixture.cache.complete(ticket, value(1));
+        fixture.cache.complete(reservation, value(1));
         assert_eq!(fixture.cache.usage(), Usage::default());
     }
 }

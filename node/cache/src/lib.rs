@@ -31,7 +31,7 @@ mod rings;
 mod simulation;
 mod stripe;
 
-pub use cache::{Cache, Lookup, Settings, Ticket, Usage};
+pub use cache::{Cache, Lookup, Reservation, Settings, Usage};
 pub use key::{Key, Kind, Value};
 pub use keyspace::{Freshness, Keyspace, Partition};
 pub use rings::{Barrier, Rings};

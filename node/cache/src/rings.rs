@@ -76,7 +76,7 @@ impl Rings {
         }
     }
 
-    /// Drops the rings that nobody has watched since `since_us`, and returns their groups.
+    /// Drops the rings that no proxy has watched since `since_us`, and returns their groups.
     pub fn expire(&self, since_us: u64) -> Vec<u64> {
         let mut state = self.state.lock();
         let mut expired = Vec::new();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use kv_api::proxy::{CacheResult, CachedPage};
 use kv_api::{Caller, Consistency, Error, Get, Page};
-use kv_cache::{Kind, Lookup, Ticket, Value};
+use kv_cache::{Kind, Lookup, Reservation, Value};
 use kv_proto::cache_config::WritePolicy;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout_at};
@@ -140,11 +140,11 @@ impl Proxy {
                 .lookup_page(&routes.keyspace, page, now_us(), share),
         };
         match (lookup, sender) {
-            (Lookup::Fill(ticket, fill), Some(sender)) => {
+            (Lookup::Fill(reservation, fill), Some(sender)) => {
                 // In its own task, the fill does not depend on the client that has caused it.
                 tokio::spawn(
                     self.clone()
-                        .fill(caller.clone(), read.clone(), ticket, sender),
+                        .fill(caller.clone(), read.clone(), reservation, sender),
                 );
                 Lookup::Join(fill)
             }
@@ -156,7 +156,7 @@ impl Proxy {
         self: Arc<Self>,
         caller: Caller,
         read: Read,
-        ticket: Ticket,
+        reservation: Reservation,
         sender: watch::Sender<Filled>,
     ) {
         let filled = async {
@@ -171,7 +171,8 @@ impl Proxy {
             }
         };
         let filled: Result<Value, Error> = filled.await;
-        self.cache.complete(ticket, filled.as_ref().ok().cloned());
+        self.cache
+            .complete(reservation, filled.as_ref().ok().cloned());
         sender.send_replace(Some(filled));
     }
 

@@ -10,7 +10,7 @@ use kv_api::{
     Action, Caller, Error, Get, GetResponse, ReturnValues, TransactError, TransactResult, Write,
     WriteResponse,
 };
-use kv_cache::{Keyspace, Ticket, Value};
+use kv_cache::{Keyspace, Reservation, Value};
 use kv_proto::cache_config::WritePolicy;
 use tokio::time::timeout_at;
 
@@ -25,7 +25,7 @@ use crate::proxy_service::wire::{
 struct Writing<'p> {
     proxy: &'p Proxy,
     table: u64,
-    ticket: Option<Ticket>,
+    reservation: Option<Reservation>,
     written: Option<Value>,
 }
 
@@ -35,10 +35,10 @@ impl Drop for Writing<'_> {
         let routes = self.proxy.catalog.routes(self.table);
         let deleted = Keyspace::default();
         let keyspace = routes.as_ref().map_or(&deleted, |routes| &routes.keyspace);
-        if let Some(ticket) = self.ticket.take() {
+        if let Some(reservation) = self.reservation.take() {
             self.proxy
                 .cache
-                .end_write(keyspace, ticket, self.written.take());
+                .end_write(keyspace, reservation, self.written.take());
         }
     }
 }
@@ -61,7 +61,7 @@ impl Proxy {
         self.policy(write.table).map(|_| Writing {
             proxy: self,
             table: write.table,
-            ticket: Some(self.cache.begin_write(&write.row, now_us())),
+            reservation: Some(self.cache.begin_write(&write.row, now_us())),
             written: None,
         })
     }

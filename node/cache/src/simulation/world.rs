@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::cluster::{Cluster, NODES, ROWS, ROWS_PER_KEY, Range, row};
 use crate::feed::FeedCursor;
-use crate::{Cache, Keyspace, Lookup, Partition, Settings, Ticket, Value};
+use crate::{Cache, Keyspace, Lookup, Partition, Reservation, Settings, Value};
 
 const BOUND_US: u64 = 1_000_000;
 const POLL_US: u64 = 100_000;
@@ -252,21 +252,23 @@ impl World {
 
     /// Writes through the proxy. Some writes end early, with an unknown outcome.
     fn write(&mut self, number: usize, is_put: bool) {
-        let ticket = self.cache.begin_write(&row(number), self.now_us);
-        let ticket = match self.random.random_bool(0.1) {
+        let reservation = self.cache.begin_write(&row(number), self.now_us);
+        let reservation = match self.random.random_bool(0.1) {
             true => {
-                self.cache.end_write(&self.keyspace, ticket, None);
+                self.cache.end_write(&self.keyspace, reservation, None);
                 None
             }
-            false => Some(ticket),
+            false => Some(reservation),
         };
         let is_stored = is_put && self.random.random_bool(0.7);
         self.send(move |world| {
             let position = world.cluster.write(number, is_put, false, world.now_us);
             let written = is_stored.then(|| Value::item(world.cluster.read(number)));
-            let Some(ticket) = ticket else { return Ok(()) };
+            let Some(reservation) = reservation else {
+                return Ok(());
+            };
             world.send(move |world| {
-                world.cache.end_write(&world.keyspace, ticket, written);
+                world.cache.end_write(&world.keyspace, reservation, written);
                 world.acknowledged[number] = position.max(world.acknowledged[number]);
                 Ok(())
             });
@@ -312,13 +314,19 @@ impl World {
                 self.count("join");
                 self.joined.entry(fill).or_default().push(floors);
             }
-            Lookup::Fill(ticket, _) => self.fill(id, ticket, rows, is_page),
+            Lookup::Fill(reservation, _) => self.fill(id, reservation, rows, is_page),
             Lookup::Starting | Lookup::Bypass => self.count("bypass"),
         }
         Ok(())
     }
 
-    fn fill(&mut self, id: u64, ticket: Ticket, rows: std::ops::Range<usize>, is_page: bool) {
+    fn fill(
+        &mut self,
+        id: u64,
+        reservation: Reservation,
+        rows: std::ops::Range<usize>,
+        is_page: bool,
+    ) {
         self.count("fill");
         self.send(move |world| {
             let value = match is_page {
@@ -329,7 +337,7 @@ impl World {
                 }))),
             };
             world.send(move |world| {
-                world.cache.complete(ticket, Some(value.clone()));
+                world.cache.complete(reservation, Some(value.clone()));
                 let joined = world.joined.remove(&id).unwrap_or_default();
                 joined
                     .iter()
