@@ -1,4 +1,4 @@
-"""Runs the tests of all operations, of errors and of limits through a proxy that caches every table."""
+"""Runs the tests of all operations, of errors and of limits through a caching proxy."""
 
 # ruff: noqa: F401 - pytest collects the imported tests and fixtures
 import pytest

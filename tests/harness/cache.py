@@ -1,4 +1,4 @@
-"""The proxies of a local cluster's cache. `Cluster` accepts their names wherever it takes a node's."""
+"""The proxies of a local cluster's cache. `Cluster` accepts their names like those of nodes."""
 
 import json
 import re

@@ -48,7 +48,7 @@ fn addresses(view: &View) -> BTreeMap<u64, String> {
         .collect()
 }
 
-/// Returns the keyspaces that a proxy reads. It relays vector searches, and nobody can read an
+/// Returns the keyspaces that a proxy reads. It relays vector searches, and cannot read an
 /// index during its backfill.
 fn keyspaces(table: &Table) -> impl Iterator<Item = u64> {
     let indexes = table.indexes.iter().filter(|index| {

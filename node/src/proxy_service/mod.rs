@@ -1,5 +1,5 @@
-//! The service that a node offers to the proxies of the cache tier (`node/proto/proto/cache.proto`),
-//! on the peer port. Only a proxy certificate of this cluster may call it.
+//! The service that a node offers to the proxies of the cache tier on its peer port
+//! (`node/proto/proto/cache.proto`). Only a proxy certificate of this cluster may call it.
 //!
 //! - [`wire`], [`results`]: the calls and their replies.
 //! - `calls`: runs the requests of a proxy's clients.
