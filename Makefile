@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images generate fmt clean
+.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images dist kind-up kind-down generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -14,7 +14,7 @@ help: ## Show this list
 setup: ## Install the Debian packages that the build needs
 	@scripts/setup build
 
-build: setup ## Build kv-node and kv-operator
+build: setup ## Build kv-node, kv-operator and kv-pipeline
 	scripts/build programs
 
 run: build ## Run the three nodes of examples/cluster.yaml on this machine until Ctrl-C
@@ -32,7 +32,7 @@ test: ## Run what CI runs, including real processes and a smoke path on kind (ne
 test-full: ## Run the long tests that `make test` leaves out (PART=name for one part; needs root)
 	@$(TIERS) full $(PART)
 
-sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|growth|lying-gossip|regions|scale-out)
+sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|growth|leaderless|lying-gossip|regions|scale-out)
 	scripts/build sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 
@@ -54,9 +54,18 @@ advisories: ## Check the dependencies against the RustSec advisory database
 bench: setup ## Run the benchmarks against DynamoDB Local and etcd (ONLY=name; see scripts/bench)
 	scripts/bench $(ONLY)
 
-images: build ## Pack both programs into OCI archives in the target directory
+images: build ## Pack the programs into OCI archives in the target directory
 	scripts/images
 	@echo "To install the kubectl plugin: install -m 755 $(BIN)/kv-operator /usr/local/bin/kubectl-ringkv"
+
+dist: build ## Write the files of a release to the target directory (REGISTRY=prefix of the images)
+	scripts/dist $(REGISTRY:%=--registry %)
+
+kind-up: build ## Start a kind cluster with the operator installed (may need root)
+	@scripts/kind-cluster up
+
+kind-down: ## Delete the cluster of `make kind-up`, with all its data
+	@scripts/kind-cluster down
 
 generate: build ## Regenerate the CRDs, the DynamoDB input schemas and the reference pages
 	$(BIN)/kv-operator crds --write crds

@@ -25,6 +25,12 @@ nodeImage:
   # A pod that has pull Secrets does not use those of its ServiceAccount.
   pullSecrets: []
 
+# The image of the workers of KvPipelines. It is pulled with nodeImage.pullSecrets. Changing it
+# replaces all workers.
+pipelineImage:
+  repository: ringkv/kv-pipeline
+  tag: ""
+
 crds:
   # Install and upgrade the CRDs with the chart. Uninstalling the chart keeps them, because deleting
   # them would delete every KvCluster. Set this to false for a second release in the same Kubernetes
@@ -59,6 +65,19 @@ tolerations: []
 affinity: {}
 priorityClassName: ""
 
+# Security contexts of the operator's pods and containers, and of the pod of `helm test`. Set a key
+# or a whole context to null to leave it out, for example where an admission policy assigns the
+# user.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+
 serviceMonitor:
   # Scrape the operator's metrics. Requires the Prometheus Operator.
   enabled: false
@@ -68,7 +87,8 @@ serviceMonitor:
   labels: {}
 
 podMonitor:
-  # Scrape the metrics of the nodes of all KvClusters. Requires the Prometheus Operator.
+  # Scrape the nodes of all KvClusters and the proxies and workers of KvCaches and KvPipelines.
+  # Requires the Prometheus Operator.
   enabled: false
   interval: 30s
   # See serviceMonitor.labels.

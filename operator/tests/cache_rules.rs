@@ -51,3 +51,16 @@ fn cache_rules_agree() {
     let valid = json!({"clusterName": "rides"});
     check(&checker, &valid, &cases, &json!({"clusterName": "other"}));
 }
+
+#[test]
+fn a_memory_limit_must_leave_room_beside_the_entries() {
+    let is_valid = |limit: &str| {
+        let spec = json!({"clusterName": "rides", "memory": "1Gi", "resources": {"limits": {"memory": limit}}});
+        let cache = KvCache::new("fast", serde_json::from_value(spec).expect("a spec"));
+        cache_rules::violations(&cache).is_empty()
+    };
+    assert_eq!(
+        ["1Gi", "1279Mi", "1280Mi"].map(is_valid),
+        [false, false, true]
+    );
+}

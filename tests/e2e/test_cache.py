@@ -178,6 +178,16 @@ def test_a_split_loses_no_invalidation_and_a_new_table_starts_empty(tier, table)
     assert value_of(reads["a"]()) is None
 
 
+def test_a_leaderless_table_is_passed_on_but_never_cached(tier):
+    table, tags = "test-leaderless", [{"Key": "ringkv:replication", "Value": "leaderless"}, {"Key": "ringkv:n", "Value": "1"}]
+    tier.first.create_table(TableName=table, BillingMode="PAY_PER_REQUEST", Tags=tags, **backups.ID_KEY)
+    backups.wait_for_table(tier.first, table)
+    for value, client in enumerate((tier.first, tier.direct, tier.second)):
+        client.put_item(TableName=table, Item=item("a", value))
+        response = reader(tier.first, table, "a")()
+        assert (served(response), value_of(response)) == ("bypass", value)
+
+
 def test_write_through_stores_a_put_and_write_around_does_not(tier, table):
     create_table(tier.first, "around")
     for name, expected in ((table, "hit"), ("around", "miss")):

@@ -172,6 +172,22 @@ def test_a_stopping_proxy_commits_what_it_has_acknowledged(cluster):
     assert RawClient(rides.urls()[0]).get(TABLE, "a") == 1
 
 
+def test_proxies_wait_for_a_paused_cluster_and_stop_with_a_hibernated_one(cluster):
+    rides = cluster(nodes=1)
+    (name,) = start(rides)
+    create_table(rides.client(name), TABLE)
+    declare(rides, {"paused": True}, itemTtl="1m")
+    rides.wait_for_condition("Paused", "True")
+    wait_for_proxy(rides, other_than=rides.kill_node(name))
+    assert rides.config(name)["itemTtlMs"] == 300_000
+    declare(rides, {"hibernate": True})
+    rides.wait_for_condition("Hibernated", "True", "Hibernated")
+    eventually("the proxy to stop", lambda: not rides.proxies())
+    declare(rides)
+    rides.wait_ready()
+    wait_for_value(reader(rides.client(wait_for_proxy(rides), retries=5), TABLE, "a"), None, 30)
+
+
 def test_proxies_follow_a_rotation_of_the_ca_without_a_restart(cluster, log_result):
     rides = cluster()
     (name,), load = loaded(rides)

@@ -21,9 +21,12 @@ TARGET_LABELS = {"job", "namespace", "pod", "zone", "ringkv_cluster"}
 METRIC_LABELS = {"account", "table", "index", "operation", "error", "lane", "reason", "outcome", "verb", "kind", "le", "name", "type", "budget", "peer", "transport"}
 #: The labels of proxies, from their PodMonitor and from their metrics.
 CACHE_LABELS = {"cache", "result"}
+#: The labels of the workers of pipelines, from their PodMonitor and from their metrics.
+PIPELINE_LABELS = {"pipeline", "state"}
 #: The source files or directories that register metrics, by name prefix. The longest match wins.
 SOURCES = {
     "ringkv_operator_": ["operator/src/metrics/registry.rs"],
+    "ringkv_pipeline_": ["pipeline/src/metrics.rs"],
     "ringkv_peer_": ["node/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/dynamo/src/metrics.rs"],
     "ringkv_kv_": ["node/dynamo/src/metrics.rs"],
@@ -51,7 +54,8 @@ def kinds(*values):
 
 
 def only(kind, *values):
-    (found,) = [one for one in objects(*values) if one["kind"] == kind]
+    """Returns the object of a kind. test_pipelines.py checks the PodMonitor of pipelines."""
+    (found,) = [one for one in objects(*values) if one["kind"] == kind and not one["metadata"]["name"].endswith("-pipelines")]
     return found
 
 
@@ -93,9 +97,10 @@ def test_defaults_watch_all_namespaces():
     assert deployment["spec"]["replicas"] == 2 and pod["securityContext"]["runAsNonRoot"] is True
     assert pod["containers"][0]["securityContext"]["readOnlyRootFilesystem"] is True
     definitions = {one["metadata"]["name"]: one for one in found if one["kind"] == "CustomResourceDefinition"}
-    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores", "kvaccesskeys", "kvcaches")}
+    assert set(definitions) == {f"{plural}.ringkv.dev" for plural in ("kvclusters", "kvtables", "kvbackups", "kvbackupschedules", "kvrestores", "kvaccesskeys", "kvpipelines", "kvcaches")}
     for definition in definitions.values():
         assert definition["metadata"]["annotations"]["helm.sh/resource-policy"] == "keep"
+        assert "Prune=false" in definition["metadata"]["annotations"]["argocd.argoproj.io/sync-options"]
 
 
 def test_watch_namespaces_uses_only_roles():
@@ -178,7 +183,7 @@ def test_privileges_are_minimal():
                 assert set(rule["verbs"]) == {"get", "list", "watch"}, "a spec is never written"
             if "kvtables" in rule["resources"]:
                 assert set(rule["verbs"]) == {"get", "list", "watch", "patch"}, "the finalizer is patched"
-            if {"kvaccesskeys", "kvbackupschedules", "kvcaches", "kvrestores"} & set(rule["resources"]):
+            if {"kvaccesskeys", "kvcaches", "kvpipelines", "kvbackupschedules", "kvrestores"} & set(rule["resources"]):
                 assert not {"create", "update", "delete"} & set(rule["verbs"]), "only users create and delete these"
 
 
@@ -240,7 +245,7 @@ def test_optional_integrations_are_off_by_default():
 
 def test_all_features_enabled():
     found = kinds("all.yaml")
-    for kind, count in {"ServiceMonitor": 1, "PodMonitor": 1, "PrometheusRule": 1, "ConfigMap": 3, "NetworkPolicy": 3, "Deployment": 1}.items():
+    for kind, count in {"ServiceMonitor": 1, "PodMonitor": 2, "PrometheusRule": 1, "ConfigMap": 4, "NetworkPolicy": 3, "Deployment": 1}.items():
         assert found.count(kind) == count, found
     for one in objects("all.yaml"):
         assert one["metadata"].get("namespace") or one["kind"] in ("ClusterRole", "ClusterRoleBinding", "CustomResourceDefinition"), one
@@ -264,7 +269,7 @@ def test_monitors_add_the_labels_that_rules_use():
     # The operator's metrics describe clusters in other namespaces than its own.
     assert operator["spec"]["endpoints"][0]["honorLabels"] is True
     jobs = set(re.findall(r'job="([^"]*)"', " ".join(expression for _, expression in expressions())))
-    assert jobs == {"ringkv-cache", "ringkv-node", "ringkv-operator"}
+    assert jobs == {"ringkv-cache", "ringkv-node", "ringkv-operator", "ringkv-pipeline"}
     assert only("PodMonitor", "namespaced.yaml")["spec"]["namespaceSelector"] == {"matchNames": ["rides", "shops"]}
     assert nodes["metadata"]["labels"]["release"] == "prometheus" and nodes["metadata"]["labels"]["app.kubernetes.io/name"] == "ringkv-operator"
 
@@ -367,6 +372,20 @@ def test_helm_test_resources():
     assert not hooks("test.enabled=false")
 
 
+def test_security_contexts_can_be_set_or_left_out():
+    def contexts(*values):
+        pods = (only("Deployment", *values)["spec"]["template"]["spec"], hooks(*values)["Pod"]["spec"])
+        operator, test = [(pod.get("securityContext"), pod["containers"][0].get("securityContext")) for pod in pods]
+        assert operator == test
+        return operator
+
+    assert contexts()[0]["runAsUser"] == 65532
+    assert contexts("podSecurityContext.runAsUser=7")[0]["runAsUser"] == 7
+    pod, container = contexts("podSecurityContext.runAsUser=null", "podSecurityContext.runAsGroup=null")
+    assert set(pod) == {"runAsNonRoot", "seccompProfile"} and container["capabilities"] == {"drop": ["ALL"]}
+    assert contexts("podSecurityContext=null", "securityContext=null") == (None, None)
+
+
 def test_prometheus_rule_matches_rule_files():
     def rendered_rules(*values):
         return [(group["name"], rule) for group in only("PrometheusRule", *values)["spec"]["groups"] for rule in group["rules"]]
@@ -463,6 +482,7 @@ def test_condition_alerts_use_existing_conditions():
             assert rule["annotations"]["condition"].split()[0] == type_
     assert queried.pop("RingkvAccessChangePending") == "AccessReady" and "AccessReady" in types
     assert queried.pop("RingkvBackupLocationNotReady") == "BackupReady" and "BackupReady" in types
+    assert queried.pop("RingkvClusterPaused") == "Paused" and "Paused" in types
     assert queried == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
     assert set(queried.values()) <= types
     unless_clause = 'label_replace(ringkv_operator_cluster_condition{type="Degraded"} == 0, "ringkv_cluster", "$1", "name", "(.+)")'
@@ -474,7 +494,7 @@ def test_alert_and_dashboard_names_are_unique():
     names = [rule["alert"] for _, rule in alerts()]
     assert len(names) == len(set(names))
     all_dashboards = dashboards()
-    assert set(all_dashboards) == {"caches.json", "nodes.json", "operator.json"}
+    assert set(all_dashboards) == {"caches.json", "nodes.json", "operator.json", "pipelines.json"}
     for key in ("uid", "title"):
         assert len({dashboard[key] for dashboard in all_dashboards.values()}) == len(all_dashboards)
 
@@ -522,7 +542,7 @@ def test_expressions_use_existing_metrics_and_labels(where, expression):
     queried = selectors(expression)
     assert queried, where
     for metric, labels in queried:
-        assert labels <= TARGET_LABELS | METRIC_LABELS | CACHE_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
+        assert labels <= TARGET_LABELS | METRIC_LABELS | CACHE_LABELS | PIPELINE_LABELS, f"{where}: {metric} is queried by unknown labels {labels - TARGET_LABELS - METRIC_LABELS}"
         assert metric == "up" or is_registered(metric), f"{where}: nothing registers {metric}"
 
 

@@ -9,6 +9,7 @@
 //! - [`change_log`]: the records and consumers of a partition's change log, which streams read.
 //! - [`regions`]: the replicas and conflicts of global tables.
 //! - [`global_tables`]: the part of the database that involves other regions.
+//! - [`leaderless`]: the settings, quorums and causal contexts of leaderless tables.
 //! - [`proxy`]: what the front ends need in a proxy of the cache tier.
 //! - [`counts`]: the item counts of a partition.
 //! - [`capacity`]: capacity units, and the limits on them.
@@ -28,6 +29,7 @@ mod database;
 mod error;
 pub mod global_tables;
 pub mod ids;
+pub mod leaderless;
 pub mod proxy;
 pub mod regions;
 mod requests;

@@ -3,8 +3,14 @@
 //! `/healthz` reports only that the process responds, because a failed dependency must not get it
 //! restarted. `/readyz` returns 200, or 503 with the reason.
 //!
+//! A program can also serve `/status`, a JSON document for the operator.
+//!
 //! Kubernetes kills a pod whose probes time out, so a new connection never waits for old ones. When
 //! too many connections are open, the oldest is closed.
+//!
+//! [`bind`], in the module `listen`, opens the listeners of all programs.
+
+mod listen;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -23,6 +29,8 @@ use hyper_util::rt::TokioIo;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+
+pub use listen::bind;
 
 const CONNECTIONS_MAX: usize = 128;
 /// The most connections that may hold a page of metrics, which can be several MiB.
@@ -61,15 +69,28 @@ impl Newest {
     }
 }
 
+/// Returns the JSON of `/status`. It is called for each request and must not block.
+pub type StatusPage = Box<dyn Fn() -> String + Send + Sync>;
+
 struct Server {
     pages: Pages,
+    status: Option<StatusPage>,
     scrapes: Newest,
 }
 
 /// Serves `pages` on `listener` until the future is dropped.
 pub async fn serve(listener: TcpListener, pages: Pages) {
+    serve_with_status(listener, pages, None).await;
+}
+
+/// Like [`serve`], and also serves `status` at `/status`.
+pub async fn serve_with_status(listener: TcpListener, pages: Pages, status: Option<StatusPage>) {
     let scrapes = Newest::default();
-    let server = Arc::new(Server { pages, scrapes });
+    let server = Arc::new(Server {
+        pages,
+        status,
+        scrapes,
+    });
     let connections = Newest::default();
     loop {
         match listener.accept().await {
@@ -112,6 +133,9 @@ impl Server {
             let allowed = HeaderValue::from_static("GET, HEAD");
             response.headers_mut().insert(ALLOW, allowed);
             return response;
+        }
+        if let (Some(status), "/status") = (&self.status, request.uri().path()) {
+            return page(StatusCode::OK, "application/json", status());
         }
         match request.uri().path() {
             "/metrics" => {

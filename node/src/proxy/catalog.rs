@@ -407,6 +407,5 @@ fn is_usable(table: &Table) -> bool {
 
 /// A leaderless table has no log from which a proxy could learn of all changes.
 fn is_cacheable(table: &Table) -> bool {
-    let mut tags = table.settings.tags.iter();
-    is_usable(table) && !tags.any(|t| t.key == "ringkv:replication" && t.value == "leaderless")
+    is_usable(table) && !table.settings.is_leaderless()
 }

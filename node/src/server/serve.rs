@@ -36,7 +36,7 @@ use kv_frontend::Limits;
 const MONITOR_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
-    TcpListener::bind(address).await.map_err(|error| {
+    kv_probes::bind(address).await.map_err(|error| {
         Failure::new(
             ExitStatus::for_listen_error(&error),
             format!("cannot listen on {address}: {error}"),
@@ -360,6 +360,8 @@ async fn monitor(
         metrics.update(&counts, control.space.space().ok());
         let reactors = mailboxes.inspect(|s| (s.background_share_percent(), s.index_builds()));
         metrics.background.update(reactors.await);
+        let reactors = mailboxes.inspect(|reactor| reactor.leaderless_status());
+        metrics.quorum.update(&reactors.await);
         metrics.set_queued_events(mailboxes.queued_events());
         mailboxes.events.tick(&mailboxes.admission);
         proxy_service::expire_rings(&mailboxes);

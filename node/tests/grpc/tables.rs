@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Server, key};
 
-const ACCOUNT: &str = "000000000000";
+pub const ACCOUNT: &str = "000000000000";
 
 fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest {
     ControlTableRequest {
@@ -17,7 +17,7 @@ fn request(account: &str, operation: &str, body: &Value) -> ControlTableRequest 
     }
 }
 
-async fn control_table(
+pub async fn control_table(
     server: &Server,
     account: &str,
     operation: &str,
@@ -30,7 +30,7 @@ async fn control_table(
     (reply.status, body)
 }
 
-async fn wait_active(server: &Server, name: &Value) -> Value {
+pub async fn wait_active(server: &Server, name: &Value) -> Value {
     let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
     loop {
         let (status, found) = control_table(server, ACCOUNT, "DescribeTable", name).await;
@@ -100,4 +100,22 @@ async fn the_operator_cannot_access_items() {
         ),
         "{error:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_policy_that_denies_everything_does_not_lock_the_operator_out() {
+    let server = Server::start(&[]).await;
+    let name = json!({"TableName": "hash"});
+    let arn = wait_active(&server, &name).await["TableArn"].clone();
+    let deny = json!({"Effect": "Deny", "Principal": "*", "Action": "dynamodb:*", "Resource": arn});
+    let policy = json!({"Version": "2012-10-17", "Statement": [deny]}).to_string();
+    let put =
+        json!({"ResourceArn": arn, "Policy": policy, "ConfirmRemoveSelfResourceAccess": true});
+    let (status, reply) = control_table(&server, ACCOUNT, "PutResourcePolicy", &put).await;
+    assert_eq!(status, 200, "{reply}");
+
+    wait_active(&server, &name).await;
+    let tag = json!({"ResourceArn": arn, "Tags": [{"Key": "team", "Value": "rides"}]});
+    let (status, reply) = control_table(&server, ACCOUNT, "TagResource", &tag).await;
+    assert_eq!(status, 200, "{reply}");
 }

@@ -73,8 +73,11 @@ struct Run {
         value_delimiter = ','
     )]
     node_pull_secrets: Vec<String>,
-    /// Address on which to serve metrics and health checks.
-    #[arg(long, default_value = "0.0.0.0:9090")]
+    /// Image of the workers of KvPipelines. It is pulled with the node pull Secrets.
+    #[arg(long, value_name = "IMAGE", env = "PIPELINE_IMAGE", default_value_t = format!("ringkv/kv-pipeline:{}", env!("CARGO_PKG_VERSION")))]
+    pipeline_image: String,
+    /// Address on which to serve metrics and health checks. `[::]` covers IPv4 and IPv6.
+    #[arg(long, default_value = "[::]:9090")]
     listen: SocketAddr,
     /// Namespace of the Lease used for leader election.
     #[arg(
@@ -253,6 +256,7 @@ fn run_controller(arguments: Run) -> Exit {
         namespaces,
         node_image,
         node_pull_secrets,
+        pipeline_image,
         listen,
         lease_namespace,
         lease_name,
@@ -265,6 +269,7 @@ fn run_controller(arguments: Run) -> Exit {
             .collect(),
         node_image,
         node_pull_secrets,
+        pipeline_image,
         listen,
         lease_namespace,
         lease_name,
@@ -393,6 +398,7 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
                     local::admin::operation(&dir, operation).await?
                 }
                 AdminRequest::Split(target) => local::admin::split(&dir, target).await?,
+                AdminRequest::Repair(request) => local::admin::repair(&dir, request).await?,
             })
         }
         LocalCommand::Backup(command) => {

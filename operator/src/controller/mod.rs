@@ -5,6 +5,7 @@
 //!                  ├─► table:   watches KvTables
 //!                  ├─► access_key: watches KvAccessKeys, and queues their clusters
 //!                  ├─► cache:   watches KvCaches
+//!                  ├─► pipeline: watches KvPipelines
 //!                  └─► backup:  watches KvBackups, KvBackupSchedules and KvRestores
 //! ```
 //!
@@ -29,6 +30,7 @@ mod finalizer;
 pub mod http;
 pub mod lease;
 mod manager;
+mod pipeline;
 mod scope;
 mod status;
 mod table;

@@ -23,6 +23,7 @@ use crate::controller::events::Publisher;
 use crate::crd::access::KvAccessKey;
 use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
 use crate::crd::cache::KvCache;
+use crate::crd::pipeline::KvPipeline;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Kind;
@@ -45,6 +46,8 @@ pub struct Scope {
     keys_listed: Synced,
     cache_tiers: Controller<KvCache>,
     cache_tiers_listed: Synced,
+    pipelines: Controller<KvPipeline>,
+    pipelines_listed: Synced,
 }
 
 impl Scope {
@@ -119,9 +122,21 @@ impl Scope {
             |_| (),
             count_rejections(metrics, "KvCache"),
         );
+        let (pipelines, pipelines_listed) = watch_custom_resource::<KvPipeline>(
+            api(client, namespace),
+            |metadata| KvPipeline {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvPipeline"),
+        );
         Self {
             cache_tiers,
             cache_tiers_listed,
+            pipelines,
+            pipelines_listed,
             keys,
             keys_listed,
             clusters,
@@ -151,7 +166,9 @@ impl Scope {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
         let keys_listed = self.keys_listed.clone();
         let cache_tiers_listed = self.cache_tiers_listed.clone();
+        let pipelines_listed = self.pipelines_listed.clone();
         async move {
+            pipelines_listed.wait().await;
             keys_listed.wait().await;
             cache_tiers_listed.wait().await;
             for kind in listed {
@@ -174,6 +191,8 @@ impl Scope {
             cache_tiers_listed: _,
             keys,
             keys_listed,
+            pipelines,
+            pipelines_listed: _,
             clusters,
             caches,
             tables,
@@ -198,6 +217,10 @@ impl Scope {
             node_defaults: node_defaults.clone(),
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
+            worker_defaults: NodeDefaults {
+                image: options.pipeline_image.clone(),
+                pull_secrets: options.node_pull_secrets.clone(),
+            },
         });
         let for_keys = access_key::Context {
             client: client.clone(),
@@ -240,6 +263,7 @@ impl Scope {
             backup::run(cache_tiers, Arc::clone(&for_backups)),
             backup::run(backups, Arc::clone(&for_backups)),
             backup::run(schedules, Arc::clone(&for_backups)),
+            backup::run(pipelines, Arc::clone(&for_backups)),
             backup::run(restores, for_backups),
         );
     }

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use crate::crd::access::KvAccessKeyStatus;
 use crate::crd::backup::{KvBackupScheduleStatus, KvBackupStatus, KvRestoreStatus};
 use crate::crd::cache::KvCacheStatus;
+use crate::crd::pipeline::KvPipelineStatus;
 use crate::crd::{KvClusterStatus, KvTableStatus};
 use crate::metrics::Metrics;
 use crate::mutants::{Mutant, active};
@@ -58,6 +59,7 @@ statuses! {
     KvClusterStatus = "KvCluster",
     KvTableStatus = "KvTable",
     KvAccessKeyStatus = "KvAccessKey",
+    KvPipelineStatus = "KvPipeline",
     KvBackupStatus = "KvBackup",
     KvBackupScheduleStatus = "KvBackupSchedule",
     KvRestoreStatus = "KvRestore",

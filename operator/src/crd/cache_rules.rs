@@ -3,14 +3,21 @@
 
 use std::time::Duration;
 
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 use kube::ResourceExt;
 
 use super::backup::rules::{common, immutable, optional, rule};
 use super::cache::{CachedTable, KvCache, KvCacheSpec, WritePolicy};
-use super::duration;
+use super::condition::Reason;
+use super::pod_rules::{self, HasPod};
 use super::rules::{self, Check, Rule, Violation};
 use super::table_rules::{is_cluster_name, is_table_name};
+use super::{Pod, duration, quantity};
 
+/// The memory of a proxy whose spec sets none, in bytes.
+pub const MEMORY_BYTES_DEFAULT: u64 = 256 << 20;
+/// The least memory that a proxy needs beside its entries, in bytes.
+const OVERHEAD_BYTES_MIN: u64 = 256 << 20;
 const TTL: &str = "must be a duration such as 0s, 30s, 5m or 1h";
 
 /// The rules of a `KvCache`, other than those of its pods.
@@ -92,6 +99,18 @@ pub const CACHE: &[Rule<KvCacheSpec>] = &[
     immutable!("clusterName", cluster_name),
 ];
 
+impl HasPod for KvCacheSpec {
+    fn pod(&self) -> Option<&Pod> {
+        self.pod.as_ref()
+    }
+}
+
+/// Returns [`CACHE`] and the rules of `spec.pod` as CEL.
+pub(super) fn cel_rules() -> Vec<ValidationRule> {
+    let of_pods = pod_rules::rules::<KvCacheSpec>();
+    CACHE.iter().chain(&of_pods).map(Rule::to_cel).collect()
+}
+
 /// Returns the violations of a cache's name and spec.
 #[must_use]
 pub fn violations(cache: &KvCache) -> Vec<Violation> {
@@ -99,7 +118,30 @@ pub fn violations(cache: &KvCache) -> Vec<Violation> {
         .into_iter()
         .collect();
     all.extend(rules::broken(CACHE, &cache.spec, None));
+    all.extend(pod_rules::pod_violations(&cache.spec));
+    let resources = cache.spec.resources.as_ref();
+    all.extend(pod_rules::resources_violation("spec.resources", resources));
+    all.extend(limit_violation(&cache.spec));
     all
+}
+
+/// Rejects a memory limit at which a proxy would be killed as soon as its cache is full.
+fn limit_violation(spec: &KvCacheSpec) -> Option<Violation> {
+    let limit = spec.resources.as_ref()?.limits.as_ref()?.get("memory")?;
+    let entries = spec
+        .memory
+        .as_deref()
+        .map_or(Some(MEMORY_BYTES_DEFAULT), memory_bytes)?;
+    let needed = entries + OVERHEAD_BYTES_MIN;
+    (quantity::value(limit)? < needed as f64).then(|| Violation {
+        path: "spec.resources.limits.memory".to_owned(),
+        message: format!(
+            "must be at least {}Mi, which is spec.memory plus 256Mi, got {:?}",
+            needed >> 20,
+            limit.0
+        ),
+        reason: Reason::InvalidSpec,
+    })
 }
 
 fn tables(spec: &KvCacheSpec) -> &[CachedTable] {

@@ -697,6 +697,7 @@ pub fn violations(new: &KvClusterSpec, old: Option<&KvClusterSpec>) -> Vec<Viola
     let mut all = broken(RULES, new, old);
     all.extend(broken(super::backup::rules::CLUSTER, new, old));
     all.extend(broken(super::access_rules::CLUSTER, new, old));
+    all.extend(super::pod_rules::violations(new));
     all
 }
 

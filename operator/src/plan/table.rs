@@ -15,11 +15,15 @@
 //!
 //! The same manifest can be applied in all regions of a global table. If its list of replicas names
 //! the cluster's own region, only the first region of the list *manages* the table: it creates it,
-//! and changes its replicas and its TTL. The others wait for their replica, and adopt it.
+//! and changes its replicas, TTL, indexes and stream. The others wait for their replica, and adopt
+//! it.
 
+use super::table_settings::{Comparison, SettingChange};
 use crate::crd::{
     BillingMode, KvTable, ReplicaStatus, TableBilling, TableKey, TableKeys, TableOrigin,
+    TableReplication,
 };
+use crate::model::table::{DeclaredSettings, ObservedSettings};
 use crate::plural::plural;
 use kube::ResourceExt;
 
@@ -48,8 +52,12 @@ pub struct Declared {
     pub deletes_data: bool,
     /// The days of point-in-time recovery, if declared. 0 means disabled.
     pub recovery_days: Option<i32>,
+    /// The indexes and the optional settings.
+    pub settings: DeclaredSettings,
     /// The UID of the `KvTable`, which is the value of the owner tag.
     pub owner: String,
+    /// The replication settings, if declared.
+    pub replication: Option<TableReplication>,
 }
 
 /// The status of a table in the DynamoDB API.
@@ -89,6 +97,10 @@ pub struct ObservedTable {
     pub replicas: Vec<ReplicaStatus>,
     /// The days of point-in-time recovery, or 0 if it is disabled or not declared.
     pub recovery_days: i32,
+    /// The indexes and the optional settings.
+    pub settings: ObservedSettings,
+    /// The replication settings. Like the owner, they come from the tags.
+    pub replication: TableReplication,
 }
 
 /// A change of one setting.
@@ -110,6 +122,10 @@ pub enum Change {
     DetachReplica(String),
     /// Stops replicating with this region, and deletes its copy.
     DeleteReplica(String),
+    /// Changes an index or an optional setting.
+    Setting(SettingChange),
+    /// Sets the replication settings of the table with this ARN.
+    Replication(String, TableReplication),
 }
 
 /// The next step for a table.
@@ -125,6 +141,8 @@ pub enum Step {
     AwaitReplica(String),
     /// The replicas differ as described, but this `KvTable` may not change them.
     ReplicasDiffer(String),
+    /// An index differs as described, and no request can change that.
+    IndexDiffers(String),
     /// Change a setting.
     Change(Change),
     /// The table matches its declaration.
@@ -161,7 +179,12 @@ impl Declared {
             was_global: status.is_some_and(|it| it.global == Some(true)),
             deletes_data: object.is_deleting_table(),
             recovery_days: spec.point_in_time_recovery.map(|recovery| recovery.days()),
+            settings: DeclaredSettings {
+                managed: status.and_then(|it| it.table_id.clone().zip(it.managed.clone())),
+                ..DeclaredSettings::of(spec)
+            },
             owner: object.uid().unwrap_or_default(),
+            replication: spec.replication,
         }
     }
 
@@ -201,16 +224,46 @@ impl Declared {
                 describe_keys(&self.keys)
             ));
         }
-        match (found.state, self.difference(found)) {
-            (State::Active, Some(change)) => Step::Change(change),
-            (State::Active | State::Updating, None) => self.replica_step(found),
-            // A replica that is stuck keeps the table updating, so its removal cannot wait.
-            (State::Updating, Some(_)) => match self.replica_step(found) {
-                removal @ Step::Change(_) => removal,
-                _ => Step::Wait,
-            },
-            _ => Step::Wait,
+        if found.state == State::Creating {
+            return Step::Wait;
         }
+        let settings = Comparison::new(&self.settings, &found.settings, &found.id);
+        let changes = self.differences(found, &settings);
+        if let Some(change) = changes.iter().find(|change| accepts(found, change)) {
+            return Step::Change(change.clone());
+        }
+        let building = found.settings.changing_index();
+        let is_building = building.is_some_and(|index| {
+            self.settings.index(&index.name).is_some()
+                || settings.managed().indexes.contains(&index.name)
+        });
+        match self.replica_step(found) {
+            // A replica that is stuck keeps the table updating, so its removal cannot wait.
+            Step::Change(Change::AddReplica(_)) if building.is_some() => Step::Wait,
+            change @ Step::Change(_) => change,
+            _ if is_building || !changes.is_empty() => Step::Wait,
+            other => settings.conflict().map_or(other, Step::IndexDiffers),
+        }
+    }
+
+    /// Returns the changes for all declared settings that differ, in the order in which to make
+    /// them. A dropped vector index must go before the billing mode can change, and the limits
+    /// depend on that mode.
+    fn differences(&self, found: &ObservedTable, settings: &Comparison<'_>) -> Vec<Change> {
+        // Indexes and the stream follow the table to all regions, whose specs differ during a
+        // rollout.
+        let (deletions, additions) = match self.why_not_manage() {
+            None => (settings.index_deletions(), settings.additions()),
+            Some(_) => (Vec::new(), Vec::new()),
+        };
+        // Recovery comes last, because a cluster without a backup location rejects it.
+        let (recovery, other): (Vec<Change>, Vec<Change>) = { self.difference(found).into_iter() }
+            .partition(|change| matches!(change, Change::Recovery(_)));
+        let first = settings.access_changes().into_iter().chain(deletions);
+        let later = settings.throughput_changes().into_iter().chain(additions);
+        let changes = first.map(Change::Setting).chain(other);
+        let changes = changes.chain(later.map(Change::Setting));
+        changes.chain(recovery).collect()
     }
 
     /// Returns the reason why the table is left to another region, if it is.
@@ -311,11 +364,14 @@ impl Declared {
             (Some(wanted), None) => Some(Change::StartExpiry(wanted.clone())),
             _ => None,
         };
-        // Recovery comes last, because a cluster without a backup location rejects it.
         let days = self
             .recovery_days
             .filter(|days| *days != found.recovery_days);
-        expiry.or(days.map(Change::Recovery))
+        // The nodes reject another mode or number of replicas, with the reason.
+        let replication = { self.replication }
+            .filter(|wanted| wanted.tags() != found.replication.tags())
+            .map(|wanted| Change::Replication(found.arn.clone(), wanted));
+        expiry.or(replication).or(days.map(Change::Recovery))
     }
 
     /// Returns the next step after the `KvTable` was deleted.
@@ -343,6 +399,18 @@ impl Declared {
     }
 }
 
+/// Whether a serving table accepts a change now. Only one index can change at a time, but the build
+/// of an index can be cancelled.
+fn accepts(found: &ObservedTable, change: &Change) -> bool {
+    use SettingChange::{CreateIndex, DeleteIndex, Policy, Tag, Untag};
+    match (change, found.settings.changing_index()) {
+        (Change::Setting(Policy(_) | Tag(_) | Untag(_)), _) => true,
+        (Change::Setting(DeleteIndex(index)), Some(changing)) => changing.name == index.name,
+        (Change::Setting(CreateIndex(_)), Some(_)) => false,
+        _ => found.state == State::Active,
+    }
+}
+
 impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
@@ -356,6 +424,8 @@ impl std::fmt::Display for Change {
                 billing.read_units.unwrap_or_default(),
                 billing.write_units.unwrap_or_default()
             ),
+            Self::Setting(change) => write!(f, "{change}"),
+            Self::Replication(_, replication) => write!(f, "replication to {replication}"),
             Self::Recovery(0) => f.write_str("point-in-time recovery to off"),
             Self::Recovery(days) => write!(
                 f,
@@ -424,6 +494,7 @@ mod tests {
 
     fn declared() -> Declared {
         Declared {
+            replication: None,
             name: "orders".into(),
             keys: TableKeys {
                 partition: key("pk", KeyType::String),
@@ -438,12 +509,14 @@ mod tests {
             was_global: false,
             deletes_data: false,
             recovery_days: None,
+            settings: DeclaredSettings::default(),
             owner: "uid-1".into(),
         }
     }
 
     fn found(state: State, owner: Option<&str>) -> ObservedTable {
         ObservedTable {
+            replication: TableReplication::default(),
             id: "id-1".into(),
             arn: "arn".into(),
             state,
@@ -454,6 +527,7 @@ mod tests {
             replicas: Vec::new(),
             time_to_live: None,
             recovery_days: 0,
+            settings: ObservedSettings::default(),
         }
     }
 
@@ -622,6 +696,29 @@ mod tests {
     }
 
     /// Returns the declaration in `region` of a manifest that has had the list `before`.
+    #[test]
+    fn quorums_change_only_if_their_values_differ() {
+        let leaderless = |w| TableReplication {
+            mode: crate::crd::ReplicationMode::Leaderless,
+            w,
+            ..TableReplication::default()
+        };
+        let existing = ObservedTable {
+            replication: leaderless(Some(2)),
+            ..found(State::Active, None)
+        };
+        let step = |w| {
+            let wanted = Declared {
+                replication: Some(leaderless(w)),
+                ..declared()
+            };
+            wanted.step(Some(&existing))
+        };
+        assert_eq!(step(None), Step::Done);
+        let change = Change::Replication(existing.arn.clone(), leaderless(Some(1)));
+        assert_eq!(step(Some(1)), Step::Change(change));
+    }
+
     fn shared(region: &str, before: &[&str], now: &[&str]) -> Declared {
         let names = |all: &[&str]| -> Vec<String> { all.iter().map(|&it| it.to_owned()).collect() };
         Declared {

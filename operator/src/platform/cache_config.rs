@@ -9,7 +9,6 @@ use kv_proto::cache_config::{self, CacheConfig, Listen, Tls};
 use crate::crd::cache::{Acknowledge, CachedTable, KvCache, KvCacheSpec, WritePolicy};
 use crate::crd::{cache_rules, duration};
 
-const MEMORY_BYTES_DEFAULT: u64 = 256 << 20;
 const TTL_DEFAULT: Duration = Duration::from_secs(300);
 /// The bound of a node's eventually consistent reads.
 const STALENESS_DEFAULT: Duration = Duration::from_secs(5);
@@ -36,7 +35,7 @@ pub struct Surroundings {
 #[must_use]
 pub fn memory_bytes(spec: &KvCacheSpec) -> u64 {
     let given = spec.memory.as_deref().and_then(cache_rules::memory_bytes);
-    given.unwrap_or(MEMORY_BYTES_DEFAULT)
+    given.unwrap_or(cache_rules::MEMORY_BYTES_DEFAULT)
 }
 
 fn milliseconds(text: Option<&str>, parse: fn(&str) -> Option<Duration>, default: Duration) -> u64 {

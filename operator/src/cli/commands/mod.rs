@@ -4,7 +4,7 @@
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`backup`]: `backup` and `restore`.
 //! - [`cache`]: the commands for the proxies of a cache.
-//! - [`cost`], [`plan`], [`split`], [`top`]: the commands of the same names.
+//! - [`cost`], [`plan`], [`repair`], [`split`], [`top`]: the commands of the same names.
 //! - [`regions`], [`conflicts`]: the commands for global tables.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
@@ -18,6 +18,7 @@ mod observed;
 pub mod operation;
 pub mod plan;
 pub mod regions;
+pub mod repair;
 pub mod show;
 pub mod split;
 pub mod top;

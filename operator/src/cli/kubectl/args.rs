@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser, Subcommand};
 
-use super::{Error, Options, handlers};
+use super::{Error, Options, handlers, pipeline};
 use crate::cli::args::{
     AdminCommand, AdminRequest, Conflicts, Cost, NoArgs, Output, RegionsCommand, Top,
 };
@@ -90,6 +90,9 @@ enum KubectlCommand {
         #[command(flatten)]
         cost: Cost,
     },
+    /// Inspect, pause, resume, reset or redrive a KvPipeline.
+    #[command(subcommand)]
+    Pipeline(pipeline::Command),
     #[command(flatten)]
     Admin(AdminCommand<NoArgs>),
     #[command(flatten)]
@@ -127,6 +130,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
             name,
             format: Output { output },
         } => handlers::status(&options, name.as_deref(), output).await?,
+        KubectlCommand::Pipeline(command) => pipeline::run(&options, command).await?,
         KubectlCommand::Plan {
             file,
             format: Output { output },
@@ -160,6 +164,7 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
         KubectlCommand::Admin(admin) => line(match admin.into_request().0 {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,
             AdminRequest::Split(target) => handlers::split(&options, target).await?,
+            AdminRequest::Repair(request) => handlers::repair(&options, request).await?,
         }),
     };
     let written = std::io::stdout().write_all(text.as_bytes());

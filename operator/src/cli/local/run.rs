@@ -362,7 +362,7 @@ impl Operator {
         }
         // A failure of one must not keep the other from running.
         let report = |line: String| self.terminal.print_line(&line);
-        let proxies = self.proxies.reconcile(&cluster.tls, report);
+        let proxies = self.proxies.reconcile(&object, &cluster.tls, report);
         let Outcome {
             mut status,
             moves,
@@ -376,7 +376,9 @@ impl Operator {
         self.terminal
             .status(&self.last_status, &status, self.dir.root());
         self.terminal.moves(&moves, &status);
-        let is_ready = condition::holds(&status.conditions, ConditionType::Ready);
+        // A cluster that serves without some of its nodes is watched as closely as an unready one.
+        let ready = condition::find(&status.conditions, ConditionType::Ready);
+        let is_ready = ready.is_none_or(|ready| ready.reason == Reason::Serving.to_string());
         self.not_ready_since = if is_ready && !is_busy {
             None
         } else {

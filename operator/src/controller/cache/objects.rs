@@ -1,7 +1,7 @@
 //! Builds the Kubernetes objects of a cache.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::Deployment;
@@ -126,10 +126,13 @@ pub fn deployment(
     let image = cluster.spec.image.as_ref().unwrap_or(&defaults.image);
     let mut template = template(cache, &pod, image, &config(cache, cluster_id))?;
     pod_settings::apply(&mut template, &pod, &selector(cache));
+    let mut metadata = metadata(cache, &cache.name_any());
+    let generation = cache.metadata.generation.unwrap_or_default().to_string();
+    metadata["annotations"] = json!({(names::CACHE_GENERATION): generation});
     from_value(json!({
-        "metadata": metadata(cache, &cache.name_any()),
+        "metadata": metadata,
         "spec": {
-            "replicas": cache.spec.replicas,
+            "replicas": if cluster.hibernates() { 0 } else { cache.spec.replicas },
             "revisionHistoryLimit": 1,
             "progressDeadlineSeconds": 300,
             "minReadySeconds": 2,
@@ -141,7 +144,8 @@ pub fn deployment(
 }
 
 fn config(cache: &KvCache, cluster_id: &str) -> CacheConfig {
-    let address = |port: i32| SocketAddr::from((Ipv4Addr::UNSPECIFIED, port as u16));
+    // This address covers IPv4 too, even on a machine without IPv6.
+    let address = |port: i32| SocketAddr::from((Ipv6Addr::UNSPECIFIED, port as u16));
     let file = |name: &str| format!("{}/{name}", TLS_VOLUME.1).into();
     let nodes = names::nodes_service(&cache.spec.cluster_name);
     let namespace = cache.namespace().unwrap_or_default();

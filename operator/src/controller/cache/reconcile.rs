@@ -32,6 +32,8 @@ enum Applied {
     /// Holds a digest of the mounted Secrets.
     Done(String),
     Blocked(Report),
+    /// The cluster is paused, so nothing was changed.
+    Paused,
 }
 
 impl Reconciled for KvCache {
@@ -72,7 +74,8 @@ impl Reconciled for KvCache {
             .and_then(|status| status.available_replicas);
         status.replicas = available.unwrap_or(0);
         status.selector = Some(format!("{}={name}", names::CACHE));
-        if let Ok(cluster) = context.cluster(self, self.cluster_name()) {
+        let cluster = context.cluster(self, self.cluster_name());
+        if let Ok(cluster) = &cluster {
             let scheme = if cluster.spec.client_tls.is_some() {
                 "https"
             } else {
@@ -85,6 +88,11 @@ impl Reconciled for KvCache {
         }
         let (report, is_refreshing) = match applied {
             Applied::Blocked(report) => (report, false),
+            Applied::Paused => (report_paused(self, &deployment), false),
+            Applied::Done(_) if cluster.as_ref().is_ok_and(|cluster| cluster.hibernates()) => {
+                let message = "no proxies run while the KvCluster hibernates";
+                (Health::Ready.because(Reason::Hibernated, message), false)
+            }
             Applied::Done(digest) => (
                 report(&deployment),
                 refresh_secrets(self, context, &writer, &digest).await?,
@@ -134,6 +142,9 @@ async fn apply<D: NodeClient>(
         Err(missing) => return Ok(Applied::Blocked(missing)),
     };
     let (reader, name) = (writer.reader(), cache.cluster_name());
+    if cluster.spec.paused == Some(true) {
+        return Ok(Applied::Paused);
+    }
     let identity = reader.secret(&names::identity(name)).await?;
     let identity = identity.map(IdentitySecret::read).transpose()?;
     // An identity that the cluster has not adopted belongs to an earlier cluster of that name.
@@ -259,6 +270,17 @@ async fn refresh_secrets<D: NodeClient>(
         }
     }
     Ok(is_due)
+}
+
+/// Describes the proxies of a paused cluster. A spec that was never applied is not ready.
+fn report_paused(cache: &KvCache, deployment: &Deployment) -> Report {
+    let applied = names::annotation(&deployment.metadata, names::CACHE_GENERATION);
+    if applied.and_then(|text| text.parse().ok()) == cache.metadata.generation {
+        return report(deployment);
+    }
+    let name = cache.cluster_name();
+    let message = format!("KvCluster {name} is paused; remove its spec.paused to continue");
+    Health::Reconciling.because(Reason::Paused, message)
 }
 
 /// Describes the state of the proxies.

@@ -125,6 +125,14 @@ pub enum Error {
         /// The name of the Secret.
         name: String,
     },
+    /// A Secret that `spec.pod` names does not exist.
+    #[error(
+        "Secret {name}, which spec.pod names, does not exist: create it, or remove it from the spec"
+    )]
+    PodSecretMissing {
+        /// The name of the Secret.
+        name: String,
+    },
     /// A certificate could not be generated.
     #[error("cannot generate certificates for cluster {cluster_id}")]
     Certificate {
@@ -170,7 +178,7 @@ pub enum Error {
 }
 
 /// Returns the API server's error message without the client's prefix.
-fn server_message(error: &kube::Error) -> String {
+pub(super) fn server_message(error: &kube::Error) -> String {
     match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
@@ -193,6 +201,7 @@ impl Error {
             | Self::SecretNotAllowed { .. }
             | Self::InvalidSecretName { .. }
             | Self::PullSecretMissing { .. }
+            | Self::PodSecretMissing { .. }
             | Self::Certificate { .. }
             | Self::Foreign { .. }
             | Self::Retired { .. }

@@ -11,6 +11,8 @@ use crate::model::Addresses;
 pub const CLUSTER: &str = "ringkv.dev/cluster";
 /// Label: the `KvCache` that an object belongs to.
 pub const CACHE: &str = "ringkv.dev/cache";
+/// Annotation of the proxies' Deployment: the generation of the `KvCache` that it was built from.
+pub const CACHE_GENERATION: &str = "ringkv.dev/cache-generation";
 /// Label of a proxy: the name of the cluster behind it. Only monitoring uses it.
 pub const CACHED_CLUSTER: &str = "ringkv.dev/cached-cluster";
 /// Label: the node that an object belongs to.
@@ -23,6 +25,8 @@ pub const GROUP: &str = "ringkv.dev/group";
 pub const RETIRED: &str = "ringkv.dev/retired";
 /// Label that distinguishes the objects of nodes from the cluster's other objects.
 pub const COMPONENT: &str = "app.kubernetes.io/component";
+/// Label: the cluster that an object belongs to, under the name that Kubernetes recommends.
+pub const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Label: the tool that manages an object.
 pub const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// The value of [`MANAGED_BY`], and the field manager of all writes except the status.
@@ -69,6 +73,15 @@ pub const ACCESS_CONFIG: &str = "ringkv.dev/access-config";
 pub const ACCESS_KEY: &str = "ringkv.dev/access-key";
 /// Annotation of such a Secret: the `spec.rotatedAt` for which its key was generated.
 pub const ROTATED_AT: &str = "ringkv.dev/rotated-at";
+/// Annotations that keep Argo CD and Flux from deleting an object, or reporting it as out of sync.
+pub const NEVER_PRUNED: [(&str, &str); 3] = [
+    (
+        "argocd.argoproj.io/sync-options",
+        "Prune=false,Delete=false",
+    ),
+    ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
+    ("kustomize.toolkit.fluxcd.io/prune", "disabled"),
+];
 /// Label of a `KvBackup`: the name of the schedule that created it and will delete it.
 pub const SCHEDULE: &str = "ringkv.dev/schedule";
 /// Finalizer of a `KvBackup` or `KvRestore` whose deletion cancels work or deletes a backup.
@@ -84,6 +97,11 @@ pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The name of the node's container. Admission may add other containers, in any order.
 pub const CONTAINER: &str = "node";
+
+/// Label: the `KvPipeline` that an object belongs to.
+pub const PIPELINE: &str = "ringkv.dev/pipeline";
+/// The name of the container of a pipeline's worker.
+pub const PIPELINE_CONTAINER: &str = "worker";
 
 /// The ports on which every node listens.
 pub mod port {
@@ -176,7 +194,7 @@ pub fn addresses(namespace: &str, cluster: &str, node: &str) -> Addresses {
 pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     [
         ("app.kubernetes.io/name", "ringkv"),
-        ("app.kubernetes.io/instance", cluster),
+        (INSTANCE, cluster),
         (MANAGED_BY, OPERATOR),
         (CLUSTER, cluster),
     ]

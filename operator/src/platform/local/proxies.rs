@@ -15,8 +15,8 @@ use super::backoff::Backoff;
 use super::dir::{Dir, NodeDir, read_file, remove_if_exists, write_file};
 use super::process::Process;
 use super::{Error, Options, identity, launch, log, node_config, ports, tls};
-use crate::crd::Endpoint;
 use crate::crd::cache::KvCache;
+use crate::crd::{Endpoint, KvCluster};
 use crate::model::tls::Policy;
 use crate::platform::cache_config::{self, Surroundings};
 
@@ -97,15 +97,20 @@ impl Proxies {
     /// Fails on an I/O error.
     pub fn reconcile(
         &mut self,
+        cluster: &KvCluster,
         policy: &Policy,
         mut report: impl FnMut(String),
     ) -> Result<(), Error> {
+        self.reap(&mut report);
+        if cluster.spec.paused == Some(true) {
+            return self.restart_exited(&mut report);
+        }
         let mut wanted = BTreeMap::new();
-        for cache in &self.caches {
+        let is_awake = cluster.spec.hibernate != Some(true);
+        for cache in self.caches.iter().filter(|_| is_awake) {
             let names = (1..=cache.spec.replicas).map(|n| format!("{}-{n}", cache.name_any()));
             wanted.extend(names.map(|name| (name, cache.clone())));
         }
-        self.reap(&mut report);
         for proxy in self.dir.proxy_dirs()? {
             if wanted.contains_key(proxy.name()) {
                 continue;
@@ -156,6 +161,18 @@ impl Proxies {
             Some(proxy) => self.stop(&proxy, &mut report),
             None => Ok(()),
         }
+    }
+
+    /// Restarts the proxies that have exited, with their previous configuration.
+    fn restart_exited(&mut self, report: &mut impl FnMut(String)) -> Result<(), Error> {
+        for proxy in self.dir.proxy_dirs()? {
+            if let Some(config) = read_config(&proxy)
+                && !launch::is_locked(&proxy)?
+            {
+                self.start(&proxy, &config, report)?;
+            }
+        }
+        Ok(())
     }
 
     fn is_starting(&self, name: &str) -> bool {

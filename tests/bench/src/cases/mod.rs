@@ -3,11 +3,13 @@
 //! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
 //! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
 //! - Global tables: [`regions`].
+//! - Leaderless tables: [`leaderless`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Limits and fairness: [`capacity`].
 //! - The cache tier: [`cache`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Backups, restores and imports: [`backup`].
+//! - Change data capture and aggregation: [`pipeline`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
 
 pub mod backfill;
@@ -23,9 +25,11 @@ pub mod idle;
 pub mod indexes;
 pub mod kill;
 pub mod lag;
+pub mod leaderless;
 pub mod local;
 pub mod moves;
 pub mod parse;
+pub mod pipeline;
 pub mod put;
 pub mod query;
 pub mod regions;

@@ -71,8 +71,16 @@ pub static ACCESS_KEY: Kind = kind(
     true,
 );
 pub static CACHE: Kind = kind("kvcaches", "KvCache", "ringkv.dev/v1alpha1", true, true);
+pub static PIPELINE: Kind = kind(
+    "kvpipelines",
+    "KvPipeline",
+    "ringkv.dev/v1alpha1",
+    true,
+    true,
+);
 
-static ALL: [&Kind; 16] = [
+static ALL: [&Kind; 17] = [
+    &PIPELINE,
     &CONFIG_MAP,
     &SECRET,
     &SERVICE,

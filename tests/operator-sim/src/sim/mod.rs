@@ -5,6 +5,7 @@
 //! - `regions`: the peer regions, in the runs that have them.
 //! - `access`: the access keys of some runs, and their invariants.
 //! - `backups`: the backups and restores of some runs, and their invariants.
+//! - `suspension`: the pauses and hibernations of some runs, and their invariants.
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.
 //! - `world`: the Kubernetes controllers, the scheduler and the kubelets.
@@ -21,6 +22,7 @@ mod regions;
 mod run;
 mod scenario;
 mod state;
+mod suspension;
 mod trace;
 mod world;
 
@@ -70,8 +72,8 @@ pub fn run(options: Options) -> Outcome {
         }
         let shared = state::Shared::new(options.seed, options.with_text);
         // A quarter of the seeds have peer regions.
-        let (has_regions, has_keys) = (options.seed % 4 == 3, access::are_in_run(options.seed));
-        run::Run::execute(shared.clone(), has_regions, has_backups, has_keys).await;
+        let has_regions = options.seed % 4 == 3;
+        run::Run::execute(shared.clone(), options.seed, has_regions, has_backups).await;
         let mut state = shared.get();
         Outcome {
             counts: state.counts,

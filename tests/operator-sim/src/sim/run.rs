@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use kv_operator::controller::http::Readiness;
 use kv_operator::controller::{self, Environment, Options as ControllerOptions};
-use kv_operator::crd::condition::{ConditionType, find, holds};
+use kv_operator::crd::condition::{ConditionType, Reason, find};
+use kv_operator::crd::kstatus;
 use kv_operator::metrics::Metrics;
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -16,7 +17,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::{backups, panics, regions, world};
+use super::{backups, panics, regions, suspension, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -87,6 +88,7 @@ impl Run {
         let options = ControllerOptions {
             namespaces: vec![NAMESPACE.to_owned()],
             node_image: format!("nodes:{}", self.image),
+            pipeline_image: "workers:1".to_owned(),
             node_pull_secrets: Vec::new(),
             listen: ([127, 0, 0, 1], 0).into(),
             lease_namespace: NAMESPACE.to_owned(),
@@ -249,7 +251,7 @@ impl Run {
     }
 
     /// Executes a run until an invariant is violated or the cluster is idle.
-    pub async fn execute(shared: Shared, has_regions: bool, has_backups: bool, has_keys: bool) {
+    pub async fn execute(shared: Shared, seed: u64, has_regions: bool, has_backups: bool) {
         let mut run = Self::new(shared);
         let faults = run.faults();
         scenario::create_foreign_objects(&run.shared);
@@ -280,10 +282,13 @@ impl Run {
                 .between(500, if is_soon { 10_000 } else { 90_000 });
             run.advance(pause).await;
         }
+        if suspension::is_in_run(seed) {
+            suspension::execute(&mut run, has_regions).await;
+        }
         if has_backups {
             backups::execute(&mut run).await;
         }
-        if has_keys {
+        if super::access::are_in_run(seed) {
             super::access::execute(&mut run).await;
         }
         run.settle().await;
@@ -332,7 +337,9 @@ impl Run {
         };
         let status = cluster.status.clone().unwrap_or_default();
         let conditions = &status.conditions;
-        if !holds(conditions, ConditionType::Ready)
+        let ready = find(conditions, ConditionType::Ready);
+        if ready.is_none_or(|ready| ready.reason != Reason::Serving.to_string())
+            || conditions.iter().any(kstatus::is_summary)
             || status.observed_generation != cluster.metadata.generation
         {
             return Some(format!("not ready: {conditions:?}"));
