@@ -360,9 +360,11 @@ mod tests {
     }
 
     fn value(version: u64) -> Option<Value> {
-        let mut got = GetResponse::default();
-        (got.item, got.version) = (Some(vec![0; 100].into()), version);
-        Some(Value::item(got))
+        Some(Value::item(GetResponse {
+            item: Some(vec![0; 100].into()),
+            version,
+            causality: None,
+        }))
     }
 
     impl Fixture {

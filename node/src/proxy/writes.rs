@@ -112,9 +112,11 @@ impl Proxy {
             return Err(unexpected_reply());
         };
         if let Some(writing) = writing.as_mut().filter(|_| item.is_some()) {
-            let mut got = GetResponse::default();
-            (got.item, got.version) = (item, written.version);
-            writing.written = Some(Value::item(got));
+            writing.written = Some(Value::item(GetResponse {
+                item,
+                version: written.version,
+                causality: None,
+            }));
         }
         Ok(written)
     }

@@ -114,9 +114,11 @@ impl Cluster {
     /// Reads a row with strong consistency.
     pub fn read(&self, number: usize) -> GetResponse {
         let state = self.history[number].last().unwrap();
-        let mut got = GetResponse::default();
-        (got.item, got.version) = (state.item.clone(), state.version);
-        got
+        GetResponse {
+            item: state.item.clone(),
+            version: state.version,
+            causality: None,
+        }
     }
 
     /// Splits the partition that holds `number` before that row, if it can.
