@@ -14,5 +14,4 @@ mod cluster;
 mod pod;
 
 pub use cluster::{CLUSTER, violations};
-pub(super) use pod::resources_violation;
-pub use pod::{HasPod, pod_violations, rules};
+pub use pod::{HasPod, pod_violations, resources_violation, rules};
