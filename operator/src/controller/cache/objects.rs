@@ -90,7 +90,10 @@ pub fn service(cache: &KvCache) -> Result<Service> {
     metadata["labels"][names::CLUSTER] = cache.spec.cluster_name.as_str().into();
     let ports = [("dynamo", port::DYNAMO), ("kv", port::KV)];
     let ports = ports.map(|(name, port)| json!({"name": name, "port": port, "targetPort": name}));
-    from_value(json!({"metadata": metadata, "spec": {"selector": selector(cache), "ports": ports}}))
+    from_value(json!({
+        "metadata": metadata,
+        "spec": {"selector": selector(cache), "ports": ports, "ipFamilyPolicy": "PreferDualStack"},
+    }))
 }
 
 /// Builds the budget that lets a drain evict one proxy at a time.
@@ -267,6 +270,24 @@ mod tests {
         let before = template_of("{clusterName: rides}");
         assert_eq!(before, template_of("{clusterName: rides, replicas: 5}"));
         assert_ne!(before, template_of("{clusterName: rides, itemTtl: 1m}"));
+    }
+
+    #[test]
+    fn no_proxy_runs_while_the_cluster_hibernates() {
+        let condition = json!({"type": "Hibernated", "status": "True", "reason": "Hibernated", "message": "", "lastTransitionTime": "2030-01-01T00:00:00Z"});
+        let mut cluster = KvCluster::new("rides", serde_yaml::from_str("nodes: 3").expect("valid"));
+        let replicas = |cluster: &KvCluster| {
+            let built = deployment(
+                &cache("clusterName: rides"),
+                cluster,
+                "id",
+                &NodeDefaults::default(),
+            );
+            json!(built.expect("a Deployment"))["spec"]["replicas"].clone()
+        };
+        assert_eq!(replicas(&cluster), 2);
+        cluster.status = Some(from_value(json!({"conditions": [condition]})).expect("a status"));
+        assert_eq!(replicas(&cluster), 0);
     }
 
     #[test]
