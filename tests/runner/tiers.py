@@ -143,7 +143,6 @@ PARTS = {
         cargo_test("mutants (nodes)", (*NODE_SIMULATOR, "--test", "mutants"), "--nocapture"),
         cargo_test("mutants (operator)", (*WORKSPACE, *OPERATOR_MUTANTS), "--nocapture"),
     ],
-    "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "processes": [
         BUILD_PROGRAMS,
         pytest("processes", "e2e", "processes"),
@@ -151,6 +150,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
     "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
@@ -160,12 +160,12 @@ PARTS = {
     "pipelines": [BUILD_PROGRAMS, pytest("pipelines", "e2e", "pipelines")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
+    "kubernetes-regions": on_kind("kubernetes-regions"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
     "kubernetes-backup": on_kind("kubernetes-backup"),
     "kubernetes-cache": on_kind("kubernetes-cache"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
     "kubernetes-pipelines": on_kind("kubernetes-pipelines"),
-    "kubernetes-regions": on_kind("kubernetes-regions"),
     "kubernetes-production": [
         *on_kind("kubernetes-production"),
         pytest("kubernetes-production (installation)", "api-server", "kubernetes-production"),
