@@ -209,6 +209,11 @@ CLUSTER = {
     "metadata": {"name": "docs"},
     "spec": {"nodes": 1, "drainSeconds": 0},
 }
+CACHE = CLUSTER | {
+    "kind": "KvCache",
+    "metadata": {"name": "cache"},
+    "spec": {"clusterName": "docs", "replicas": 1},
+}
 #: Nothing listens on port 1. The operator serves its metrics while it waits for an API server.
 KUBECONFIG = {
     "current-context": "none",
@@ -252,18 +257,19 @@ def scrape(address):
 
 
 def scrape_node(programs, folder):
-    manifest, config = folder / "cluster.yaml", folder / "cluster/nodes/docs-1/node.json"
-    manifest.write_text(json.dumps(CLUSTER))
+    """Scrapes a proxy and a node."""
+    manifest = folder / "cluster.yaml"
+    manifest.write_text("\n---\n".join(map(json.dumps, (CLUSTER, CACHE))))
 
-    def address():
-        listen = json.loads(config.read_text())["listen"]
+    def address(process):
+        listen = json.loads((folder / "cluster" / process / "node.json").read_text())["listen"]
         # A node has registered all its metrics by the time that it is ready.
         urllib.request.urlopen(f"http://{listen['metrics']}/readyz", timeout=10).close()
         return listen["metrics"]
 
     options = ("-f", manifest, "--dir", folder / "cluster", "--any-ports")
     with running(programs / "kv-operator", "local", *options):
-        return scrape(address)
+        return scrape(lambda: address("caches/cache-1")) + scrape(lambda: address("nodes/docs-1"))
 
 
 def scrape_operator(programs, folder):
@@ -302,7 +308,7 @@ def metrics(programs):
     missing = [name for name, description in registered.items() if description not in descriptions]
     assert not missing, f"a scrape lacks {missing}; rebuild, or add them to ABSENT_AT_START"
 
-    others = {"operator": "Operator metrics", "pipeline": "Pipeline metrics"}
+    others = {"cache": "Proxy metrics", "operator": "Operator metrics", "pipeline": "Pipeline metrics"}
     for title in ("Node metrics", *others.values()):
         rows = [
             (f"`{name}{'_total' * (kind == 'counter')}`", kind, code(sorted(labels)), description)

@@ -87,8 +87,8 @@ serviceMonitor:
   labels: {}
 
 podMonitor:
-  # Scrape the nodes of all KvClusters and the workers of all KvPipelines. Requires the Prometheus
-  # Operator.
+  # Scrape the nodes of all KvClusters and the proxies and workers of KvCaches and KvPipelines.
+  # Requires the Prometheus Operator.
   enabled: false
   interval: 30s
   # See serviceMonitor.labels.
@@ -125,8 +125,8 @@ networkPolicy:
   # Namespaces that get a NetworkPolicy for nodes. They must exist. Defaults to watchNamespaces. If
   # both lists are empty, nodes get no NetworkPolicy.
   nodeNamespaces: []
-  # Clients that may use the nodes' DynamoDB and gRPC APIs, in the format of a NetworkPolicy's
-  # `from`. If empty, all clients may.
+  # Clients that may use the DynamoDB and gRPC APIs of nodes and proxies, in the format of a
+  # NetworkPolicy's `from`. If empty, all clients may.
   clientsFrom: []
   # Clients that may read the metrics and health endpoints of the operator and the nodes. If empty,
   # all clients may. Kubelets always may.

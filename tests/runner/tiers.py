@@ -152,6 +152,7 @@ PARTS = {
     ],
     "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
+    "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "leaderless": [BUILD_PROGRAMS, pytest("leaderless", "e2e", "leaderless")],
@@ -162,6 +163,7 @@ PARTS = {
     "kubernetes-regions": on_kind("kubernetes-regions"),
     "kubernetes-failures": on_kind("kubernetes-failures"),
     "kubernetes-backup": on_kind("kubernetes-backup"),
+    "kubernetes-cache": on_kind("kubernetes-cache"),
     "kubernetes-operator": on_kind("kubernetes-operator"),
     "kubernetes-pipelines": on_kind("kubernetes-pipelines"),
     "kubernetes-production": [

@@ -47,6 +47,12 @@ create and delete KvBackups. */}}
   resources: [kvaccesskeys/status]
   verbs: [patch]
 - apiGroups: [ringkv.dev]
+  resources: [kvcaches]
+  verbs: [list, watch]
+- apiGroups: [ringkv.dev]
+  resources: [kvcaches/status]
+  verbs: [patch]
+- apiGroups: [ringkv.dev]
   resources: [kvbackups]
   verbs: [get, list, watch, create, patch, delete]
 - apiGroups: [ringkv.dev]
@@ -96,6 +102,12 @@ create and delete KvBackups. */}}
 {{/* Selects the node pods of all clusters. */}}
 {{- define "ringkv.nodes" -}}
 app.kubernetes.io/component: node
+app.kubernetes.io/managed-by: ringkv-operator
+{{- end -}}
+
+{{/* Selects the proxy pods of all caches. */}}
+{{- define "ringkv.proxies" -}}
+app.kubernetes.io/component: cache
 app.kubernetes.io/managed-by: ringkv-operator
 {{- end -}}
 

@@ -10,6 +10,7 @@
 //! - [`regions`]: the replicas and conflicts of global tables.
 //! - [`global_tables`]: the part of the database that involves other regions.
 //! - [`leaderless`]: the settings, quorums and causal contexts of leaderless tables.
+//! - [`proxy`]: what the front ends need in a proxy of the cache tier.
 //! - [`counts`]: the item counts of a partition.
 //! - [`capacity`]: capacity units, and the limits on them.
 //! - [`ids`], [`time`]: identifiers and timestamps.
@@ -29,6 +30,7 @@ mod error;
 pub mod global_tables;
 pub mod ids;
 pub mod leaderless;
+pub mod proxy;
 pub mod regions;
 mod requests;
 pub mod table_settings;

@@ -205,7 +205,8 @@ async fn report_readiness(synced: impl Future, readiness: &Readiness) {
             "caches have not synced, so nothing is reconciled yet; check that the API server is \
              reachable, that the CRDs are installed, and that the operator may list KvClusters, \
              KvTables, KvAccessKeys, KvBackups, KvBackupSchedules, KvRestores, KvPipelines, \
-             StatefulSets, Pods, PersistentVolumeClaims, Services and PodDisruptionBudgets"
+             KvCaches, StatefulSets, Pods, PersistentVolumeClaims, Services and \
+             PodDisruptionBudgets"
         );
     }
     readiness.set(true);

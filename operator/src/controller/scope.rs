@@ -22,6 +22,7 @@ use crate::admin_client::backups::Backups;
 use crate::controller::events::Publisher;
 use crate::crd::access::KvAccessKey;
 use crate::crd::backup::{KvBackup, KvBackupSchedule, KvRestore};
+use crate::crd::cache::KvCache;
 use crate::crd::pipeline::KvPipeline;
 use crate::crd::{KvCluster, KvClusterSpec, KvTable, KvTableSpec};
 use crate::metrics::Metrics;
@@ -43,6 +44,8 @@ pub struct Scope {
     listed: [Synced; 5],
     keys: Controller<KvAccessKey>,
     keys_listed: Synced,
+    cache_tiers: Controller<KvCache>,
+    cache_tiers_listed: Synced,
     pipelines: Controller<KvPipeline>,
     pipelines_listed: Synced,
 }
@@ -109,6 +112,16 @@ impl Scope {
             count_rejections(metrics, "KvRestore"),
         );
         let (clusters, keys, keys_listed) = watch_keys(clusters, api(client, namespace), metrics);
+        let (cache_tiers, cache_tiers_listed) = watch_custom_resource::<KvCache>(
+            api(client, namespace),
+            |metadata| KvCache {
+                metadata,
+                spec: Default::default(),
+                status: None,
+            },
+            |_| (),
+            count_rejections(metrics, "KvCache"),
+        );
         let (pipelines, pipelines_listed) = watch_custom_resource::<KvPipeline>(
             api(client, namespace),
             |metadata| KvPipeline {
@@ -120,6 +133,8 @@ impl Scope {
             count_rejections(metrics, "KvPipeline"),
         );
         Self {
+            cache_tiers,
+            cache_tiers_listed,
             pipelines,
             pipelines_listed,
             keys,
@@ -150,10 +165,12 @@ impl Scope {
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let (listed, caches) = (self.listed.clone(), self.caches.clone());
         let keys_listed = self.keys_listed.clone();
+        let cache_tiers_listed = self.cache_tiers_listed.clone();
         let pipelines_listed = self.pipelines_listed.clone();
         async move {
             pipelines_listed.wait().await;
             keys_listed.wait().await;
+            cache_tiers_listed.wait().await;
             for kind in listed {
                 kind.wait().await;
             }
@@ -170,6 +187,8 @@ impl Scope {
         environment: &Environment<D>,
     ) {
         let Self {
+            cache_tiers,
+            cache_tiers_listed: _,
             keys,
             keys_listed,
             pipelines,
@@ -183,6 +202,10 @@ impl Scope {
             listed: [clusters_listed, _, backups_listed, _, restores_listed],
         } = self;
         let connections = ConnectionPool::default();
+        let node_defaults = NodeDefaults {
+            image: options.node_image.clone(),
+            pull_secrets: options.node_pull_secrets.clone(),
+        };
         let for_backups = Arc::new(backup::Context {
             client: client.clone(),
             metrics: metrics.clone(),
@@ -191,6 +214,7 @@ impl Scope {
             clusters: clusters.store(),
             backups: backups.store(),
             listed: [clusters_listed.clone(), backups_listed],
+            node_defaults: node_defaults.clone(),
             dataplane: Arc::clone(&environment.dataplane),
             now: environment.now,
             worker_defaults: NodeDefaults {
@@ -225,10 +249,7 @@ impl Scope {
             keys_listed,
             metrics: metrics.clone(),
             publisher,
-            node_defaults: NodeDefaults {
-                image: options.node_image.clone(),
-                pull_secrets: options.node_pull_secrets.clone(),
-            },
+            node_defaults,
             now: environment.now,
             dataplane: Arc::clone(&environment.dataplane),
             connections,
@@ -239,6 +260,7 @@ impl Scope {
             clusters,
             tables,
             access_key::run(keys, for_keys),
+            backup::run(cache_tiers, Arc::clone(&for_backups)),
             backup::run(backups, Arc::clone(&for_backups)),
             backup::run(schedules, Arc::clone(&for_backups)),
             backup::run(pipelines, Arc::clone(&for_backups)),

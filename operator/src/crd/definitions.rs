@@ -7,9 +7,10 @@ use kube::CustomResourceExt;
 
 use super::access::KvAccessKey;
 use super::backup::{self, KvBackup, KvBackupSchedule, KvRestore};
+use super::cache::KvCache;
 use super::pipeline::{self, KvPipeline};
 use super::{
-    KvCluster, KvTable, access_rules, bounds, kstatus, pod_rules, rules, table_rules,
+    KvCluster, KvTable, access_rules, bounds, cache_rules, kstatus, pod_rules, rules, table_rules,
     table_settings_rules,
 };
 
@@ -43,7 +44,7 @@ impl Definition {
 
 /// Returns the definitions of all kinds.
 #[must_use]
-pub fn definitions() -> [Definition; 7] {
+pub fn definitions() -> [Definition; 8] {
     let table_rules = table_rules::RULES.iter().chain(table_settings_rules::RULES);
     let table_rules = table_rules.map(rules::Rule::to_cel).collect();
     [
@@ -87,6 +88,14 @@ pub fn definitions() -> [Definition; 7] {
                 KvPipeline::crd(),
                 Some(rules::name_rule()),
                 pipeline::cel_rules(),
+            ),
+        },
+        Definition {
+            file_name: "ringkv.dev_kvcaches.yaml",
+            crd: with_rules(
+                KvCache::crd(),
+                Some(rules::name_rule()),
+                cache_rules::cel_rules(),
             ),
         },
     ]

@@ -5,6 +5,7 @@
 //! - `spec`, `status`, [`table`]: the types. [`condition`]: condition types and reasons.
 //! - [`table_settings`], [`table_settings_rules`]: the indexes and optional settings of a table.
 //! - `capacity`: the capacity settings of both.
+//! - [`cache`], [`cache_rules`]: `KvCache`, with its rules.
 //! - [`pipeline`]: `KvPipeline`, with its rules.
 //! - `replication`: the replication of a table.
 //! - [`regions`]: the types and the rules of `spec.regions`.
@@ -20,6 +21,8 @@ pub mod access;
 pub mod access_rules;
 pub mod backup;
 mod bounds;
+pub mod cache;
+pub mod cache_rules;
 mod capacity;
 pub mod condition;
 mod definitions;

@@ -29,6 +29,8 @@ pub struct Context<D> {
     pub backups: Store<KvBackup>,
     /// Signals that `clusters` and `backups` have received their initial lists.
     pub listed: [Synced; 2],
+    /// The image of the proxies of caches, and its pull Secrets, unless their cluster has its own.
+    pub node_defaults: NodeDefaults,
     pub dataplane: Arc<dyn Fn() -> D + Send + Sync>,
     pub now: fn() -> Timestamp,
     /// The image of the workers of pipelines, and its pull Secrets.

@@ -6,6 +6,7 @@
 //! - Leaderless tables: [`leaderless`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Limits and fairness: [`capacity`].
+//! - The cache tier: [`cache`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
 //! - Backups, restores and imports: [`backup`].
 //! - Change data capture and aggregation: [`pipeline`].
@@ -14,6 +15,7 @@
 pub mod backfill;
 pub mod backup;
 pub mod balance;
+pub mod cache;
 pub mod capacity;
 pub mod cluster;
 pub mod foreground;

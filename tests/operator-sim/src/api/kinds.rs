@@ -70,6 +70,7 @@ pub static ACCESS_KEY: Kind = kind(
     true,
     true,
 );
+pub static CACHE: Kind = kind("kvcaches", "KvCache", "ringkv.dev/v1alpha1", true, true);
 pub static PIPELINE: Kind = kind(
     "kvpipelines",
     "KvPipeline",
@@ -78,7 +79,7 @@ pub static PIPELINE: Kind = kind(
     true,
 );
 
-static ALL: [&Kind; 16] = [
+static ALL: [&Kind; 17] = [
     &PIPELINE,
     &CONFIG_MAP,
     &SECRET,
@@ -95,6 +96,7 @@ static ALL: [&Kind; 16] = [
     &SCHEDULE,
     &RESTORE,
     &ACCESS_KEY,
+    &CACHE,
 ];
 
 /// Returns the kind that a URL path names.
