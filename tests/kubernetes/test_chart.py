@@ -83,7 +83,7 @@ def test_defaults_watch_all_namespaces():
     assert kinds() == [
         *["ClusterRole"] * 3,
         "ClusterRoleBinding",
-        *["CustomResourceDefinition"] * 7,
+        *["CustomResourceDefinition"] * 8,
         "Deployment",
         "PodDisruptionBudget",
         "Role",
