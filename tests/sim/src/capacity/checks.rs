@@ -82,8 +82,9 @@ fn admitted(history: &[Decision]) -> impl Iterator<Item = &Decision> {
     history.iter().filter(|decision| decision.is_admitted)
 }
 
-/// In any period, usage stays below the refill and the burst, plus the outstanding grants and the
-/// requests in flight. This replays the admitted requests against a bucket of that size.
+/// In any period, usage stays below the refill and the burst, plus the outstanding grants, the
+/// credit and the requests in flight. This replays the admitted requests against a bucket of that
+/// size.
 fn usage_is_bounded(plan: &Plan, history: &[Decision]) -> Result<(), String> {
     let (rate, nodes) = (plan.rate as f64, plan.weights.len() as f64);
     let burst = match plan.kind {
@@ -94,7 +95,12 @@ fn usage_is_bounded(plan: &Plan, history: &[Decision]) -> Result<(), String> {
     let grants = rate * (2 + plan.gaps.len() + plan.restarts.len()) as f64;
     let concurrent = (plan.requests * SERVICE_US).div_ceil(SECOND) as f64;
     let in_flight = (nodes + concurrent) * plan.cost_max as f64;
-    let grants = grants + leaderless_allowance(plan);
+    // A node whose grant is lost runs on credit, and may do so just as the bucket becomes empty.
+    let credit = match plan.conditions.loss_permille {
+        0 => 0.0,
+        _ => nodes * (3.0 * rate).max(25.0).min(burst / 2.0),
+    };
+    let grants = grants + credit + leaderless_allowance(plan);
     let (size, mut excess, mut last_us) = (burst + grants + in_flight, 0.0_f64, 0);
     for decision in admitted(history) {
         // The leader's clock can be fast by a thousandth.
