@@ -152,6 +152,7 @@ PARTS = {
     "capacity": [BUILD_PROGRAMS, pytest("capacity", "e2e", "capacity")],
     "large-metadata": [BUILD_PROGRAMS, pytest("large-metadata", "e2e", "large-metadata")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
+    "speed": [BUILD_PROGRAMS, pytest("speed", "e2e", "speed")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-failures": on_kind("kubernetes-failures"),

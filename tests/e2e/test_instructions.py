@@ -1,0 +1,87 @@
+"""GetItem and PutItem take as many instructions as `instructions.json` records.
+
+Unlike a time, the count barely depends on the machine's load. After an intended change, or a new
+version of Rust, run the test with RINGKV_RECORD=1 and commit the file.
+"""
+
+import base64
+import json
+import os
+import platform
+import random
+import time
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from harness.binaries import REPOSITORY, system
+from harness.callgrind import Callgrind
+from harness.client import create_table
+
+pytestmark = pytest.mark.part("speed")
+
+RECORDED = Path(__file__).with_name("instructions.json")
+TABLE = "counted"
+KEYS = 200
+ROUNDS = 3
+#: A count may differ from the recorded one by this fraction. A lower count fails too, because a
+#: record that is too high would hide the next regression.
+TOLERANCE = 0.1
+#: Valgrind hides the processor's SHA extensions. Without them, hashing would be most of the count.
+EXCLUDED = "sha2::"
+
+
+def per_request(callgrind, pid, request):
+    """Returns the instructions per call of `request`, by function, in the cheapest round.
+
+    The node's timers add instructions in proportion to a round's duration, so the cheapest round is
+    the most accurate one. An uncounted round fills the caches first.
+    """
+    rounds = []
+    for _ in range(1 + ROUNDS):
+        for key in range(KEYS):
+            request(key)
+        costs = callgrind.take(pid).items()
+        rounds.append(Counter({name: n // KEYS for name, n in costs if EXCLUDED not in name}))
+    print("ROUNDS", [r.total() for r in rounds], time.monotonic())
+    return min(rounds[1:], key=Counter.total)
+
+
+def test_instructions_per_request(tmp_path, dev, log_result):
+    system(REPOSITORY / "scripts/setup", "valgrind", seconds=600)
+    callgrind = Callgrind(tmp_path)
+    keys = ("--access-key", "counted", "--secret-key", "secret")
+    node = dev(*keys, "--request-timeout", "100", prefix=callgrind.prefix)
+    client = node.client(access_key="counted", secret_key="secret", seconds=100)
+    create_table(client, TABLE)
+
+    def item(key):
+        value = base64.b64encode(random.Random(key).randbytes(750)).decode()
+        return {"id": {"S": f"key-{key:08}"}, "v": {"S": value}}
+
+    def put(key):
+        client.put_item(TableName=TABLE, Item=item(key))
+
+    def get(key):
+        found = client.get_item(TableName=TABLE, Key={"id": item(key)["id"]}, ConsistentRead=True)
+        assert found["Item"] == item(key)
+
+    requests = {"PutItem": put, "GetItem": get}
+    costs = {name: per_request(callgrind, node.process.pid, r) for name, r in requests.items()}
+    counts = {name: cost.total() for name, cost in costs.items()}
+    log_result(f"instructions per request: {counts}")
+
+    recorded, machine = json.loads(RECORDED.read_text()), platform.machine()
+    if os.environ.get("RINGKV_RECORD"):
+        recorded[machine] = counts
+        RECORDED.write_text(json.dumps(recorded, indent=2, sort_keys=True) + "\n")
+    advice = "run `RINGKV_RECORD=1 scripts/e2e --part=speed` and commit instructions.json"
+    assert machine in recorded, f"no counts are recorded for {machine}: {advice}"
+    for name, count in counts.items():
+        largest = "\n".join(f"{n:>8} {function}" for function, n in costs[name].most_common(25))
+        print("TOP", name, "\n".join(f"{n:>8} {function[:150]}" for function, n in costs[name].most_common(70)))
+        assert count == pytest.approx(recorded[machine][name], rel=TOLERANCE), (
+            f"{name} takes {count} instructions. If that is intended, {advice}. "
+            f"The largest functions are:\n{largest}"
+        )
