@@ -1,5 +1,6 @@
 //! The initial metadata of a simulated cluster, and the definitions of its tables.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
@@ -26,13 +27,12 @@ pub const GLOBAL: &str = "global";
 
 type Tokens = BTreeMap<NodeId, Vec<Token>>;
 
-/// Returns the initial tokens. Planning takes longer than a run, so the result is cached for each
-/// cluster size.
-fn tokens(nodes: u64) -> &'static Tokens {
+/// Returns the initial tokens. Planning takes longer than a run, so the result is cached for the
+/// usual cluster sizes.
+fn tokens(nodes: u64) -> Cow<'static, Tokens> {
     static THREE: OnceLock<Tokens> = OnceLock::new();
     static FIVE: OnceLock<Tokens> = OnceLock::new();
-    let cell = if nodes == 3 { &THREE } else { &FIVE };
-    cell.get_or_init(|| {
+    let plan = || {
         let specs: Vec<NodeSpec> = (1..=nodes)
             .map(|id| NodeSpec {
                 id: NodeId(id),
@@ -41,8 +41,13 @@ fn tokens(nodes: u64) -> &'static Tokens {
                 weight: 1,
             })
             .collect();
-        plan::initial(&specs, REPLICAS).expect("three or five nodes of weight 1 have a valid plan")
-    })
+        plan::initial(&specs, REPLICAS).expect("nodes of weight 1 have a valid plan")
+    };
+    match nodes {
+        3 => Cow::Borrowed(THREE.get_or_init(plan)),
+        5 => Cow::Borrowed(FIVE.get_or_init(plan)),
+        _ => Cow::Owned(plan()),
+    }
 }
 
 fn zone(id: u64) -> &'static str {

@@ -62,6 +62,10 @@ impl World {
                 // The default maximum keeps the partitions few.
                 settings.partition_bytes_max = 0;
             }
+            if self.plan.scenario == Scenario::Traffic {
+                (settings.split_paused, settings.rebalance_paused) = (true, true);
+                settings.partition_bytes_max = 0;
+            }
             if self.is_growth() {
                 settings.split_paused = true;
                 settings.move_bytes_per_second = MOVE_BYTES_PER_SECOND;

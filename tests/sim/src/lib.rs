@@ -19,6 +19,7 @@
 //!   the [`history`] at its end.
 //! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`, `regions` and
 //!   `scale_out`.
+//! - Measurements: [`traffic`] counts the frames of large clusters.
 
 mod backfill;
 pub mod backup;
@@ -47,6 +48,7 @@ pub mod serializability;
 mod splits;
 mod topology;
 pub mod trace;
+pub mod traffic;
 pub mod workload;
 mod world;
 

@@ -178,6 +178,8 @@ pub enum Scenario {
     Contention,
     /// Three nodes become six (`scale_out`).
     ScaleOut,
+    /// No faults and no other clients than those of `traffic`, which counts the frames.
+    Traffic,
     /// The cluster is one of three regions, and has no clients of its own (`regions`).
     Regions,
 }
@@ -416,7 +418,11 @@ impl ScheduleBuilder<'_> {
                 80..90 => self.leader(at),
                 _ => self.graceful_restart(at),
             },
-            Scenario::Growth | Scenario::Contention | Scenario::ScaleOut | Scenario::Regions => {}
+            Scenario::Growth
+            | Scenario::Contention
+            | Scenario::ScaleOut
+            | Scenario::Regions
+            | Scenario::Traffic => {}
         }
     }
 

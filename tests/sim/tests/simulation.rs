@@ -163,6 +163,18 @@ fn simulation_holds_throughput_to_its_limit() {
 }
 
 #[test]
+fn simulation_counts_the_frames_of_every_node() {
+    let [idle, writing] = kv_sim::traffic::measure(1, 6).expect("the cluster serves the writes");
+    for node in 1..=6 {
+        assert!(idle.rates.contains_key(&(node, "heartbeats")));
+        assert!(!idle.rates.contains_key(&(node, "request")));
+        // A node sends 100 writes per second, most of them to other nodes, and receives as many.
+        let requests = writing.rates[&(node, "request")].frames;
+        assert!((100.0..300.0).contains(&requests), "{requests}");
+    }
+}
+
+#[test]
 fn simulation_replays_a_seed_byte_for_byte() {
     let seeds = [2, 3, 5, 8].into_iter();
     for seed in seeds.take(setting("REPLAY_SEEDS", 1) as usize) {

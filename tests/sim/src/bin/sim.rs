@@ -1,5 +1,5 @@
 //! The simulator's command line. `sim --seed N [--trace]` runs one seed. `sim --soak` runs seeds
-//! until it is stopped or a seed fails.
+//! until it is stopped or a seed fails. `sim --traffic NODES` counts frames.
 
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -50,11 +50,30 @@ struct Arguments {
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
+    /// Count the frames in a cluster of this many nodes. Prints the phase, the node, the kind of
+    /// frame, and the frames and bytes per second, separated by tabs.
+    #[arg(long, value_name = "NODES", value_parser = clap::value_parser!(u64).range(3..=63))]
+    traffic: Option<u64>,
 }
 
 fn main() -> ExitCode {
     // Output fails if the reader closes the pipe early, as `head` does.
     simulate_all(Arguments::parse()).unwrap_or(ExitCode::FAILURE)
+}
+
+fn print_traffic(seed: u64, nodes: u64) -> io::Result<ExitCode> {
+    let mut out = io::stdout();
+    let phases = match kv_sim::traffic::measure(seed, nodes) {
+        Ok(phases) => phases,
+        Err(why) => return writeln!(out, "seed {seed}: {why}").map(|()| ExitCode::FAILURE),
+    };
+    for (phase, traffic) in ["idle", "writes"].into_iter().zip(phases) {
+        for ((node, kind), rate) in traffic.rates {
+            let (frames, bytes) = (rate.frames, rate.bytes);
+            writeln!(out, "{phase}\t{node}\t{kind}\t{frames:.1}\t{bytes:.0}")?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
@@ -72,7 +91,11 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         backup,
         capacity,
         soak,
+        traffic,
     } = arguments;
+    if let Some(nodes) = traffic {
+        return print_traffic(seed, nodes);
+    }
     let end = if soak {
         u64::MAX
     } else {

@@ -177,6 +177,9 @@ impl World {
         token: u64,
         result: Result<api::Response, api::Error>,
     ) {
+        if let Some(traffic) = &mut self.traffic {
+            traffic.writes += u64::from(result.is_ok());
+        }
         if Ledger::is_token(token) {
             return self.ledger_reply(token, result);
         }

@@ -27,7 +27,9 @@ impl World {
                 "node {from} sends to node {to}, which does not exist"
             ));
         }
-        if self.random.chance(2) {
+        if let Some(traffic) = &mut self.traffic {
+            traffic.count(from, to.0, &frame);
+        } else if self.random.chance(2) {
             self.send_with_stale_route(from, to.0, &frame);
         }
         let (at, random) = (self.at_us, &mut self.random);

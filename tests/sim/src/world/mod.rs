@@ -196,6 +196,8 @@ pub struct World {
     pub(super) was_balanced: bool,
     /// Set if the cluster is one of several regions.
     pub(super) port: Option<crate::regions::Port>,
+    /// Set while frames are counted.
+    pub(super) traffic: Option<crate::traffic::Traffic>,
     next_uuid: u64,
     /// The times of the last successful write and strong read, by partition.
     progress: Vec<(u64, u64)>,
@@ -290,6 +292,7 @@ impl World {
             acknowledged_revision: 0,
             was_balanced: false,
             port: None,
+            traffic: None,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -300,6 +303,9 @@ impl World {
     fn begin(&mut self) {
         for (at, fault) in std::mem::take(&mut self.plan.faults) {
             self.push(at, Event::Fault(fault));
+        }
+        if self.plan.scenario == Scenario::Traffic {
+            return self.ids().for_each(|node| self.start(node));
         }
         let has_clients = self.plan.scenario != Scenario::Regions;
         for client in (0..self.workload.clients).filter(|_| has_clients) {
