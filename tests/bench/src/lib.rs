@@ -2,5 +2,9 @@
 //! unit tests do not link a node.
 //!
 //! - [`ideal_balance`]: the best possible balance, as a baseline.
+//! - [`values`]: incompressible values.
+//! - [`ycsb`]: the YCSB workloads and their key distributions.
 
 pub mod ideal_balance;
+pub mod values;
+pub mod ycsb;

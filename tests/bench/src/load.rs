@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use tokio::task::JoinSet;
 
-use crate::process::cpu_seconds;
+use crate::process::{cpu_seconds, total_cpu_seconds};
 
 /// The warm-up time before a measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -34,6 +34,7 @@ pub struct Measured {
     pub per_second: f64,
     pub p50_us: u32,
     pub p99_us: u32,
+    pub p999_us: u32,
     /// The CPU time of all servers together.
     pub server_us: f64,
     pub client_us: f64,
@@ -53,10 +54,8 @@ pub async fn drive<C: Connection>(
         tasks.spawn(work(connection, number as u64, keys, phase.clone()));
     }
     let own = std::process::id();
-    let cpu = || -> anyhow::Result<(f64, f64)> {
-        let servers = servers.iter().map(|pid| cpu_seconds(*pid));
-        Ok((servers.sum::<anyhow::Result<f64>>()?, cpu_seconds(own)?))
-    };
+    let cpu =
+        || -> anyhow::Result<(f64, f64)> { Ok((total_cpu_seconds(servers)?, cpu_seconds(own)?)) };
     tokio::time::sleep(WARM_UP).await;
     let (before, began) = (cpu()?, Instant::now());
     phase.store(MEASURING, Ordering::Relaxed);
@@ -76,6 +75,7 @@ pub async fn drive<C: Connection>(
         per_second: count / took,
         p50_us: percentile(&all, 500),
         p99_us: percentile(&all, 990),
+        p999_us: percentile(&all, 999),
         server_us: (after.0 - before.0) / count * 1e6,
         client_us: (after.1 - before.1) / count * 1e6,
     })
@@ -250,10 +250,24 @@ async fn pace<C: Connection>(
     }
 }
 
-/// Returns the run with the median throughput.
-pub fn median(mut runs: Vec<Measured>) -> Measured {
-    runs.sort_by(|a, b| a.per_second.total_cmp(&b.per_second));
-    runs.swap_remove(runs.len() / 2)
+/// Returns the median of some numbers. There must be at least one.
+pub fn middle(numbers: impl IntoIterator<Item = f64>) -> f64 {
+    let mut numbers: Vec<f64> = numbers.into_iter().collect();
+    numbers.sort_by(f64::total_cmp);
+    percentile(&numbers, 500)
+}
+
+/// Returns the median of each measurement.
+pub fn median(runs: Vec<Measured>) -> Measured {
+    let of = |field: fn(&Measured) -> f64| middle(runs.iter().map(field));
+    Measured {
+        per_second: of(|run| run.per_second),
+        p50_us: of(|run| run.p50_us.into()) as u32,
+        p99_us: of(|run| run.p99_us.into()) as u32,
+        p999_us: of(|run| run.p999_us.into()) as u32,
+        server_us: of(|run| run.server_us),
+        client_us: of(|run| run.client_us),
+    }
 }
 
 /// Writes each of the keys `0..keys` once, using all connections.

@@ -1,16 +1,16 @@
 //! Benchmarks for the project's performance targets (`make bench`).
 //!
-//! Every system runs with its default settings, every response is checked, and results are medians
-//! of three runs. The server's CPU time per request is reported next to the throughput, because the
-//! load generator shares the cores.
+//! Every system runs with its default settings, values are incompressible, requests are signed,
+//! every response is checked, and results are medians of three runs. The server's CPU time per
+//! request is reported next to the throughput, because the load generator shares the cores.
 //!
 //! - [`cases`]: the benchmarks, including the comparisons with DynamoDB Local and etcd.
 //! - [`process`]: starts servers and measures their CPU time and memory.
-//! - [`cgroup`]: limits the CPU time of servers.
+//! - [`cgroup`]: limits the CPU time and the memory of servers.
 //! - [`clients`]: clients for the DynamoDB API and for etcd.
 //! - [`load`]: closed and open loops, with 64 connections by default.
 //! - [`proxy`]: a slow link between regions.
-//! - [`report`]: prints the results and whether they meet the targets.
+//! - [`report`]: prints and saves the results, and whether they meet the targets.
 
 mod cases;
 mod cgroup;
@@ -60,6 +60,20 @@ enum Part {
     Put,
     /// Three nodes: durable puts and linearizable reads of 100 B and 1 KB, against etcd.
     Cluster,
+    /// Loading three nodes with BatchWriteItem, against single puts.
+    Batch,
+    /// A Scan that counts items, from one client.
+    Scan,
+    /// The YCSB workloads A to F, with Zipfian and uniform keys.
+    Ycsb,
+    /// A data set that is four times as large as the nodes' memory. Needs root.
+    Large,
+    /// The cost of requests and of rebalancing with 3, 6 and 9 nodes.
+    Nodes,
+    /// The same with 10 partitions, 1,000, and the most that the machine sustains.
+    Partitions,
+    /// The simulator's frame counts for clusters of up to 48 nodes.
+    Messages,
     /// Recovery after kill -9 of the node with the most leaders.
     Kill,
     /// A thousand idle partitions.
@@ -88,8 +102,6 @@ enum Part {
     Backup,
     /// Transactions of two items on three nodes, against single puts.
     Transactions,
-    /// The cost of requests over many partitions, against few.
-    Spread,
     /// The lag of indexes and streams behind writes.
     Lag,
     /// The lag, the write latency and the catch-up of a global table in two regions.
@@ -123,10 +135,13 @@ pub struct Setup {
     /// The number of items of 1 KB in the table that is backed up.
     #[arg(long, default_value_t = 1_050_000)]
     backup_items: u64,
+    /// The size of the large data set, in MiB. Each of three nodes stores all of it.
+    #[arg(long, default_value_t = 2048)]
+    large_mib: u64,
     /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
-    /// The directory that contains kv-node and kv-operator.
+    /// The directory that contains kv-node, kv-operator and sim.
     #[arg(long)]
     bin: PathBuf,
     /// The directory that contains DynamoDB Local's jars.
@@ -141,6 +156,9 @@ pub struct Setup {
     /// An empty directory on a real disk.
     #[arg(long)]
     data: PathBuf,
+    /// The file to which the results are written as JSON.
+    #[arg(long)]
+    results: Option<PathBuf>,
 }
 
 impl Setup {
@@ -198,6 +216,7 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
             .await
             .context("cluster")?;
     }
+    run_workloads(setup, &mut report).await?;
     if setup.wants(Part::Kill) {
         cases::kill::run(setup, &mut report).await.context("kill")?;
     }
@@ -262,11 +281,6 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
             .await
             .context("transactions")?;
     }
-    if setup.wants(Part::Spread) {
-        cases::spread::run(setup, &mut report)
-            .await
-            .context("spread")?;
-    }
     if setup.wants(Part::Lag) {
         cases::lag::run(setup, &mut report).await.context("lag")?;
     }
@@ -284,5 +298,37 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         cases::parse::run(setup, &mut report).context("parse")?;
     }
     report.end();
+    match &setup.results {
+        Some(file) => report.save(file),
+        None => Ok(()),
+    }
+}
+
+async fn run_workloads(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    if setup.wants(Part::Batch) {
+        cases::batch::run(setup, report).await.context("batch")?;
+    }
+    if setup.wants(Part::Scan) {
+        cases::scan::run(setup, report).await.context("scan")?;
+    }
+    if setup.wants(Part::Ycsb) {
+        cases::ycsb::run(setup, report).await.context("ycsb")?;
+    }
+    if setup.wants(Part::Large) {
+        cases::large::run(setup, report).await.context("large")?;
+    }
+    if setup.wants(Part::Nodes) {
+        cases::growth::by_nodes(setup, report)
+            .await
+            .context("nodes")?;
+    }
+    if setup.wants(Part::Partitions) {
+        cases::growth::by_partitions(setup, report)
+            .await
+            .context("partitions")?;
+    }
+    if setup.wants(Part::Messages) {
+        cases::messages::run(setup, report).context("messages")?;
+    }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Runs servers as child processes, and reads their CPU time and memory from the kernel.
+//! Runs servers as child processes, and reads their CPU time, memory and disk traffic from
+//! the kernel.
 
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -10,6 +11,10 @@ use anyhow::{Context, bail};
 
 /// The startup timeout, which is far longer than any server needs.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Processes have finished writing if they write less than `QUIET_BYTES` in this time.
+const QUIET: Duration = Duration::from_secs(3);
+const QUIET_BYTES: u64 = 1 << 20;
+const QUIET_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A child process that is stopped when this is dropped.
 #[derive(Debug)]
@@ -139,6 +144,47 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     // utime and stime are fields 14 and 15 of proc(5), in ticks of 10 ms.
     let (user, system) = (field(11).context("utime")?, field(12).context("stime")?);
     Ok((user + system) / 100.0)
+}
+
+/// Returns the sum of [`cpu_seconds`] over several processes.
+pub fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
+    pids.iter().map(|pid| cpu_seconds(*pid)).sum()
+}
+
+/// Returns the bytes that the processes have read from the disk, and not from the page cache.
+pub fn read_bytes(pids: &[u32]) -> anyhow::Result<u64> {
+    io_bytes(pids, "read_bytes:")
+}
+
+/// Waits until the processes have finished their flushes and compactions. Returns the bytes that
+/// they have written to files since they started.
+pub async fn wait_until_written(pids: &[u32]) -> anyhow::Result<u64> {
+    let (began, mut before) = (Instant::now(), io_bytes(pids, "write_bytes:")?);
+    while began.elapsed() < QUIET_TIMEOUT {
+        tokio::time::sleep(QUIET).await;
+        let written = io_bytes(pids, "write_bytes:")?;
+        if written - before < QUIET_BYTES {
+            return Ok(written);
+        }
+        before = written;
+    }
+    bail!("the nodes still write after {QUIET_TIMEOUT:?} without requests")
+}
+
+/// Adds up a field of `/proc/<pid>/io` (proc_pid_io(5)).
+fn io_bytes(pids: &[u32], field: &str) -> anyhow::Result<u64> {
+    let of = |pid: &u32| {
+        let path = format!("/proc/{pid}/io");
+        let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;
+        let value = text.lines().find_map(|line| line.strip_prefix(field));
+        anyhow::Ok(value.context(path)?.trim().parse::<u64>()?)
+    };
+    pids.iter().map(of).sum()
+}
+
+/// Returns the highest resident memory that a process has had, in bytes.
+pub fn peak_resident_bytes(pid: u32) -> anyhow::Result<u64> {
+    status_bytes(pid, "VmHWM:")
 }
 
 /// Returns the resident memory of a process, in bytes.

@@ -12,8 +12,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, bail, ensure};
 use futures::future::try_join_all;
 use memchr::memmem;
-use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -21,7 +19,7 @@ use super::local::Local;
 use crate::Setup;
 use crate::clients::bulk::put_all;
 use crate::clients::http::{Http, Link, Requests, TABLE, create_table};
-use crate::clients::key_name;
+use crate::clients::{key_name, value_of};
 use crate::load::{Measured, drive, median};
 use crate::process::{Server, free_port};
 use crate::report::Report;
@@ -44,11 +42,7 @@ const POLL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(1800);
 
 fn item(n: u64) -> String {
-    const BASE64: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut value = [0_u8; VALUE_CHARS];
-    SmallRng::seed_from_u64(n).fill(&mut value[..]);
-    let value = value.map(|byte| BASE64[usize::from(byte % 64)]);
-    let (name, value) = (key_name(n), String::from_utf8_lossy(&value));
+    let (name, value) = (key_name(n), value_of(n, VALUE_CHARS));
     format!(r#"{{"id":{{"S":"{name}"}},"v":{{"B":"{value}"}}}}"#)
 }
 

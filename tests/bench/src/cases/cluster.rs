@@ -3,7 +3,8 @@
 //!
 //! Both clients spread 64 connections over the three nodes, with one request in flight on each.
 //! Both use hyper with prebuilt requests: HTTP/1.1 for ringkv, and gRPC over HTTP/2 for etcd. The
-//! client's CPU time is reported too, because it shares the cores.
+//! client's CPU time is reported too, because it shares the cores. Requests to ringkv are signed,
+//! and its nodes use TLS with one another. etcd runs without authentication and without TLS.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,9 +15,10 @@ use crate::clients::etcd::{Etcd, Pairs, Rpc};
 use crate::clients::http::{Http, Requests, TABLE, create_table};
 use crate::load::{Measured, drive, fill, median};
 use crate::process::{Server, free_port};
-use crate::report::Report;
+use crate::report::{Report, SERVER_CPU, THROUGHPUT};
 
-const KEYS: u64 = 10_000;
+/// With values of 1 KB, the memtables and the row cache hold only some of these keys.
+const KEYS: u64 = 100_000;
 
 /// The servers of one system.
 struct System {
@@ -26,18 +28,24 @@ struct System {
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
-    let nodes = cluster.nodes()?;
-    let ours = System {
-        addresses: nodes.iter().map(|node| node.address).collect(),
-        pids: nodes.iter().map(|node| node.pid).collect(),
-    };
+    let (addresses, pids) = cluster.servers()?;
+    let ours = System { addresses, pids };
     create_table(ours.addresses[0], TABLE).await?;
     let etcd = start_etcd(setup).await?;
     let theirs = System {
         addresses: etcd.iter().map(|(_, address)| *address).collect(),
         pids: etcd.iter().map(|(server, _)| server.pid()).collect(),
     };
-    for bytes in [100, 1000] {
+    report.heading("Three nodes against three members of etcd");
+    report.plot(&[THROUGHPUT, SERVER_CPU]);
+    report.note(match etcd.is_empty() {
+        true => "etcd was skipped. Pass --etcd to compare with it.",
+        false => {
+            "Puts are durable, and reads are linearizable. ringkv verifies signatures, and its \
+             nodes use TLS with one another. etcd runs without authentication and without TLS."
+        }
+    });
+    for bytes in [1000, 100] {
         for read in [false, true] {
             compare(setup, report, &ours, &theirs, bytes, read).await?;
         }
@@ -76,44 +84,46 @@ async fn compare(
             baseline.push(drive(connections, KEYS, &theirs.pids, setup.time()).await?);
         }
     }
-    let what = format!(
-        "{} {bytes} B, three nodes",
-        if read {
-            "Linearizable read"
-        } else {
-            "Durable put"
-        }
-    );
-    report.heading(&what);
+    let what = format!("{} {bytes} B", if read { "Read" } else { "Put" });
     let mine = median(mine);
-    report.side("ringkv", &mine);
-    if baseline.is_empty() {
-        report.note("skipping etcd; pass --etcd to compare with it");
-    } else {
-        evaluate(report, &what, &mine, &median(baseline));
+    report.side(&format!("{what}, ringkv"), &mine);
+    if !baseline.is_empty() {
+        let targets = match (bytes, read) {
+            (1000, false) => (2.0, 0.5),
+            (1000, true) => (4.0, 1.0),
+            _ => (1.0, 1.0),
+        };
+        evaluate(report, &what, &mine, &median(baseline), targets);
     }
     Ok(())
 }
 
-fn evaluate(report: &mut Report, what: &str, ours: &Measured, theirs: &Measured) {
-    report.side("etcd", theirs);
+/// `throughput_min` and `cpu_max` are the targets, as multiples of etcd's results.
+fn evaluate(
+    report: &mut Report,
+    what: &str,
+    ours: &Measured,
+    theirs: &Measured,
+    (throughput_min, cpu_max): (f64, f64),
+) {
+    report.side(&format!("{what}, etcd"), theirs);
     let throughput = ours.per_second / theirs.per_second;
     let p99 = f64::from(ours.p99_us) / f64::from(theirs.p99_us.max(1));
     let cpu = ours.server_us / theirs.server_us;
     report.target(
-        &format!("{what}: throughput, times etcd's"),
+        &format!("{what}, three nodes: throughput, times etcd's (at least {throughput_min})"),
         format!("{throughput:.2}"),
-        throughput >= 1.0,
+        throughput >= throughput_min,
     );
     report.target(
-        &format!("{what}: p99, times etcd's"),
+        &format!("{what}, three nodes: p99, times etcd's (at most 1)"),
         format!("{p99:.2}"),
         p99 <= 1.0,
     );
     report.target(
-        &format!("{what}: server CPU, times etcd's"),
+        &format!("{what}, three nodes: server CPU, times etcd's (at most {cpu_max})"),
         format!("{cpu:.2}"),
-        cpu <= 1.0,
+        cpu <= cpu_max,
     );
 }
 

@@ -59,7 +59,7 @@ impl Foreground {
     /// `0..keys`.
     pub async fn start(
         setup: &Setup,
-        report: &Report,
+        report: &mut Report,
         nodes: &[Node],
         keys: u64,
         puts: &Arc<Requests>,

@@ -1,68 +1,63 @@
-//! Compares the server CPU time of a strong `GetItem` of 1 KB on `kv-node dev` with that of a
-//! handler on the same HTTP stack that returns a constant of the same size.
+//! Compares the server CPU time of a strong `GetItem` of 1 KB on `kv-node dev` with that of a bare
+//! hyper handler that returns a constant of the same size.
+//!
+//! The target applies to signed requests for more items than the memtables and the row cache hold.
+//! Two cheaper cases show what the engine's files and the signature cost.
 
 use std::net::SocketAddr;
 
-use anyhow::Context;
-
-use super::dev;
+use super::{constant, dev, dev_with, measure};
 use crate::Setup;
-use crate::clients::http::{Http, Requests, create_table};
-use crate::load::{Measured, drive, fill, median};
-use crate::process::Server;
-use crate::report::Report;
+use crate::clients::bulk::put_all;
+use crate::clients::http::{Requests, TABLE, create_table};
+use crate::clients::item_of;
+use crate::load::median;
+use crate::report::{Report, SERVER_CPU};
 
-const KEYS: u64 = 10_000;
+const KEYS: u64 = 100_000;
+/// The row cache holds this many items.
+const HOT_KEYS: u64 = 1000;
 const BYTES: usize = 1000;
 /// The maximum CPU time, as a multiple of the constant handler's.
-const TARGET: f64 = 3.0;
+const TARGET: f64 = 2.0;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (node, address) = dev(setup).await?;
-    create_table(address, crate::clients::http::TABLE).await?;
-    let puts = Requests::puts(KEYS, BYTES);
-    fill(
-        Http::connect(&[address], setup.connections, &puts).await?,
-        KEYS,
-    )
-    .await?;
-    let (constant, constant_at) = constant(setup).await?;
+    prepare(setup, address, KEYS).await?;
+    let (open, open_at) = dev_with(setup, &[]).await?;
+    prepare(setup, open_at, HOT_KEYS).await?;
+    let (bare, bare_at) = constant(setup, BYTES).await?;
     let gets = Requests::strong_gets(KEYS, BYTES);
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for _ in 0..setup.runs {
-        ours.push(measure(setup, address, node.pid(), &gets, KEYS).await?);
+    let sides = [
+        ("ringkv, 100,000 items", &node, address, KEYS),
         // The constant handler always returns the value of key 0.
-        theirs.push(measure(setup, constant_at, constant.pid(), &gets, 1).await?);
+        ("constant handler", &bare, bare_at, 1),
+        ("ringkv, 1,000 hot items", &node, address, HOT_KEYS),
+        ("ringkv, hot, no access key", &open, open_at, HOT_KEYS),
+    ];
+    let mut runs = sides.map(|_| Vec::new());
+    for _ in 0..setup.runs {
+        for ((_, server, address, keys), runs) in sides.iter().zip(&mut runs) {
+            runs.push(measure(setup, &[*address], &[server.pid()], &gets, *keys).await?);
+        }
     }
-    let (ours, theirs) = (median(ours), median(theirs));
-    report.heading("Strong GetItem 1 KB, one node");
-    report.side("kv-node dev", &ours);
-    report.side("constant handler", &theirs);
-    let ratio = ours.server_us / theirs.server_us;
+    let medians = runs.map(median);
+    report.heading("Strong GetItem of 1 KB, one node");
+    report.plot(&[SERVER_CPU]);
+    for ((name, ..), measured) in sides.iter().zip(&medians) {
+        report.side(name, measured);
+    }
+    report.note("Without an access key, a node does not verify signatures.");
+    let (ours, theirs) = (medians[0].server_us, medians[1].server_us);
     report.target(
-        "GetItem 1 KB: server CPU, times the constant handler's (at most 3)",
-        format!("{ratio:.2} ({:.1} µs)", ours.server_us),
-        ratio <= TARGET,
+        "GetItem 1 KB: server CPU, times the constant handler's (at most 2)",
+        format!("{:.2} ({ours:.1} µs against {theirs:.1})", ours / theirs),
+        ours / theirs <= TARGET,
     );
     Ok(())
 }
 
-async fn measure(
-    setup: &Setup,
-    address: SocketAddr,
-    pid: u32,
-    requests: &std::sync::Arc<Requests>,
-    keys: u64,
-) -> anyhow::Result<Measured> {
-    let connections = Http::connect(&[address], setup.connections, requests).await?;
-    drive(connections, keys, &[pid], setup.time()).await
-}
-
-async fn constant(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
-    let own = std::env::current_exe()?;
-    let log = setup.dir("constant")?.join("log");
-    let bytes = BYTES.to_string();
-    let mut server = Server::start(own, ["constant", "--bytes", &bytes], &log)?;
-    let address = server.wait_for_line("listening on http://").await?;
-    Ok((server, address.parse().context(address)?))
+async fn prepare(setup: &Setup, address: SocketAddr, keys: u64) -> anyhow::Result<()> {
+    create_table(address, TABLE).await?;
+    put_all(&[address], setup.connections, keys, |n| item_of(n, BYTES)).await
 }

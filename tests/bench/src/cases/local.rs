@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use kv_proto::client::ClientTls;
 use serde_json::Value;
 
 use crate::Setup;
+use crate::clients::signature::{ACCESS_KEY, SECRET_KEY};
 use crate::process::Server;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -22,7 +24,7 @@ const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 const HEAD: &str =
     "apiVersion: ringkv.dev/v1alpha1\nkind: KvCluster\nmetadata:\n  name: bench\nspec:\n";
 
-/// The operator and its nodes. Dropping this stops them all.
+/// The operator and its nodes. Dropping this stops them all and deletes their data.
 #[derive(Debug)]
 pub struct Local {
     operator: Option<Server>,
@@ -42,6 +44,7 @@ pub struct Node {
     pub pid: u32,
     pub address: SocketAddr,
     pub leaders: u64,
+    pub replicas: u64,
     /// The node's share of the token ring.
     pub share: f64,
 }
@@ -54,6 +57,11 @@ impl Local {
 
     /// Starts a cluster. `spec` holds the YAML lines below `spec:`.
     pub async fn start_with(setup: &Setup, spec: &str) -> anyhow::Result<Local> {
+        Local::start_after(setup, spec, "").await
+    }
+
+    /// Like [`Local::start_with`], but each node's process first runs the shell commands `script`.
+    pub async fn start_after(setup: &Setup, spec: &str, script: &str) -> anyhow::Result<Local> {
         let dir = setup.dir("cluster")?;
         let (file, state, log) = (
             dir.join("cluster.yaml"),
@@ -61,8 +69,9 @@ impl Local {
             dir.join("operator.log"),
         );
         save(&file, spec)?;
+        let node = dir.join("kv-node");
+        write_node_wrapper(&node, &setup.kv_node(), script)?;
         let began = Instant::now();
-        let node = setup.kv_node();
         let arguments = [
             "local".as_ref(),
             "-f".as_ref(),
@@ -226,6 +235,12 @@ impl Local {
         Ok(())
     }
 
+    /// Returns the addresses of the nodes' DynamoDB API, and the IDs of their processes.
+    pub fn servers(&self) -> anyhow::Result<(Vec<SocketAddr>, Vec<u32>)> {
+        let nodes = self.nodes()?.into_iter();
+        Ok(nodes.map(|node| (node.address, node.pid)).unzip())
+    }
+
     /// Returns the zones of all nodes.
     pub fn zones(&self) -> anyhow::Result<Zones> {
         let nodes = self.nodes()?.into_iter();
@@ -246,11 +261,38 @@ impl Local {
                     pid: u32::try_from(node["pid"].as_u64().context("pid")?)?,
                     address: text("endpoint")?.trim_start_matches("http://").parse()?,
                     leaders: node["leaders"].as_u64().unwrap_or(0),
+                    replicas: node["partitions"].as_u64().unwrap_or(0),
                     share: node["share"].as_f64().unwrap_or(0.0),
                 })
             })
             .collect()
     }
+}
+
+/// Writes a script that runs `kv_node` with an access key. A local cluster has none, so its nodes
+/// would skip the verification of signatures that they do on Kubernetes.
+///
+/// The operator starts a node in the node's directory, and recognizes it by the name of the
+/// configuration file. The copy with the key therefore has the same name.
+fn write_node_wrapper(file: &Path, kv_node: &Path, script: &str) -> anyhow::Result<()> {
+    let kv_node = std::path::absolute(kv_node)?;
+    let text = format!(
+        r#"#!/bin/sh
+set -e
+{script}
+mkdir -p signed
+sed 's/"accessKeys": \[\]/"accessKeys": [{{"id": "{ACCESS_KEY}", "secret": "{SECRET_KEY}"}}]/' \
+  node.json > signed/node.json
+grep -q {SECRET_KEY} signed/node.json || {{ echo "cannot add an access key to node.json"; exit 78; }}
+exec '{}' run --config signed/node.json
+"#,
+        kv_node.display()
+    );
+    std::fs::write(file, text)?;
+    Ok(std::fs::set_permissions(
+        file,
+        PermissionsExt::from_mode(0o755),
+    )?)
 }
 
 fn metrics(address: &str) -> std::io::Result<String> {
@@ -286,6 +328,14 @@ impl Drop for Local {
         }
         if let Some(operator) = self.operator.take() {
             operator.stop();
+        }
+        // Some benchmarks start many clusters. The data of an earlier one would fill the disk.
+        for node in std::fs::read_dir(self.dir.join("nodes"))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            let _ = std::fs::remove_dir_all(node.path().join("data"));
         }
     }
 }

@@ -1,7 +1,10 @@
 //! The benchmarks, one per file, and their shared helpers.
 //!
 //! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
-//! - Requests to a cluster: [`cluster`], [`transactions`], [`spread`], [`lag`] and [`backfill`].
+//! - Requests to a cluster: [`cluster`], [`batch`], [`scan`], [`transactions`], [`lag`] and
+//!   [`backfill`].
+//! - Mixed workloads: [`ycsb`] and [`large`].
+//! - Larger clusters: [`growth`] and [`messages`].
 //! - Global tables: [`regions`].
 //! - Placement: [`splits`], [`moves`], [`balance`], [`heat`] and [`snapshot`].
 //! - Limits and fairness: [`capacity`].
@@ -12,36 +15,44 @@
 pub mod backfill;
 pub mod backup;
 pub mod balance;
+pub mod batch;
 pub mod capacity;
 pub mod cluster;
 pub mod foreground;
 pub mod get;
+pub mod growth;
 pub mod heat;
 pub mod idle;
 pub mod indexes;
 pub mod kill;
 pub mod lag;
+pub mod large;
 pub mod local;
+pub mod messages;
 pub mod moves;
 pub mod parse;
 pub mod put;
 pub mod query;
 pub mod regions;
 pub mod restart;
+pub mod scan;
 pub mod snapshot;
 pub mod splits;
-pub mod spread;
 pub mod start;
 pub mod transactions;
+pub mod ycsb;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use anyhow::Context;
 use kv_model::encoding::key::{Part, partition_key, token};
 
 use crate::Setup;
-use crate::clients::http::create_table;
+use crate::clients::http::{Http, Requests, create_table};
 use crate::clients::key_name;
+use crate::clients::signature::{ACCESS_KEY, SECRET_KEY};
+use crate::load::{Measured, drive};
 use crate::process::{Server, free_port};
 
 /// The number of partitions of a new table. Their tokens are evenly spaced.
@@ -98,15 +109,46 @@ pub fn items(tables: &[String], count: u64) -> Vec<(String, String)> {
     tables.iter().cloned().cycle().zip(names).collect()
 }
 
-/// Starts `kv-node dev` on a new directory.
+/// Runs one closed loop over the first `keys` of `requests`. `pids` are the servers' processes.
+pub async fn measure(
+    setup: &Setup,
+    servers: &[SocketAddr],
+    pids: &[u32],
+    requests: &Arc<Requests>,
+    keys: u64,
+) -> anyhow::Result<Measured> {
+    let connections = Http::connect(servers, setup.connections, requests).await?;
+    drive(connections, keys, pids, setup.time()).await
+}
+
+/// Starts the handler that returns a constant item with a value of `bytes` bytes.
+pub async fn constant(setup: &Setup, bytes: usize) -> anyhow::Result<(Server, SocketAddr)> {
+    let own = std::env::current_exe()?;
+    let log = setup.dir("constant")?.join("log");
+    let mut server = Server::start(own, ["constant", "--bytes", &bytes.to_string()], &log)?;
+    let address = server.wait_for_line("listening on http://").await?;
+    Ok((server, address.parse().context(address)?))
+}
+
+/// Starts `kv-node dev` on a new directory, with an access key.
 pub async fn dev(setup: &Setup) -> anyhow::Result<(Server, SocketAddr)> {
+    dev_with(
+        setup,
+        &["--access-key", ACCESS_KEY, "--secret-key", SECRET_KEY],
+    )
+    .await
+}
+
+/// Starts `kv-node dev` on a new directory, with these options.
+pub async fn dev_with(setup: &Setup, options: &[&str]) -> anyhow::Result<(Server, SocketAddr)> {
     let dir = setup.dir("dev")?;
     let data = dir.join("data");
     let arguments = ["dev", "--listen", "127.0.0.1:0", "--data-dir"];
     let arguments = arguments
         .map(std::ffi::OsStr::new)
         .into_iter()
-        .chain([data.as_os_str()]);
+        .chain([data.as_os_str()])
+        .chain(options.iter().map(std::ffi::OsStr::new));
     let mut server = Server::start(setup.kv_node(), arguments, &dir.join("log"))?;
     let address = server.wait_for_line("listening on http://").await?;
     Ok((server, address.parse().context(address)?))

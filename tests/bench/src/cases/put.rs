@@ -1,16 +1,13 @@
 //! Compares durable `PutItem` of 1 KB on `kv-node dev` with DynamoDB Local, whose data is on the
 //! same disk.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-
-use super::{dev, dynamodb_local};
+use super::{dev, dynamodb_local, measure};
 use crate::Setup;
-use crate::clients::http::{Http, Requests, TABLE, create_table};
-use crate::load::{Measured, drive, median};
-use crate::report::Report;
+use crate::clients::http::{Requests, TABLE, create_table};
+use crate::load::median;
+use crate::report::{Report, SERVER_CPU, THROUGHPUT};
 
-const KEYS: u64 = 10_000;
+const KEYS: u64 = 100_000;
 const BYTES: usize = 1000;
 /// The minimum throughput, as a multiple of DynamoDB Local's.
 const TARGET: f64 = 5.0;
@@ -25,16 +22,17 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let puts = Requests::puts(KEYS, BYTES);
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
-        ours.push(measure(setup, address, node.pid(), &puts).await?);
+        ours.push(measure(setup, &[address], &[node.pid()], &puts, KEYS).await?);
         if let Some((server, address)) = &baseline {
-            theirs.push(measure(setup, *address, server.pid(), &puts).await?);
+            theirs.push(measure(setup, &[*address], &[server.pid()], &puts, KEYS).await?);
         }
     }
     let ours = median(ours);
-    report.heading("Durable PutItem 1 KB, one node");
-    report.side("kv-node dev", &ours);
+    report.heading("Durable PutItem of 1 KB, one node");
+    report.plot(&[THROUGHPUT, SERVER_CPU]);
+    report.side("ringkv", &ours);
     if theirs.is_empty() {
-        report.note("skipping DynamoDB Local; pass --dynamodb-local to compare with it");
+        report.note("DynamoDB Local was skipped. Pass --dynamodb-local to compare with it.");
         return Ok(());
     }
     let theirs = median(theirs);
@@ -46,14 +44,4 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         ratio >= TARGET,
     );
     Ok(())
-}
-
-async fn measure(
-    setup: &Setup,
-    address: SocketAddr,
-    pid: u32,
-    puts: &Arc<Requests>,
-) -> anyhow::Result<Measured> {
-    let connections = Http::connect(&[address], setup.connections, puts).await?;
-    drive(connections, KEYS, &[pid], setup.time()).await
 }

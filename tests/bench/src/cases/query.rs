@@ -1,50 +1,68 @@
-//! Compares a `Query` of 100 items of 1 KB on `kv-node dev` with DynamoDB Local, whose data is on
-//! the same disk.
+//! Compares a `Query` of 100 items of 1 KB on `kv-node dev` with a bare hyper handler that returns
+//! a constant of the same size, and with DynamoDB Local, whose data is on the same disk.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
-use super::{dev, dynamodb_local};
+use super::{constant, dev, dynamodb_local, measure};
 use crate::Setup;
-use crate::clients::http::{Http, Requests, TABLE, create_table_of};
+use crate::clients::bulk::put_all;
+use crate::clients::http::{Requests, TABLE, create_table_of};
 use crate::clients::{key_name, value_of};
-use crate::load::{Measured, drive, fill, median};
-use crate::report::Report;
+use crate::load::median;
+use crate::report::{Report, SERVER_CPU, THROUGHPUT};
 
-/// The number of partition keys. Each has `ITEMS` items.
-const KEYS: u64 = 50;
+/// The number of partition keys. Each has `ITEMS` items, so the memtables cannot hold them all.
+const KEYS: u64 = 1000;
+/// DynamoDB Local would take minutes to load as many.
+const BASELINE_KEYS: u64 = 50;
 const ITEMS: u64 = 100;
 const BYTES: usize = 1000;
+/// The maximum server CPU time per query, in µs.
+const CPU_TARGET_US: f64 = 167.0;
 /// The minimum throughput, as a multiple of DynamoDB Local's.
 const TARGET: f64 = 3.0;
 const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"n","AttributeType":"N"}],"KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let (node, address) = dev(setup).await?;
-    prepare(setup, address).await?;
+    prepare(setup, address, KEYS).await?;
+    let (bare, bare_at) = constant(setup, ITEMS as usize * BYTES).await?;
     let baseline = dynamodb_local(setup).await?;
     if let Some((_, address)) = &baseline {
-        prepare(setup, *address).await?;
+        prepare(setup, *address, BASELINE_KEYS).await?;
     }
     let queries = queries();
-    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    let any_item = vec![vec!["\"Item\"".into()]];
+    let one_query = Requests::of("Query", vec![query(0).into()], any_item);
+    let (mut ours, mut least, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..setup.runs {
-        ours.push(measure(setup, address, node.pid(), &queries).await?);
-        if let Some((server, address)) = &baseline {
-            theirs.push(measure(setup, *address, server.pid(), &queries).await?);
+        ours.push(measure(setup, &[address], &[node.pid()], &queries, KEYS).await?);
+        least.push(measure(setup, &[bare_at], &[bare.pid()], &one_query, 1).await?);
+        if let Some((server, at)) = &baseline {
+            theirs.push(measure(setup, &[*at], &[server.pid()], &queries, BASELINE_KEYS).await?);
         }
     }
-    let ours = median(ours);
+    let (ours, least) = (median(ours), median(least));
     report.heading("Query of 100 items of 1 KB, one node");
-    report.side("kv-node dev", &ours);
+    report.plot(&[THROUGHPUT, SERVER_CPU]);
+    report.side("ringkv, 100,000 items", &ours);
+    report.side("constant handler", &least);
+    let ratio = ours.server_us / least.server_us;
+    report.target(
+        "Query 100 items of 1 KB: server CPU (at most 167 µs)",
+        format!(
+            "{:.0} µs ({ratio:.1} times the constant handler's)",
+            ours.server_us
+        ),
+        ours.server_us <= CPU_TARGET_US,
+    );
     if theirs.is_empty() {
-        report.note("skipping DynamoDB Local; pass --dynamodb-local to compare with it");
+        report.note("DynamoDB Local was skipped. Pass --dynamodb-local to compare with it.");
         return Ok(());
     }
     let theirs = median(theirs);
-    report.side("DynamoDB Local on disk", &theirs);
+    report.side("DynamoDB Local, 5,000 items", &theirs);
     let ratio = ours.per_second / theirs.per_second;
     report.target(
         "Query 100 items of 1 KB: throughput, times DynamoDB Local's (at least 3)",
@@ -54,40 +72,27 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn measure(
-    setup: &Setup,
-    address: SocketAddr,
-    pid: u32,
-    queries: &Arc<Requests>,
-) -> anyhow::Result<Measured> {
-    let connections = Http::connect(&[address], setup.connections, queries).await?;
-    drive(connections, KEYS, &[pid], setup.time()).await
+/// Creates the table and writes the items of `keys` partition keys.
+async fn prepare(setup: &Setup, address: SocketAddr, keys: u64) -> anyhow::Result<()> {
+    create_table_of(address, TABLE, SCHEMA).await?;
+    let item = |number: u64| {
+        let (key, n) = (key_name(number / ITEMS), number % ITEMS);
+        let value = value_of(number, BYTES);
+        format!(r#"{{"p":{{"S":"{key}"}},"n":{{"N":"{n}"}},"v":{{"S":"{value}"}}}}"#)
+    };
+    put_all(&[address], setup.connections, keys * ITEMS, item).await
 }
 
-/// Creates the table and writes all items.
-async fn prepare(setup: &Setup, address: SocketAddr) -> anyhow::Result<()> {
-    create_table_of(address, TABLE, SCHEMA).await?;
-    let body = |number: u64| {
-        let (key, n, value) = (
-            key_name(number / ITEMS),
-            number % ITEMS,
-            value_of(number, BYTES),
-        );
-        format!(r#"{{"TableName":"{TABLE}","Item":{{"p":{{"S":"{key}"}},"n":{{"N":"{n}"}},"v":{{"S":"{value}"}}}}}}"#).into()
-    };
-    let bodies: Vec<Bytes> = (0..KEYS * ITEMS).map(body).collect();
-    let puts = Requests::of("PutItem", bodies, Vec::new());
-    let connections = Http::connect(&[address], setup.connections, &puts).await?;
-    fill(connections, KEYS * ITEMS).await
+fn query(key: u64) -> String {
+    let key = key_name(key);
+    format!(
+        r#"{{"TableName":"{TABLE}","KeyConditionExpression":"p = :p","ExpressionAttributeValues":{{":p":{{"S":"{key}"}}}},"ConsistentRead":true}}"#
+    )
 }
 
 /// Builds a strongly consistent query for each key. Its response must contain all items, from the
 /// first to the last.
 fn queries() -> Arc<Requests> {
-    let body = |key: u64| {
-        let key = key_name(key);
-        format!(r#"{{"TableName":"{TABLE}","KeyConditionExpression":"p = :p","ExpressionAttributeValues":{{":p":{{"S":"{key}"}}}},"ConsistentRead":true}}"#).into()
-    };
     let expected = |key: u64| {
         let value = |number| format!("\"{}\"", value_of(number, BYTES)).into();
         vec![
@@ -98,7 +103,7 @@ fn queries() -> Arc<Requests> {
     };
     Requests::of(
         "Query",
-        (0..KEYS).map(body).collect(),
+        (0..KEYS).map(|key| query(key).into()).collect(),
         (0..KEYS).map(expected).collect(),
     )
 }

@@ -17,20 +17,16 @@ use super::local::{Local, Node};
 use crate::Setup;
 use crate::clients::bulk::put_all;
 use crate::clients::http::{TABLE, create_table_of};
-use crate::clients::{key_name, stream};
+use crate::clients::{key_name, stream, value_of};
 use crate::load::percentile;
 use crate::process::anonymous_bytes;
 use crate::report::Report;
 
 /// The local index stays empty. It keeps the item collection in one partition, whatever its size.
 const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"},{"AttributeName":"n","AttributeType":"S"},{"AttributeName":"unused","AttributeType":"S"}],"LocalSecondaryIndexes":[{"IndexName":"unused","KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"unused","KeyType":"RANGE"}],"Projection":{"ProjectionType":"KEYS_ONLY"}}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
-const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 /// The size of a value. `TEXT_BYTES` is its size in Base64.
 const VALUE_BYTES: u64 = 8190;
 const TEXT_BYTES: usize = 10_920;
-/// The size of the random text that values are cut from, at offsets that are `STRIDE` apart.
-const NOISE_BYTES: usize = 4 << 20;
-const STRIDE: usize = 1_000_003;
 const SENT: &str = "ringkv_peer_sent_bytes_total{lane=\"bulk\"}";
 const INSTALLED: &str = "ringkv_raft_snapshots_installed_total";
 /// The bytes sent from which the snapshot counts as started. Snapshots of empty partitions send
@@ -63,7 +59,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let servers: Vec<_> = cluster.nodes()?.iter().map(|node| node.address).collect();
     create_table_of(servers[0], TABLE, SCHEMA).await?;
     let items = (setup.snapshot_mib << 20).div_ceil(VALUE_BYTES);
-    put_all(&servers, setup.connections, items, item()).await?;
+    put_all(&servers, setup.connections, items, item).await?;
     sleep(COOL).await;
     cluster.change(&spec(2, 1))?;
     let nodes = joined(&cluster).await?;
@@ -86,17 +82,10 @@ fn spec(nodes: usize, replicas: usize) -> String {
     format!("  nodes: {nodes}\n  replicationFactor: {replicas}\n  rebalance:\n    paused: true\n")
 }
 
-/// Returns a generator of items with one partition key and incompressible values.
-fn item() -> impl Fn(u64) -> String + Send + Sync + 'static {
-    let mut random = vec![0_u8; NOISE_BYTES];
-    rand::fill(&mut random[..]);
-    let letter = |byte: &u8| char::from(BASE64[usize::from(byte % 64)]);
-    let noise: String = random.iter().map(letter).collect();
-    move |n| {
-        let at = n as usize * STRIDE % (NOISE_BYTES - TEXT_BYTES);
-        let (name, value) = (key_name(n), &noise[at..at + TEXT_BYTES]);
-        format!(r#"{{"id":{{"S":"one"}},"n":{{"S":"{name}"}},"v":{{"B":"{value}"}}}}"#)
-    }
+/// Returns an item. All items have the same partition key.
+fn item(n: u64) -> String {
+    let (name, value) = (key_name(n), value_of(n, TEXT_BYTES));
+    format!(r#"{{"id":{{"S":"one"}},"n":{{"S":"{name}"}},"v":{{"B":"{value}"}}}}"#)
 }
 
 /// Waits for the second node to join, and returns both nodes.

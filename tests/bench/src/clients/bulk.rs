@@ -3,45 +3,46 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::ensure;
-use memchr::memmem;
+use anyhow::{Context, ensure};
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::http::{Link, TABLE};
+use super::http::{Link, RETRY_PAUSE, RETRY_TIMEOUT, TABLE};
 use crate::load::{Connection, fill};
 
 /// The number of items per request, which is DynamoDB's maximum.
 const BATCH: u64 = 25;
-/// The time for which a batch is retried.
-const TIMEOUT: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(50);
 
-/// A connection whose call `n` writes batch `n`.
-struct Batches<F> {
+/// A connection whose call `n` writes batch `n`, or item `n` if it does not use batches.
+struct Loader<F> {
     link: Link,
     item: Arc<F>,
+    uses_batches: bool,
 }
 
-impl<F: Fn(u64) -> String + Send + Sync + 'static> Connection for Batches<F> {
+impl<F: Fn(u64) -> String + Send + Sync + 'static> Connection for Loader<F> {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
+        if !self.uses_batches {
+            let body = format!(r#"{{"TableName":"{TABLE}","Item":{}}}"#, (self.item)(n));
+            return self.link.call_with_retries("PutItem", body).await.map(drop);
+        }
         let put = |n| format!(r#"{{"PutRequest":{{"Item":{}}}}}"#, (self.item)(n));
         let puts: Vec<String> = (n * BATCH..(n + 1) * BATCH).map(put).collect();
-        let body = format!(r#"{{"RequestItems":{{"{TABLE}":[{}]}}}}"#, puts.join(","));
-        let deadline = Instant::now() + TIMEOUT;
+        let mut body = format!(r#"{{"RequestItems":{{"{TABLE}":[{}]}}}}"#, puts.join(","));
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let (status, response) = self.link.call("BatchWriteItem", body.clone()).await?;
-            let is_complete = memmem::find(&response, b"\"UnprocessedItems\":{}").is_some();
-            if status == 200 && is_complete {
+            let response = self.link.call_with_retries("BatchWriteItem", body).await?;
+            let response: Value = serde_json::from_slice(&response)?;
+            let left = response["UnprocessedItems"].as_object();
+            let left = left.context("the response lacks UnprocessedItems")?;
+            if left.is_empty() {
                 return Ok(());
             }
-            ensure!(
-                Instant::now() < deadline,
-                "{status}: {}",
-                String::from_utf8_lossy(&response)
-            );
-            sleep(PAUSE).await;
+            ensure!(Instant::now() < deadline, "batch {n} stays unprocessed");
+            body = json!({"RequestItems": left}).to_string();
+            sleep(RETRY_PAUSE).await;
         }
     }
 }
@@ -54,13 +55,34 @@ pub async fn put_all<F: Fn(u64) -> String + Send + Sync + 'static>(
     count: u64,
     item: F,
 ) -> anyhow::Result<()> {
+    let loaders = connect(servers, connections, item, true).await?;
+    fill(loaders, count.div_ceil(BATCH)).await
+}
+
+/// Like [`put_all`], but with one `PutItem` per item.
+pub async fn put_each<F: Fn(u64) -> String + Send + Sync + 'static>(
+    servers: &[SocketAddr],
+    connections: usize,
+    count: u64,
+    item: F,
+) -> anyhow::Result<()> {
+    fill(connect(servers, connections, item, false).await?, count).await
+}
+
+async fn connect<F>(
+    servers: &[SocketAddr],
+    connections: usize,
+    item: F,
+    uses_batches: bool,
+) -> anyhow::Result<Vec<Loader<F>>> {
     let item = Arc::new(item);
     let mut all = Vec::with_capacity(connections);
     for server in servers.iter().cycle().take(connections) {
-        all.push(Batches {
+        all.push(Loader {
             link: Link::to(*server).await?,
             item: item.clone(),
+            uses_batches,
         });
     }
-    fill(all, count.div_ceil(BATCH)).await
+    Ok(all)
 }

@@ -1,5 +1,5 @@
-//! A baseline server with the same HTTP stack and settings as kv-node's front end. Its handler
-//! reads the request and returns a constant, so it shows the CPU cost of HTTP alone.
+//! A bare hyper server whose handler reads the request and returns a constant. It shows the CPU
+//! cost of HTTP alone, so it has none of kv-node's timeouts, limits and protocol detection.
 
 use std::convert::Infallible;
 use std::io::Write;
@@ -8,9 +8,9 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
+use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 
 use super::value_of;
@@ -24,12 +24,10 @@ pub async fn serve(bytes: usize) -> anyhow::Result<()> {
         r#"{{"Item":{{"v":{{"S":"{}"}}}}}}"#,
         value_of(0, bytes)
     ));
-    let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new());
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let (builder, response) = (builder.clone(), response.clone());
+        let response = response.clone();
         tokio::spawn(async move {
             let service = service_fn(move |request: Request<Incoming>| {
                 let response = response.clone();
@@ -39,7 +37,7 @@ pub async fn serve(bytes: usize) -> anyhow::Result<()> {
                     Ok::<_, Infallible>(Response::new(Full::new(response)))
                 }
             });
-            let connection = builder.serve_connection(TokioIo::new(stream), service);
+            let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
             // The load generator closes the connection when it is done.
             let _ = connection.await;
         });

@@ -1,5 +1,5 @@
 //! A client for the DynamoDB API. It uses hyper with HTTP/1.1 keep-alive connections and prebuilt
-//! requests.
+//! bodies, and signs every request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use http::header::CONNECTION;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri};
+use http::{Method, Request, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -16,12 +16,18 @@ use memchr::memmem;
 use serde_json::Value;
 use tokio::net::TcpStream;
 
+use super::signature::Signer;
 use super::{key_name, value_of};
 use crate::load::Connection;
 
 pub const TABLE: &str = "bench";
 /// The time that a new table may take to become active.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for which a throttled request is retried.
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Provisioned throughput gives a new table one partition for this many write units.
+const WRITE_UNITS_PER_PARTITION: usize = 1000;
 
 /// The prebuilt request body and the expected response for each key.
 #[derive(Debug)]
@@ -97,7 +103,6 @@ fn numbered(keys: u64) -> Vec<(String, String)> {
 #[derive(Debug)]
 pub struct Http {
     link: Link,
-    headers: HeaderMap,
     requests: Arc<Requests>,
 }
 
@@ -118,7 +123,6 @@ impl Http {
     pub async fn to(server: SocketAddr, requests: &Arc<Requests>) -> anyhow::Result<Http> {
         Ok(Http {
             link: Link::to(server).await?,
-            headers: headers(requests.operation),
             requests: requests.clone(),
         })
     }
@@ -131,7 +135,7 @@ impl Http {
 impl Connection for Http {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
         let body = self.requests.bodies[n as usize].clone();
-        let (status, response) = self.link.send(self.headers.clone(), body).await?;
+        let (status, response) = self.link.send(self.requests.operation, body).await?;
         let is_correct = match self.requests.expected.get(n as usize) {
             Some(expected) => expected
                 .iter()
@@ -152,6 +156,7 @@ impl Connection for Http {
 pub struct Link {
     server: SocketAddr,
     sender: SendRequest<Full<Bytes>>,
+    signer: Signer,
     /// Whether the last response had the header `Connection: close`.
     is_closing: bool,
 }
@@ -168,14 +173,16 @@ impl Link {
         Ok(Link {
             server,
             sender,
+            signer: Signer::default(),
             is_closing: false,
         })
     }
 
-    pub async fn send(&mut self, headers: HeaderMap, body: Bytes) -> anyhow::Result<(u16, Bytes)> {
+    async fn send(&mut self, operation: &str, body: Bytes) -> anyhow::Result<(u16, Bytes)> {
         if self.is_closing {
             *self = Link::to(self.server).await?;
         }
+        let headers = self.signer.headers(operation, &body)?;
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = Uri::from_static("/");
@@ -194,7 +201,31 @@ impl Link {
         operation: &'static str,
         body: String,
     ) -> anyhow::Result<(u16, Bytes)> {
-        self.send(headers(operation), body.into()).await
+        self.send(operation, body.into()).await
+    }
+
+    /// Calls an operation and returns the response body. Like an SDK, it retries a request that the
+    /// node has throttled or could not serve. Any other status than 200 is an error.
+    pub async fn call_with_retries(
+        &mut self,
+        operation: &'static str,
+        body: String,
+    ) -> anyhow::Result<Bytes> {
+        let (body, began) = (Bytes::from(body), Instant::now());
+        loop {
+            let (status, response) = self.send(operation, body.clone()).await?;
+            if status == 200 {
+                return Ok(response);
+            }
+            let text = String::from_utf8_lossy(&response);
+            let names = ["Throttling", "ThroughputExceeded", "RequestLimitExceeded"];
+            let is_temporary = status >= 500 || names.iter().any(|name| text.contains(name));
+            ensure!(
+                is_temporary && began.elapsed() < RETRY_TIMEOUT,
+                "{operation}: {status}: {text}"
+            );
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
     /// Calls an operation and returns its JSON response. Any status other than 200 is an error.
@@ -209,38 +240,6 @@ impl Link {
     }
 }
 
-/// Returns the request headers. Without access keys, both kv-node and DynamoDB Local accept any
-/// signature.
-pub fn headers(operation: &'static str) -> HeaderMap {
-    let text = HeaderValue::from_static;
-    let service = match operation {
-        "DescribeStream" | "GetShardIterator" | "GetRecords" => "DynamoDBStreams_20120810",
-        _ => "DynamoDB_20120810",
-    };
-    let target = HeaderValue::from_str(&format!("{service}.{operation}"));
-    HeaderMap::from_iter([
-        (HeaderName::from_static("host"), text("localhost")),
-        (
-            HeaderName::from_static("content-type"),
-            text("application/x-amz-json-1.0"),
-        ),
-        (
-            HeaderName::from_static("x-amz-target"),
-            target.unwrap_or(text("")),
-        ),
-        (
-            HeaderName::from_static("x-amz-date"),
-            text("20300101T000000Z"),
-        ),
-        (
-            HeaderName::from_static("authorization"),
-            text(
-                "AWS4-HMAC-SHA256 Credential=any/20300101/us-east-1/dynamodb/aws4_request, SignedHeaders=host;x-amz-date;x-amz-target, Signature=0000000000000000000000000000000000000000000000000000000000000000",
-            ),
-        ),
-    ])
-}
-
 /// A schema with only the partition key `id`.
 const PLAIN: &str = r#""AttributeDefinitions":[{"AttributeName":"id","AttributeType":"S"}],"KeySchema":[{"AttributeName":"id","KeyType":"HASH"}]"#;
 
@@ -252,8 +251,27 @@ pub async fn create_table(server: SocketAddr, name: &str) -> anyhow::Result<()> 
 /// Like [`create_table`], but with the given JSON members in the request. They must include the
 /// attribute definitions and the key schema.
 pub async fn create_table_of(server: SocketAddr, name: &str, members: &str) -> anyhow::Result<()> {
+    let members = format!(r#""BillingMode":"PAY_PER_REQUEST",{members}"#);
+    create(server, name, &members).await
+}
+
+/// Like [`create_table`], but with 4 to 24 partitions. The nodes do not enforce the provisioned
+/// throughput that this takes.
+pub async fn create_table_with_partitions(
+    server: SocketAddr,
+    name: &str,
+    partitions: usize,
+) -> anyhow::Result<()> {
+    let units = partitions * WRITE_UNITS_PER_PARTITION;
+    let members = format!(
+        r#""ProvisionedThroughput":{{"ReadCapacityUnits":1,"WriteCapacityUnits":{units}}},{PLAIN}"#
+    );
+    create(server, name, &members).await
+}
+
+async fn create(server: SocketAddr, name: &str, members: &str) -> anyhow::Result<()> {
     let mut link = Link::to(server).await?;
-    let body = format!(r#"{{"TableName":"{name}","BillingMode":"PAY_PER_REQUEST",{members}}}"#);
+    let body = format!(r#"{{"TableName":"{name}",{members}}}"#);
     let (status, response) = link.call("CreateTable", body).await?;
     ensure!(status == 200, "{}", String::from_utf8_lossy(&response));
     let deadline = Instant::now() + TIMEOUT;

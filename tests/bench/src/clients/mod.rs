@@ -1,6 +1,8 @@
 //! The clients that generate load, and the baselines that results are compared with.
 //!
 //! - [`mod@http`]: the DynamoDB API over HTTP/1.1.
+//! - [`signature`]: signs its requests.
+//! - [`ycsb`]: a client for the YCSB workloads.
 //! - [`failover`]: a client that fails over between nodes.
 //! - [`routed`]: a client that sends each request to the partition leader.
 //! - [`bulk`]: batch loading of large tables.
@@ -14,14 +16,16 @@ pub mod etcd;
 pub mod failover;
 pub mod http;
 pub mod routed;
+pub mod signature;
 pub mod stream;
+pub mod ycsb;
 
-/// Returns a value of `bytes` bytes that is unique to `key`.
-pub fn value_of(key: u64, bytes: usize) -> String {
-    let head = format!("{key:08}-");
-    let mut value = head.repeat(bytes / head.len() + 1);
-    value.truncate(bytes);
-    value
+pub use kv_bench::values::value_of;
+
+/// Returns the JSON of the item `key`, whose value has `bytes` bytes.
+pub fn item_of(key: u64, bytes: usize) -> String {
+    let (name, value) = (key_name(key), value_of(key, bytes));
+    format!(r#"{{"id":{{"S":"{name}"}},"v":{{"S":"{value}"}}}}"#)
 }
 
 pub fn key_name(key: u64) -> String {

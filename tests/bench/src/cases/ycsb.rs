@@ -1,0 +1,48 @@
+//! Runs the YCSB workloads A to F on three nodes, with Zipfian and with uniform keys.
+
+use std::sync::Arc;
+
+use kv_bench::ycsb::{Keys, Workload};
+
+use super::local::Local;
+use crate::Setup;
+use crate::clients::bulk::put_all;
+use crate::clients::http::{TABLE, create_table};
+use crate::clients::ycsb::{Records, Ycsb, record};
+use crate::load::{drive, median};
+use crate::report::{P99, Report, THROUGHPUT};
+
+const RECORDS: u64 = 100_000;
+
+pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    let cluster = Local::start(setup).await?;
+    let (servers, pids) = cluster.servers()?;
+    create_table(servers[0], TABLE).await?;
+    put_all(&servers, setup.connections, RECORDS, record).await?;
+    let records = Records::new(RECORDS);
+    let distributions = [Keys::zipfian(RECORDS), Keys::Uniform].map(Arc::new);
+    report.heading("YCSB with 100,000 records of 1 KB, three nodes");
+    report.plot(&[THROUGHPUT, P99]);
+    for workload in Workload::ALL {
+        let mut runs = [Vec::new(), Vec::new()];
+        for _ in 0..setup.runs {
+            for (keys, runs) in distributions.iter().zip(&mut runs) {
+                let clients = Ycsb::connect(&servers, setup.connections, workload, keys, &records);
+                runs.push(drive(clients.await?, 1, &pids, setup.time()).await?);
+            }
+        }
+        for (keys, runs) in distributions.iter().zip(runs) {
+            report.side(
+                &format!("{}, {}", workload.name, keys.name()),
+                &median(runs),
+            );
+        }
+    }
+    report.note(
+        "A has 50% reads and 50% updates, B has 95% reads and 5% updates, and C has only reads. D \
+         has 95% reads and 5% inserts, and its Zipfian keys favor the newest records. E has 95% \
+         scans of 1 to 100 records and 5% inserts. F has 50% reads and 50% read-modify-writes. All \
+         reads are strongly consistent.",
+    );
+    Ok(())
+}
