@@ -51,7 +51,7 @@ fuzz: setup ## Fuzz a parser (TARGET=condition, SECONDS=60)
 advisories: ## Check the dependencies against the RustSec advisory database
 	@scripts/advisories
 
-bench: setup ## Run the benchmarks against DynamoDB Local and etcd (ONLY=name; see scripts/bench)
+bench: setup ## Run the benchmarks and write docs/benchmarks.md (ONLY=name; see docs/testing.md; needs root)
 	scripts/bench $(ONLY)
 
 images: build ## Pack both programs into OCI archives in the target directory

@@ -1,0 +1,199 @@
+"""Writes docs/benchmarks.md, its plots and the README's plot from the stored results.
+
+Usage: page.py [ROOT]
+
+Each benchmark has a file in docs/benchmarks/, so the results of separate runs combine into one
+page. Every number on the page comes from these files.
+"""
+
+import json
+import re
+import sys
+import textwrap
+from pathlib import Path
+
+#: The sections of the page, with the benchmarks whose tables they show. `make bench` runs these.
+SECTIONS = {
+    "Against etcd": ["cluster"],
+    "One node": ["get", "put", "query"],
+    "Loading and scanning": ["batch", "scan"],
+    "YCSB": ["ycsb"],
+    "More data than memory": ["large"],
+    "How cost grows": ["nodes", "partitions", "messages"],
+}
+PARTS = [part for parts in SECTIONS.values() for part in parts]
+#: The README shows the first plot of this benchmark.
+MAIN = "cluster"
+README_PLOT = re.compile(r"(?<=<!-- begin: benchmark plot -->\n).*?(?=<!-- end: benchmark)", re.S)
+#: The rows of other systems contain one of these names.
+RIVALS = ("etcd", "DynamoDB Local", "constant handler")
+#: From this percentage of CPU steal time, latencies mostly reflect the hypervisor.
+STOLEN_PERCENT = 5
+
+METHOD = """\
+<!-- `make bench` generates this page. Edit tests/bench/report/page.py instead. -->
+
+# Benchmarks
+
+This page has the results of `make bench`, including those that miss their target or lose to another
+system. [Building and testing](testing.md#benchmarks) explains how to run it.
+
+Unless a table or a command says otherwise, the measurements follow these rules:
+
+- All servers and the load generator share one machine, and use its loopback interface. Compare the
+  servers' CPU time per operation, which includes all replicas, as well as the throughput.
+- Every system has its default settings. Each item has three replicas in a cluster, and a write is
+  acknowledged only after it is synced to disk.
+- The load generator has 64 connections. Each sends its next request after it has checked the
+  previous response. Latencies are therefore those of a saturated system, and a stall delays only
+  the requests that are in flight.
+- Every request to ringkv is signed, and the nodes verify the signature.
+- Values are random Base64 text, which the nodes' LZ4 cannot compress.
+- A number is the median of three runs of five seconds. Systems that are compared take turns.
+"""
+
+
+def paragraph(text):
+    return textwrap.fill(text, 100, break_long_words=False, break_on_hyphens=False) + "\n"
+
+
+def markdown_table(header, rows, has_numbers=False):
+    rule = ["---"] + ["---:" if has_numbers else "---"] * (len(header) - 1)
+    return "".join(f"| {' | '.join(row)} |\n" for row in [header, rule, *rows])
+
+
+def number(value):
+    """Formats a number with at least three significant digits, unless it is whole."""
+    if value is None:
+        return "–"
+    digits = 0 if value >= 100 or value == int(value) else 1 if value >= 10 else 2
+    return f"{value:,.{digits}f}"
+
+
+def plot(table, file):
+    """Draws a panel of bars for each plotted column of a table."""
+    # Imported here, so that the page's tests need no Matplotlib.
+    import matplotlib
+    from matplotlib.figure import Figure
+
+    # With a fixed salt and no date, the same results give the same file.
+    matplotlib.rcParams.update({"svg.hashsalt": "ringkv", "svg.fonttype": "none", "font.size": 9})
+    names = [name for name, _ in table["rows"]]
+    colors = ["#9aa0a6" if any(r in name for r in RIVALS) else "#1a66c2" for name in names]
+    figure = Figure(figsize=(9, 0.9 + 0.3 * len(names)), layout="constrained")
+    figure.suptitle(table["title"], fontweight="bold")
+    panels = figure.subplots(1, len(table["plotted"]), sharey=True, squeeze=False)[0]
+    for panel, column in zip(panels, table["plotted"]):
+        values = [dict(cells).get(column) for _, cells in table["rows"]]
+        bars = panel.barh(names, [value or 0 for value in values], color=colors)
+        panel.bar_label(bars, [number(value) for value in values], padding=3)
+        is_higher_better = column.startswith(("Operations per", "Items per"))
+        panel.set_title(f"{column}\n({'higher' if is_higher_better else 'lower'} is better)", size=9)
+        panel.margins(x=0.25)
+        panel.set_xticks([])
+        panel.spines[["top", "right", "bottom"]].set_visible(False)
+    panels[0].invert_yaxis()
+    figure.savefig(file, metadata={"Date": None, "Creator": None})
+
+
+def plots_of(results):
+    """Returns the tables that have a plot, by the name of the plot's file."""
+    return {
+        f"{part}-{index}.svg": table
+        for part in PARTS
+        for index, table in enumerate(results.get(part, {}).get("tables", []), 1)
+        if table["plotted"] and table["rows"]
+    }
+
+
+def results_of(part, results):
+    if part not in results:
+        yield f"The benchmark `{part}` has no results yet. Run `make bench ONLY={part}`.\n"
+        return
+    plots = plots_of(results)
+    for index, table in enumerate(results[part]["tables"], 1):
+        yield f"### {table['title']}\n"
+        if (name := f"{part}-{index}.svg") in plots:
+            yield f"![Bars for the table below](benchmarks/{name})\n"
+        columns = list(dict.fromkeys(column for _, cells in table["rows"] for column, _ in cells))
+        rows = [[n, *(number(dict(cells).get(c)) for c in columns)] for n, cells in table["rows"]]
+        yield markdown_table(["", *columns], rows, has_numbers=True)
+        yield from map(paragraph, table["notes"])
+
+
+def targets(results):
+    rows = [
+        [f"`{part}`", what, found, "Met" if is_met else "**Missed**"]
+        for part, result in results.items()
+        for what, found, is_met in result["targets"]
+    ]
+    if rows:
+        yield "## Targets\n"
+        yield markdown_table(["Benchmark", "Target", "Result", "Status"], rows)
+
+
+def provenance(results):
+    if not results:
+        return
+    yield "## Machines, versions and commands\n"
+    for machine in dict.fromkeys(result["machine"] for result in results.values()):
+        yield paragraph(f"These benchmarks ran on a machine with {machine}.")
+        rows = [
+            [
+                f"`{result['command']}`",
+                result["date"],
+                result["commit"],
+                ", ".join(result["versions"]),
+                f"{result['seconds'] / 60:.1f}",
+                stolen(result["stolen_percent"]),
+            ]
+            for result in results.values()
+            if result["machine"] == machine
+        ]
+        yield markdown_table(["Command", "Date", "Commit", "Versions", "Minutes", "CPU steal"], rows)
+
+
+def stolen(percent):
+    if percent is None:
+        return "Unknown"
+    return f"{percent}%" + (" (latencies are unreliable)" if percent >= STOLEN_PERCENT else "")
+
+
+def page(results):
+    """Returns the text of the page. `results` has the stored results by benchmark."""
+    blocks = [METHOD, *targets(results)]
+    for title, parts in SECTIONS.items():
+        blocks.append(f"## {title}\n")
+        blocks += [block for part in parts for block in results_of(part, results)]
+    return "\n".join([*blocks, *provenance(results)])
+
+
+def readme(text, results):
+    """Returns the README with the main plot, if that benchmark has results."""
+    name = f"{MAIN}-1.svg"
+    table = plots_of(results).get(name)
+    image = f"![{table['title']}](docs/benchmarks/{name})\n" if table else ""
+    assert README_PLOT.search(text), "README.md lacks the comments around its benchmark plot"
+    return README_PLOT.sub(lambda _: image, text)
+
+
+def load(folder):
+    """Returns the stored results, with those of the page's sections first."""
+    found = {file.stem: json.loads(file.read_text()) for file in sorted(folder.glob("*.json"))}
+    return {part: found[part] for part in PARTS if part in found} | found
+
+
+def main(root=Path(__file__).resolve().parents[3]):
+    root = Path(root)
+    folder = root / "docs/benchmarks"
+    results = load(folder)
+    for old in folder.glob("*.svg"):
+        old.unlink()
+    for name, table in plots_of(results).items():
+        plot(table, folder / name)
+    (root / "docs/benchmarks.md").write_text(page(results))
+    (root / "README.md").write_text(readme((root / "README.md").read_text(), results))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,52 @@
+"""The benchmark report shows the stored results, all of them and nothing else."""
+
+import re
+import sys
+
+from tiers import ROOT
+
+sys.path.append(str(ROOT / "tests/bench/report"))
+import page  # noqa: E402
+
+
+def result(machine, rows, targets=()):
+    return {
+        "tables": [{"title": "Title", "plotted": ["Rate"], "rows": rows, "notes": ["A note."]}],
+        "targets": targets,
+        "stolen_percent": 7,
+        "command": f"run on {machine}",
+        "commit": "abc",
+        "date": "2030-01-01",
+        "machine": machine,
+        "seconds": 90,
+        "versions": ["ringkv 1"],
+    }
+
+
+def test_the_page_and_the_readme_match_the_stored_results():
+    results, readme = page.load(ROOT / "docs/benchmarks"), (ROOT / "README.md").read_text()
+    advice = "run `make bench ONLY=report`"
+    assert (ROOT / "docs/benchmarks.md").read_text() == page.page(results), advice
+    assert readme == page.readme(readme, results), advice
+
+
+def test_make_bench_runs_the_benchmarks_of_the_page():
+    parts = re.search(r"^reported=\((.*)\)$", (ROOT / "scripts/bench").read_text(), re.M)[1]
+    assert parts.split() == page.PARTS
+
+
+def test_separate_runs_combine_into_one_page():
+    rows = [["ours", [["Rate", 1234.5], ["Time", 1.234]]], ["etcd", [["Rate", 2000.0]]]]
+    results = {
+        "cluster": result("one", rows, [["Faster", "0.62", False]]),
+        "kill": result("two", rows[:1], [["Recovers", "1 s", True]]),
+    }
+    text = page.page(results)
+    assert "| ours | 1,234 | 1.23 |\n| etcd | 2,000 | – |\n" in text
+    assert "| Faster | 0.62 | **Missed** |" in text and "| Recovers | 1 s | Met |" in text
+    assert "`get` has no results yet" in text and "`cluster` has no results" not in text
+    assert re.search("with one.*run on one.*unreliable.*with two.*run on two", text, re.S)
+    assert list(page.plots_of(results)) == ["cluster-1.svg"] and "(benchmarks/cluster-1.svg)" in text
+    readme = page.readme((ROOT / "README.md").read_text(), results)
+    assert "(docs/benchmarks/cluster-1.svg)" in readme
+    assert "cluster-1.svg" not in page.readme(readme, {})
