@@ -9,7 +9,6 @@ import json
 import os
 import platform
 import random
-import time
 from collections import Counter
 from pathlib import Path
 
@@ -44,7 +43,6 @@ def per_request(callgrind, pid, request):
             request(key)
         costs = callgrind.take(pid).items()
         rounds.append(Counter({name: n // KEYS for name, n in costs if EXCLUDED not in name}))
-    print("ROUNDS", [r.total() for r in rounds], time.monotonic())
     return min(rounds[1:], key=Counter.total)
 
 
@@ -80,7 +78,6 @@ def test_instructions_per_request(tmp_path, dev, log_result):
     assert machine in recorded, f"no counts are recorded for {machine}: {advice}"
     for name, count in counts.items():
         largest = "\n".join(f"{n:>8} {function}" for function, n in costs[name].most_common(25))
-        print("TOP", name, "\n".join(f"{n:>8} {function[:150]}" for function, n in costs[name].most_common(70)))
         assert count == pytest.approx(recorded[machine][name], rel=TOLERANCE), (
             f"{name} takes {count} instructions. If that is intended, {advice}. "
             f"The largest functions are:\n{largest}"

@@ -21,7 +21,6 @@ class Callgrind:
             "--quiet",
             "--fair-sched=yes",
             "--compress-strings=no",
-            "--dump-line=no",
             f"--callgrind-out-file={self.file}",
             self.vgdb,
         )
