@@ -42,6 +42,10 @@ mutants! {
     TransfersWithFollowerLeases,
     /// Forgets request ids immediately.
     ForgetsRequestIds,
+    /// Records only the first request id of an entry with several writes.
+    BatchKeepsOneRequestId,
+    /// Stores all changes of an entry under one key of the change log.
+    BatchSharesChangeKey,
     /// Rejects writes while the deduplication table is full, although only a write prunes it.
     DedupTableStaysFull,
     /// Derives deadlines from the local wall clock and ignores the partition's HLC.

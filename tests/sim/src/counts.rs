@@ -36,7 +36,7 @@ counts! {
     splits_requested, splits, early_votes, children_existing, children_replayed, children_discarded, snapshots_overlapping,
     splits_of_stuck_leaders, splits_with_lost_responses, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
     restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, clock_skew_rejections, dedup_table_full,
-    meta_snapshot_pages, meta_history_pages, barriers,
+    meta_snapshot_pages, meta_history_pages, barriers, batched_writes,
     joined, joins_undone, removed, replaced, replication_factor_changes, reductions_to_one_replica, marked_failed, overdue,
 }
 

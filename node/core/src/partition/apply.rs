@@ -86,32 +86,62 @@ impl Partition {
             return;
         }
         let command = Command::decode_entry(&entry.data);
-        let outcome = match command {
+        match command {
             Some(Command {
                 kind: Some(CommandKind::Bootstrap(_)),
                 ..
-            }) => return,
+            }) => {}
             Some(command) if matches!(command.kind, Some(CommandKind::WriteEntries(_))) => {
-                return self.apply_entries(command, entry, fx);
+                self.apply_entries(command, entry, fx);
             }
             Some(command) if matches!(command.kind, Some(CommandKind::UpdateConsumers(_))) => {
                 self.apply_consumer_update(command, entry, fx);
                 let (group, time) = (self.state.group(), HlcTimestamp(self.state.timestamp));
-                return self.requests.evict_expired(group, time, &mut fx.batch);
+                self.requests.evict_expired(group, time, &mut fx.batch);
             }
             Some(command) if matches!(command.kind, Some(CommandKind::Finish(_))) => {
-                return self.apply_finish(command, entry, fx);
+                self.apply_finish(command, entry, fx);
             }
             Some(command) if matches!(command.kind, Some(CommandKind::Split(_))) => {
-                return self.apply_split(group, command, entry, fx);
+                self.apply_split(group, command, entry, fx);
             }
             Some(command) if matches!(command.kind, Some(CommandKind::Archive(_))) => {
-                return self.apply_archive_request(command, entry, fx);
+                self.apply_archive_request(command, entry, fx);
             }
-            Some(command) => self.apply_command(command, entry, fx),
-            None => Applied::Skipped,
-        };
-        let Some(id) = self.proposed.remove(&entry.index) else {
+            Some(Command {
+                kind: Some(CommandKind::Batch(batch)),
+                ..
+            }) => self.apply_requests(batch.commands(), entry, fx),
+            command => self.apply_requests(std::iter::once(command), entry, fx),
+        }
+    }
+
+    /// Applies the writes, prepares or rejections of one entry, and records their requests in one
+    /// row of the dedup table. `None` stands for a command that cannot be decoded.
+    fn apply_requests(
+        &mut self,
+        commands: impl Iterator<Item = Option<Command>>,
+        entry: &Entry,
+        fx: &mut Effects,
+    ) {
+        let mut row = None;
+        for (ordinal, command) in (0..).zip(commands) {
+            let outcome = match command {
+                Some(command) => self.apply_command(command, entry, ordinal, &mut row, fx),
+                None => Applied::Skipped,
+            };
+            self.respond(entry, ordinal, outcome, fx);
+        }
+        if let Some(row) = row {
+            let (group, time) = (self.state.group(), HlcTimestamp(self.state.timestamp));
+            self.requests.insert(group, entry.index, row, &mut fx.batch);
+            self.requests.evict_expired(group, time, &mut fx.batch);
+        }
+    }
+
+    /// Responds to the request of a command, if this replica has proposed it.
+    fn respond(&mut self, entry: &Entry, ordinal: u32, outcome: Applied, fx: &mut Effects) {
+        let Some(id) = self.proposed.remove(&(entry.index, ordinal)) else {
             return;
         };
         let Some(writing) = self.writes.get(&id) else {
@@ -137,7 +167,15 @@ impl Partition {
         self.finish(id, &row, reply, fx);
     }
 
-    fn apply_command(&mut self, command: Command, entry: &Entry, fx: &mut Effects) -> Applied {
+    /// `row` collects the requests that the entry has applied so far.
+    fn apply_command(
+        &mut self,
+        command: Command,
+        entry: &Entry,
+        ordinal: u32,
+        row: &mut Option<DedupEntry>,
+        fx: &mut Effects,
+    ) -> Applied {
         let stale = command.term != entry.term && !active(Mutant::CommitsDeposedCommand);
         let Some(id) = command.id else {
             return Applied::Skipped;
@@ -151,7 +189,9 @@ impl Partition {
             self.not_applied += 1;
             return Applied::Skipped;
         }
-        if let Some(outcome) = self.requests.get(&id) {
+        let mut earlier = row.iter().chain(row.iter().flat_map(|first| &first.more));
+        let in_entry = earlier.find(|request| request.id == id);
+        if let Some(outcome) = self.requests.get(&id).or(in_entry.map(|r| &r.outcome)) {
             self.duplicates += 1;
             return Applied::Duplicate(outcome.clone());
         }
@@ -173,30 +213,37 @@ impl Partition {
         };
         let is_idempotent = write.as_ref().is_some_and(RowWrite::is_from_replication);
         if let Some(write) = write {
-            self.apply_write(group, id, command.timestamp, 0, write, entry, fx);
+            self.apply_write(
+                group,
+                id,
+                command.timestamp,
+                0,
+                write,
+                (entry.index, ordinal),
+                fx,
+            );
         }
         self.state.timestamp = self.state.timestamp.max(command.timestamp);
         // A region that catches up must not fill the dedup table that clients need.
         if is_idempotent {
             return Applied::Done;
         }
-        self.requests.insert(
-            group,
-            entry.index,
-            DedupEntry {
-                id,
-                deadline: command.deadline,
-                outcome,
-                more: Vec::new(),
-            },
-            &mut fx.batch,
-        );
-        self.requests
-            .evict_expired(group, HlcTimestamp(self.state.timestamp), &mut fx.batch);
+        let request = DedupEntry {
+            id,
+            deadline: command.deadline,
+            outcome,
+            more: Vec::new(),
+        };
+        match row {
+            None => *row = Some(request),
+            Some(_) if active(Mutant::BatchKeepsOneRequestId) => {}
+            Some(first) => first.more.push(request),
+        }
         Applied::Done
     }
 
     /// Applies a write at `timestamp`. `commit_timestamp` is 0 unless a transaction made it.
+    /// `ordinal` is the write's position within the log entry `index`.
     pub(super) fn apply_write(
         &mut self,
         group: GroupId,
@@ -204,7 +251,7 @@ impl Partition {
         timestamp: u64,
         commit_timestamp: u64,
         mut write: RowWrite,
-        entry: &Entry,
+        (index, ordinal): (u64, u32),
         fx: &mut Effects,
     ) {
         let tombstone = self.apply_version(&mut write, timestamp);
@@ -225,7 +272,12 @@ impl Partition {
                 tombstone,
                 commit_timestamp,
             };
-            let key = change_key(group, self.state.range_version, entry.index, 0);
+            let ordinal = if active(Mutant::BatchSharesChangeKey) {
+                0
+            } else {
+                ordinal
+            };
+            let key = change_key(group, self.state.range_version, index, ordinal);
             fx.batch
                 .put(ColumnFamily::ChangeLog, key, change.encode_to_vec());
         }

@@ -31,6 +31,9 @@ pub enum CommandKind {
     /// still arrive. Holds an encoded [`Outcome`].
     #[prost(bytes = "bytes", tag = "13")]
     Reject(Bytes),
+    /// Several writes that share a log entry. The other fields of this command are not set.
+    #[prost(message, tag = "14")]
+    Batch(CommandBatch),
     /// Writes entries of a global index. Each is newer than the entry that it replaces.
     #[prost(message, tag = "30")]
     WriteEntries(RowChanges),
@@ -49,6 +52,21 @@ pub enum CommandKind {
     /// Advances the partition's clock and the checkpoint of an archive, or ends its load.
     #[prost(message, tag = "80")]
     Archive(crate::api::ArchiveRequest),
+}
+
+/// Commands that are applied in order, each as if it had an entry of its own.
+#[derive(Clone, PartialEq, Message)]
+pub struct CommandBatch {
+    /// Each is a write of one item, encoded like the data of a log entry.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub entries: Vec<Bytes>,
+}
+
+impl CommandBatch {
+    /// Decodes the commands one at a time, as [`Command::decode_entry`] does.
+    pub fn commands(&self) -> impl Iterator<Item = Option<Command>> {
+        self.entries.iter().map(Command::decode_entry)
+    }
 }
 
 /// A put or delete of one row.
@@ -143,7 +161,10 @@ pub struct Command {
     /// stays in the dedup table. 0 means none.
     #[prost(uint64, tag = "5")]
     pub deadline: u64,
-    #[prost(oneof = "CommandKind", tags = "10, 11, 12, 13, 30, 31, 50, 51, 52, 80")]
+    #[prost(
+        oneof = "CommandKind",
+        tags = "10, 11, 12, 13, 14, 30, 31, 50, 51, 52, 80"
+    )]
     pub kind: Option<CommandKind>,
 }
 
@@ -307,8 +328,8 @@ pub fn intent_key(row: &[u8]) -> Bytes {
     [b"i", row].concat().into()
 }
 
-/// Returns the dedup table key of the request that log entry `index` applied. Requests inherited in
-/// a split use numbers below the log's first index.
+/// Returns the dedup table key of the requests that log entry `index` applied. Requests inherited
+/// in a split use numbers below the log's first index.
 pub fn request_key(group: GroupId, index: u64) -> Bytes {
     let mut out = BytesMut::with_capacity(17);
     out.put_u8(b'q');
@@ -385,7 +406,8 @@ pub struct DedupEntry {
     pub deadline: u64,
     #[prost(bytes = "bytes", tag = "3")]
     pub outcome: Bytes,
-    /// Later entries that share this engine row. Only requests inherited in a split share rows.
+    /// Later entries that share this engine row. The requests of one log entry share a row, and so
+    /// do requests that were inherited in a split.
     #[prost(message, repeated, tag = "4")]
     pub more: Vec<DedupEntry>,
 }

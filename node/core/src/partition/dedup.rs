@@ -92,7 +92,7 @@ impl DedupTable {
         self.order.is_empty()
     }
 
-    /// Records the request that log entry `index` applied.
+    /// Records the requests that log entry `index` applied.
     pub fn insert(&mut self, group: GroupId, index: u64, entry: DedupEntry, batch: &mut Batch) {
         batch.put(
             ColumnFamily::State,

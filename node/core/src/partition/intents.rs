@@ -559,7 +559,7 @@ impl Partition {
                     command.timestamp,
                     version,
                     write,
-                    entry,
+                    (entry.index, 0),
                     fx,
                 );
             }

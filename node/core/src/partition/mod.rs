@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `apply` | Applies committed entries to the state machine. |
 //! | `archive` | Resolves timestamps and advances the checkpoints of backups. |
+//! | `batch` | Puts the writes of one step into one log entry. |
 //! | [`collections`] | Enforces the size limit of item collections. |
 //! | [`command`] | Defines log commands, the replica state and their keys. |
 //! | [`counts`] | Counts items and index entries. |
@@ -70,6 +71,7 @@ use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 mod apply;
 mod archive;
+mod batch;
 pub mod collections;
 pub mod command;
 pub mod consumers;
@@ -160,7 +162,9 @@ pub struct Partition {
     clock: Hlc,
     latches: Latches,
     writes: BTreeMap<RequestId, PendingWrite>,
-    proposed: BTreeMap<u64, RequestId>,
+    batch: batch::WriteBatch,
+    /// The proposed writes, by log index and by position within the entry.
+    proposed: BTreeMap<(u64, u32), RequestId>,
     /// Requests that wait for a leader to be ready, or for a split or leader transfer to finish.
     waiting: Vec<(Forward, ReplyTo)>,
     reading: BTreeMap<u64, PendingRead>,
@@ -221,6 +225,7 @@ impl Partition {
             clock: Hlc::default(),
             latches: Latches::default(),
             writes: BTreeMap::new(),
+            batch: batch::WriteBatch::default(),
             proposed: BTreeMap::new(),
             waiting: Vec::new(),
             reading: BTreeMap::new(),
@@ -422,7 +427,8 @@ impl Partition {
             || matches!(self.reading.get(&read), Some(PendingRead::Evaluate { .. }))
     }
 
-    /// Continues the request that issued the engine read `read`.
+    /// Continues the request that issued the engine read `read`. A write continues in
+    /// [`Partition::evaluate_writes`], which must be called in the same step.
     pub fn on_read(
         &mut self,
         group: &mut RaftGroup,
@@ -442,14 +448,9 @@ impl Partition {
             return self.on_entries_read(group, read, found, now, fx);
         }
         match self.reading.remove(&read) {
-            // A record that was read before this replica regained leadership may be stale, even if
-            // the same request is in flight again.
-            Some(PendingRead::Evaluate { id, generation })
-                if generation == self.generation || active(Mutant::CommitsDeposedCommand) =>
-            {
-                self.on_record(group, id, result, now, fx);
+            Some(PendingRead::Evaluate { id, generation }) => {
+                self.batch.records.push((id, generation, result));
             }
-            Some(PendingRead::Evaluate { .. }) => {}
             Some(PendingRead::Leased {
                 forward,
                 to,

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!   on_write ─► latch ─► start: read the record ─► on_record: evaluate ─► propose
-//!            ─► apply (apply.rs) ─► finish: respond, start the row's next write
+//!            (batch.rs) ─► apply (apply.rs) ─► finish: respond, start the row's next write
 //! ```
 
 use bytes::Bytes;
 use kv_model::encoding::record;
 use prost::Message;
 
+use super::batch::Proposal;
 use super::command::{Command, CommandKind, Outcome, RowChange, RowWrite};
 use super::counts::Count;
 use super::intents::ATTEMPT_TIMEOUT_MS;
@@ -439,12 +440,39 @@ impl Partition {
             let reply = throttled(&writing.forward, throttle);
             return self.finish(id, &row, reply, fx);
         }
-        match group.propose(entry) {
+        let proposal = Proposal {
+            id,
+            row,
+            entry,
+            reply,
+        };
+        match command.kind {
+            Some(CommandKind::Write(_)) => self.add_to_batch(group, proposal, fx),
+            // An intent refers to the bytes of its entry, and would keep a whole batch in memory.
+            _ => self.propose_alone(group, proposal, fx),
+        }
+    }
+
+    /// Continues a write after Raft has appended its entry with an index and a term, or has refused
+    /// it. `ordinal` is the write's position within the entry.
+    pub(super) fn on_proposed(
+        &mut self,
+        group: &RaftGroup,
+        proposal: Proposal,
+        proposed: Option<(u64, u64)>,
+        ordinal: u32,
+        fx: &mut Effects,
+    ) {
+        let Proposal { id, row, reply, .. } = proposal;
+        let Some(writing) = self.writes.get_mut(&id) else {
+            return;
+        };
+        match proposed {
             Some((index, term)) => {
                 if active(Mutant::AcknowledgesBeforeMajority) {
                     fx.reply(writing.to, reply.clone());
                 }
-                self.proposed.insert(index, id);
+                self.proposed.insert((index, ordinal), id);
                 writing.stage = Stage::Proposed { term, reply };
             }
             None if group.may_propose() => {

@@ -27,6 +27,7 @@ impl Reactor {
             self.cx.tick_sets.is_stale = true;
         }
         self.cx.tick_sets.awake.insert(id);
+        self.evaluate_writes(id);
         while let Some(replica) = self.cx.replicas.get_mut(&id) {
             let Some(work) = replica.group.ready(self.cx.log.next_number()) else {
                 break;
@@ -40,6 +41,22 @@ impl Reactor {
         self.regions.on_applied(&mut self.cx, id);
         let has_index_lag = self.changefeed.has_index_lag(&self.cx, id);
         self.cx.publish_read_delegate(id, has_index_lag);
+    }
+
+    /// Lets a partition propose the writes whose records have arrived in this step. The group does
+    /// not become dirty, because its ready state is taken next.
+    fn evaluate_writes(&mut self, id: GroupId) {
+        let mut fx = self.cx.new_effects();
+        if let Some(Replica {
+            group,
+            machine: StateMachine::Partition(partition),
+            ..
+        }) = self.cx.replicas.get_mut(&id)
+            && partition.has_writes_to_evaluate()
+        {
+            partition.evaluate_writes(group, self.cx.now, &mut fx);
+            self.apply_effects(id, fx);
+        }
     }
 
     /// Lets a partition start a ReadIndex and retry its queued requests. This may make the group

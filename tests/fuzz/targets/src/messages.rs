@@ -77,6 +77,9 @@ pub fn command(bytes: &[u8]) {
         let round_tripped =
             Command::decode_entry(&encoded).expect("the encoded message can be decoded");
         assert_eq!(round_tripped.encode_entry(), encoded);
+        if let Some(kv_core::partition::command::CommandKind::Batch(batch)) = command.kind {
+            batch.commands().for_each(drop);
+        }
     }
     if let Some(state) = check_stable_encoding::<ReplicaState>(&bytes) {
         let mut copy = state.clone();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kv_core::consensus::RaftGroup;
 use kv_core::ids::{GroupId, ReplicaId};
-use kv_core::partition::command::Command;
+use kv_core::partition::command::{Command, CommandKind};
 use kv_core::store::{CANCELLED, LogWrite};
 use raft::Storage as _;
 use raft::eraftpb::Entry;
@@ -32,6 +32,8 @@ const CHECKS_MAX: u32 = 20;
 
 #[derive(Debug, Default)]
 pub struct DurableMajority {
+    /// The number of writes that have shared an entry with others.
+    pub batched_writes: u64,
     groups: BTreeMap<GroupId, DurableLog>,
     /// Each root group and all groups that were split from it, by root group.
     families: BTreeMap<GroupId, BTreeSet<GroupId>>,
@@ -85,7 +87,17 @@ impl DurableMajority {
                 continue;
             }
             log.entries.insert((entry.index, entry.term), 0);
-            if let Some(command) = Command::decode_entry(&entry.data).filter(|c| c.timestamp > 0) {
+            let commands = match Command::decode_entry(&entry.data) {
+                Some(Command {
+                    kind: Some(CommandKind::Batch(batch)),
+                    ..
+                }) => {
+                    self.batched_writes += batch.entries.len() as u64;
+                    batch.commands().flatten().collect()
+                }
+                command => Vec::from_iter(command),
+            };
+            for command in commands.iter().filter(|command| command.timestamp > 0) {
                 log.timestamps
                     .entry(command.timestamp)
                     .or_default()

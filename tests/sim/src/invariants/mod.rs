@@ -246,6 +246,11 @@ impl Invariants {
         Ok(())
     }
 
+    /// Returns the number of writes that have shared a log entry with others.
+    pub fn batched_writes(&self) -> u64 {
+        self.durable.batched_writes
+    }
+
     /// Checks log writes that have reached stable storage.
     pub fn on_synced(&mut self, node: u64, writes: &[LogWrite]) -> Result {
         for write in writes {

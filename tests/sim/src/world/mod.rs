@@ -68,6 +68,11 @@ const RECOVERY_US: u64 = 8_000_000;
 /// The time after which a client stops waiting for a response, in µs.
 const CLIENT_TIMEOUT_US: u64 = 12_000_000;
 const MILLISECOND: u64 = 1_000;
+/// Until the faults end, the reads for writes complete in bursts during every other period. Their
+/// writes then share log entries, like the items of a `BatchWriteItem`.
+const BURST_PERIOD_US: u64 = 700 * MILLISECOND;
+/// The time between two bursts, in µs.
+const BURST_US: u64 = 20 * MILLISECOND;
 /// The interval at which wrong gossip changes, in µs.
 const LIE_EVERY_US: usize = 250_000;
 /// The maximum time by which a run is extended until every group has a leader, in µs.
@@ -403,6 +408,7 @@ impl World {
         }
         self.counts.add_tally(&self.workload.tally);
         self.counts.add_ledger(&self.ledger.tally);
+        self.counts.batched_writes += self.invariants.batched_writes();
         self.counts.frames_lost += self.network.lost;
         self.counts.frames_duplicated += self.network.duplicated;
         if let Some(why) = &self.failure {
@@ -540,7 +546,10 @@ impl World {
                 } else {
                     20
                 };
-                let after = self.random.below(most);
+                let mut after = self.random.below(most);
+                if raw && !self.healed && (self.at_us / BURST_PERIOD_US).is_multiple_of(2) {
+                    after = BURST_US - self.at_us % BURST_US;
+                }
                 let input = Box::new(Input::Read { id, group, result });
                 self.push_at(after, node, LocalEvent::Input { reactor, input });
             }

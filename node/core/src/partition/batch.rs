@@ -1,0 +1,118 @@
+//! Puts the writes that a leader evaluates in one step into one log entry. The items of a
+//! `BatchWriteItem` arrive together, and so do the writes of concurrent clients.
+//!
+//! ```text
+//!   on_read ─► records ─► evaluate_writes ─► proposals ─► one entry ─► apply: one dedup row
+//! ```
+//! Each write remains a command of its own, with its own request ID, latch, timestamp and response.
+//! The writes share Raft's work per entry and one row of the dedup table. No write waits for
+//! others, because the records are evaluated in the step in which they arrive.
+//!
+//! Invariant: timestamps increase in log order. A write gets its timestamp when it is evaluated,
+//! and [`Partition::evaluate_writes`] proposes everything that it evaluates before it returns, so
+//! no other command can get in between.
+
+use bytes::Bytes;
+
+use super::command::{Command, CommandBatch, CommandKind};
+use super::{Effects, Partition, ReadResult};
+use crate::consensus::RaftGroup;
+use crate::mutants::{Mutant, active};
+use crate::time::Now;
+use crate::wire::{ForwardResponse, RequestId};
+
+/// The limits of an entry with several commands. They are low, because the lag of a replica is
+/// measured in entries.
+const COMMANDS_MAX: usize = 64;
+const BYTES_MAX: usize = 128 << 10;
+
+/// A write that is evaluated and admitted, and holds its row's latch.
+#[derive(Debug)]
+pub(super) struct Proposal {
+    pub id: RequestId,
+    pub row: Bytes,
+    /// The command, encoded as a log entry.
+    pub entry: Bytes,
+    /// The response if the command is applied.
+    pub reply: ForwardResponse,
+}
+
+/// The writes of the current step. It is empty between steps.
+#[derive(Debug, Default)]
+pub(super) struct WriteBatch {
+    /// The records that were read, each with its write and the generation of the read.
+    pub records: Vec<(RequestId, u64, ReadResult)>,
+    proposals: Vec<Proposal>,
+    /// The size of the commands in `proposals`.
+    bytes: usize,
+}
+
+impl Partition {
+    /// Returns whether [`Partition::evaluate_writes`] has work to do.
+    pub fn has_writes_to_evaluate(&self) -> bool {
+        !self.batch.records.is_empty()
+    }
+
+    /// Evaluates the writes whose records have arrived, and proposes or rejects them.
+    pub fn evaluate_writes(&mut self, group: &mut RaftGroup, now: Now, fx: &mut Effects) {
+        for (id, generation, result) in std::mem::take(&mut self.batch.records) {
+            // A record that was read before this replica regained leadership may be stale, even if
+            // the same request is in flight again.
+            if generation == self.generation || active(Mutant::CommitsDeposedCommand) {
+                self.on_record(group, id, result, now, fx);
+            }
+        }
+        self.propose_batch(group, fx);
+    }
+
+    /// Adds a command to the next entry. Only [`Partition::evaluate_writes`] may cause this call.
+    pub(super) fn add_to_batch(
+        &mut self,
+        group: &mut RaftGroup,
+        proposal: Proposal,
+        fx: &mut Effects,
+    ) {
+        let bytes = proposal.entry.len();
+        if self.batch.proposals.len() >= COMMANDS_MAX || self.batch.bytes + bytes > BYTES_MAX {
+            self.propose_batch(group, fx);
+        }
+        self.batch.bytes += bytes;
+        self.batch.proposals.push(proposal);
+    }
+
+    /// Proposes a command in an entry of its own, after the commands with earlier timestamps.
+    pub(super) fn propose_alone(
+        &mut self,
+        group: &mut RaftGroup,
+        proposal: Proposal,
+        fx: &mut Effects,
+    ) {
+        self.propose_batch(group, fx);
+        let proposed = group.propose(proposal.entry.clone());
+        self.on_proposed(group, proposal, proposed, 0, fx);
+    }
+
+    fn propose_batch(&mut self, group: &mut RaftGroup, fx: &mut Effects) {
+        let proposals = std::mem::take(&mut self.batch.proposals);
+        self.batch.bytes = 0;
+        let entry = match &proposals[..] {
+            [] => return,
+            [only] => only.entry.clone(),
+            several => {
+                let entries = several.iter().map(|one| one.entry.clone()).collect();
+                let command = Command {
+                    kind: Some(CommandKind::Batch(CommandBatch { entries })),
+                    ..Default::default()
+                };
+                command.encode_entry()
+            }
+        };
+        let proposed = group.propose(entry);
+        for (ordinal, proposal) in (0..).zip(proposals) {
+            self.on_proposed(group, proposal, proposed, ordinal, fx);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,240 @@
+use std::collections::BTreeMap;
+
+use kv_model::encoding::item;
+use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key};
+use kv_model::value::AttributeValue;
+use prost::Message as _;
+use raft::eraftpb::{ConfState, Entry, HardState};
+
+use super::*;
+use crate::api::{Action, Operation, Prepare, Write};
+use crate::consensus::GroupLog;
+use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::meta::records::Table;
+use crate::partition::command::{DedupEntry, ReplicaState, change_key, request_key};
+use crate::partition::dedup::DedupTable;
+use crate::partition::{AdmissionState, Effect, ReplyTo};
+use crate::store::{ColumnFamily, Op};
+use crate::time::HlcTimestamp;
+use crate::wire::{Forward, Rejection};
+
+const GROUP: GroupId = GroupId(5);
+const NOW: Now = Now {
+    mono_us: 0,
+    wall_ms: 50_000,
+};
+
+/// The only replica of a partition with a change log.
+struct Leader {
+    partition: Partition,
+    group: RaftGroup,
+    fx: Effects,
+}
+
+impl Leader {
+    fn new() -> Leader {
+        let conf = ConfState {
+            voters: vec![1],
+            ..Default::default()
+        };
+        let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
+        let group = RaftGroup::new(GROUP, ReplicaId(1), log, BTreeMap::new(), 7, false, NOW);
+        let mut leader = Leader {
+            partition: Partition::new(ReplicaState {
+                group: GROUP.0,
+                table: 1,
+                end: Bytes::from_static(&[0xff]),
+                named_consumers: vec!["test".to_owned()],
+                ..Default::default()
+            }),
+            group: group.unwrap(),
+            fx: Effects::default(),
+        };
+        let table = Table::default().into();
+        leader.partition.update_definition(Some(&table), 1);
+        leader.group.campaign(NOW);
+        leader.commit();
+        assert!(leader.partition.is_serving());
+        leader
+    }
+
+    fn request(&mut self, number: u64, operation: Operation) {
+        let forward = Forward {
+            id: RequestId { origin: 1, number },
+            deadline: HlcTimestamp::from_wall(NOW.wall_ms + 1000).0,
+            operation: Some(operation),
+            ..Default::default()
+        };
+        let to = ReplyTo {
+            node: NodeId(1),
+            reactor: 0,
+            attempt: 0,
+        };
+        let admission = AdmissionState::default();
+        (self.partition).on_request(&mut self.group, forward, to, admission, NOW, &mut self.fx);
+    }
+
+    /// Completes all reads with an absent row, and evaluates their writes in one step.
+    fn evaluate(&mut self) {
+        let is_read = |effect: &mut Effect| matches!(effect, Effect::Read { .. });
+        for effect in self.fx.list.extract_if(.., is_read).collect::<Vec<_>>() {
+            if let Effect::Read { id, .. } = effect {
+                let absent = ReadResult::Record(None);
+                (self.partition).on_read(&mut self.group, id, absent, NOW, &mut self.fx);
+            }
+        }
+        (self.partition).evaluate_writes(&mut self.group, NOW, &mut self.fx);
+    }
+
+    /// Commits and applies all proposals, and returns their entries.
+    fn commit(&mut self) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        while let Some(ready) = self.group.ready(1) {
+            (self.partition).apply(&mut self.group, &ready.committed, &mut self.fx);
+            entries.extend(ready.committed);
+            self.group.persisted(1);
+        }
+        entries
+    }
+
+    fn take_replies(&mut self) -> Vec<ForwardResponse> {
+        let is_reply = |effect: &mut Effect| matches!(effect, Effect::Reply(..));
+        let replies = self.fx.list.extract_if(.., is_reply);
+        let replies = replies.filter_map(|effect| match effect {
+            Effect::Reply(_, reply) => Some(reply),
+            _ => None,
+        });
+        replies.collect()
+    }
+
+    fn stored(&self, family: ColumnFamily) -> BTreeMap<Bytes, Bytes> {
+        let puts = self.fx.batch.ops.iter().filter_map(|op| match op {
+            Op::Put {
+                column_family,
+                key,
+                value,
+            } if *column_family == family => Some((key.clone(), value.clone())),
+            _ => None,
+        });
+        puts.collect()
+    }
+}
+
+fn put(key: u64, bytes: usize) -> Write {
+    let hash = partition_key(&[Part::S(&key.to_string())]);
+    let value = [("v".to_owned(), AttributeValue::S("v".repeat(bytes)))];
+    Write {
+        row: row_key(1, 7, &hash, ITEM_INDEX, &[]).into(),
+        action: Some(Action::Put(item::encode(&value.into()))),
+        ..Default::default()
+    }
+}
+
+/// Returns the commands of each entry.
+fn commands(entries: &[Entry]) -> Vec<Vec<Command>> {
+    let of = |entry: &Entry| match Command::decode_entry(&entry.data).unwrap() {
+        Command {
+            kind: Some(CommandKind::Batch(batch)),
+            ..
+        } => batch.commands().map(Option::unwrap).collect(),
+        command => vec![command],
+    };
+    entries.iter().map(of).collect()
+}
+
+fn lengths(entries: &[Entry]) -> Vec<usize> {
+    commands(entries).iter().map(Vec::len).collect()
+}
+
+#[test]
+fn the_writes_of_a_step_share_an_entry_and_keep_their_own_results() {
+    let mut leader = Leader::new();
+    for n in 0..25 {
+        leader.request(n, Operation::Write(put(n, 1000)));
+    }
+    leader.evaluate();
+    assert!(leader.take_replies().is_empty());
+    let entries = leader.commit();
+    assert_eq!(lengths(&entries), [25]);
+    let replies = leader.take_replies();
+    assert!(replies.iter().map(|reply| reply.id.number).eq(0..25));
+    assert!(replies.iter().all(|reply| reply.response.is_some()));
+    assert!(leader.partition.is_idle());
+
+    let index = entries[0].index;
+    assert_eq!(leader.stored(ColumnFamily::Data).len(), 25);
+    let changes = leader.stored(ColumnFamily::ChangeLog).into_keys();
+    assert!(changes.eq((0..25).map(|ordinal| change_key(GROUP, 0, index, ordinal))));
+
+    // After a restart, the one row of the dedup table answers the retries of all writes.
+    let row = leader.stored(ColumnFamily::State)[&request_key(GROUP, index)].clone();
+    leader.partition.requests = DedupTable::default();
+    (leader.partition.requests).load(index, DedupEntry::decode(row).unwrap());
+    for n in 0..25 {
+        leader.request(n, Operation::Write(put(n, 1000)));
+    }
+    assert_eq!(leader.take_replies(), replies);
+}
+
+#[test]
+fn a_rejected_write_and_a_latched_row_do_not_affect_the_others() {
+    let mut leader = Leader::new();
+    let conditional = Write {
+        expected_version: 9,
+        ..put(1, 10)
+    };
+    for (n, write) in (0..).zip([put(0, 10), conditional, put(0, 20), put(3, 10)]) {
+        leader.request(n, Operation::Write(write));
+    }
+    let mut applied = Vec::new();
+    for _ in 0..2 {
+        leader.evaluate();
+        for entry in commands(&leader.commit()) {
+            applied.push(Vec::from_iter(entry.iter().map(|c| c.id.unwrap().number)));
+        }
+    }
+    assert_eq!(applied, [vec![0, 3], vec![2]]);
+}
+
+#[test]
+fn entries_are_bounded_and_follow_the_timestamps() {
+    for (count, bytes, expected) in [(70, 10, [COMMANDS_MAX, 6]), (3, 50_000, [2, 1])] {
+        let mut leader = Leader::new();
+        for n in 0..count {
+            leader.request(n, Operation::Write(put(n, bytes)));
+        }
+        leader.evaluate();
+        assert_eq!(lengths(&leader.commit()), expected);
+    }
+    let mut leader = Leader::new();
+    for n in 0..5 {
+        let write = put(n, 10);
+        let operation = match n {
+            2 => Operation::Prepare(Prepare {
+                write,
+                ..Default::default()
+            }),
+            _ => Operation::Write(write),
+        };
+        leader.request(n, operation);
+    }
+    leader.evaluate();
+    let entries = leader.commit();
+    assert_eq!(lengths(&entries), [2, 1, 2]);
+    let all = commands(&entries).concat();
+    assert!(all.is_sorted_by(|a, b| a.timestamp < b.timestamp));
+}
+
+#[test]
+fn a_batch_from_an_old_range_is_not_applied() {
+    let mut leader = Leader::new();
+    for n in 0..2 {
+        leader.request(n, Operation::Write(put(n, 10)));
+    }
+    leader.evaluate();
+    leader.partition.state.range_version += 1;
+    assert_eq!(lengths(&leader.commit()), [2]);
+    let rejections = leader.take_replies().into_iter().map(|r| r.rejection);
+    assert!(rejections.eq([Some(Rejection::NotApplied as i32); 2]));
+    assert!(leader.stored(ColumnFamily::Data).is_empty() && leader.partition.requests.is_empty());
+}
