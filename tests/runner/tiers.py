@@ -158,6 +158,7 @@ PARTS = {
     "leaderless": [BUILD_PROGRAMS, pytest("leaderless", "e2e", "leaderless")],
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "pipelines": [BUILD_PROGRAMS, pytest("pipelines", "e2e", "pipelines")],
+    "speed": [BUILD_PROGRAMS, pytest("speed", "e2e", "speed")],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-regions": on_kind("kubernetes-regions"),

@@ -19,6 +19,7 @@
 //!   the [`history`] at its end.
 //! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`,
 //!   [`leaderless`], `regions` and `scale_out`.
+//! - Measurements: [`traffic`] counts the frames of large clusters.
 
 mod backfill;
 pub mod backup;
@@ -48,6 +49,7 @@ pub mod serializability;
 mod splits;
 mod topology;
 pub mod trace;
+pub mod traffic;
 pub mod workload;
 mod world;
 

@@ -178,6 +178,8 @@ pub enum Scenario {
     Contention,
     /// Three nodes become six (`scale_out`).
     ScaleOut,
+    /// No faults and no other clients than those of `traffic`, which counts the frames.
+    Traffic,
     /// The cluster is one of three regions, and has no clients of its own (`regions`).
     Regions,
     /// The clients are those of `leaderless`.
@@ -425,7 +427,8 @@ impl ScheduleBuilder<'_> {
             | Scenario::ScaleOut
             | Scenario::Regions
             | Scenario::Leaderless
-            | Scenario::Scripted => {}
+            | Scenario::Scripted
+            | Scenario::Traffic => {}
         }
     }
 

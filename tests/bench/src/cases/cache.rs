@@ -25,6 +25,8 @@ spec: {clusterName: bench, replicas: 1, itemTtl: 1h, queryTtl: 1h, tables: [{nam
 ";
 const ITEMS: &str = "items";
 const KEYS: u64 = 10_000;
+/// The number of distinct queries.
+const QUERIES: u64 = 50;
 const BYTES: usize = 1000;
 /// The number of direct writes whose invalidation is timed.
 const WRITES: u64 = 300;
@@ -113,7 +115,7 @@ async fn hits(
     nodes: &Servers,
 ) -> anyhow::Result<()> {
     let eventual = gets(|_| false);
-    let (server, address) = get::constant(setup).await?;
+    let (server, address) = super::constant(setup, BYTES).await?;
     // The constant handler always returns the value of key 0.
     let constant = Servers::one(address, server.pid())
         .measure(setup, &eventual, 1)
@@ -165,10 +167,10 @@ async fn queries(
     proxy: &Servers,
     nodes: &Servers,
 ) -> anyhow::Result<()> {
-    query::prepare(setup, nodes.addresses[0]).await?;
+    query::prepare(setup, nodes.addresses[0], QUERIES).await?;
     let queries = query::queries(false);
-    let cached = proxy.measure(setup, &queries, query::KEYS).await?;
-    let direct = nodes.measure(setup, &queries, query::KEYS).await?;
+    let cached = proxy.measure(setup, &queries, QUERIES).await?;
+    let direct = nodes.measure(setup, &queries, QUERIES).await?;
     report.heading("Repeated eventual Query of 100 items of 1 KB");
     report.side("one proxy", &cached);
     report.side("three nodes", &direct);
