@@ -102,7 +102,7 @@ pub fn queries(is_strong: bool) -> Arc<Requests> {
     };
     Requests::of(
         "Query",
-        (0..KEYS).map(|key| query(key).into()).collect(),
+        (0..KEYS).map(|key| query(key, is_strong).into()).collect(),
         (0..KEYS).map(expected).collect(),
     )
 }
