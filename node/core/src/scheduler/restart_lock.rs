@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn checks_quorum_of_move_target() {
-        let mut state = with_partitions(cluster(5), 1);
+        let state = with_partitions(cluster(5), 1);
         let member = |node: u64, replica| Member {
             node,
             replica,
@@ -216,11 +216,12 @@ mod tests {
             healthy: healthy.to_vec(),
             ..Default::default()
         };
-        let group = state.groups.values_mut().last().unwrap();
+        let group = &mut state.groups.values().last().unwrap().clone();
         group.members = vec![member(1, 11), member(3, 13), member(5, 15)];
         group.target = vec![member(1, 11), member(3, 13), member(2, 12)];
-        let can_stop =
-            |healthy: &[u64], node| check_stop(group, &report(group, healthy), node).is_ok();
+        let can_stop = |healthy: &[u64], node| {
+            check_stop(&state, group, &report(group, healthy), node).is_ok()
+        };
         let all = [11, 13, 15];
         assert!([1, 2, 3, 5].iter().all(|node| can_stop(&all, *node)));
         // Node 1 is down. Two of three voters remain, both now and after node 2 replaces node 5.

@@ -285,11 +285,7 @@ fn report_paused(cache: &KvCache, deployment: &Deployment) -> Report {
 
 /// Describes the state of the proxies.
 fn report(deployment: &Deployment) -> Report {
-    let wanted = deployment
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.replicas)
-        .unwrap_or(0);
+    let wanted = deployment.spec.replicas.unwrap_or(0);
     let status = deployment.status.clone().unwrap_or_default();
     let available = status.available_replicas.unwrap_or(0);
     let is_observed = status.observed_generation == deployment.metadata.generation;
@@ -305,8 +301,8 @@ fn report(deployment: &Deployment) -> Report {
     let mut conditions = status.conditions.iter().flatten().filter(|_| is_observed);
     let failure = conditions.find(|one| {
         matches!(
-            (one.type_.as_str(), one.status.as_str()),
-            ("Progressing", "False") | ("ReplicaFailure", "True")
+            (one.type_.as_deref(), one.status.as_deref()),
+            (Some("Progressing"), Some("False")) | (Some("ReplicaFailure"), Some("True"))
         )
     });
     match failure {

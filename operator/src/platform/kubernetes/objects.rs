@@ -285,8 +285,9 @@ fn entry_volume(
             items: Some(vec![KeyToPath {
                 key: entry.to_owned(),
                 path: entry.to_owned(),
-                mode: None,
+                ..KeyToPath::default()
             }]),
+            ..SecretVolumeSource::default()
         }),
         ..Volume::default()
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 
 use super::local::Local;
-use super::{get, query};
+use super::query;
 use crate::Setup;
 use crate::clients::http::{Http, Link, Requests, create_table};
 use crate::clients::{key_name, value_of};

@@ -277,7 +277,7 @@ async fn deliver(
 /// of the worker's writes, and its peak memory in bytes.
 async fn aggregate(
     setup: &Setup,
-    report: &Report,
+    report: &mut Report,
     servers: &[SocketAddr],
     events: u64,
     keys: u64,
