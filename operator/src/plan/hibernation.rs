@@ -12,9 +12,9 @@
 //! failed, replaced or deleted.
 
 use super::{Hibernation, Plan, PlanInput, Step};
-use crate::model::{NodeObject, Phase};
+use crate::model::{Disk, NodeObject, Phase};
 
-/// Returns the plan of a cluster that hibernates, or `None` for any other cluster.
+/// Returns the plan of a cluster that hibernates, or `None` if its nodes must keep running.
 pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
     if !input.cluster.hibernates {
         return None;
@@ -25,6 +25,12 @@ pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
         Some(resources) if resources.scaled_up.contains(&node.id) => true,
         _ => matches!(node.phase, Phase::Starting | Phase::Running),
     };
+    // A deleted volume exists only as long as its pod, so its data must move to a new node first.
+    let is_doomed =
+        |node: &NodeObject| node.disk == Disk::Used && inventory.volume_deleted.contains(&node.id);
+    if inventory.nodes.values().filter(may_run).any(is_doomed) {
+        return None;
+    }
     let is_left = |node: &&NodeObject| may_run(node) || node.phase != Phase::Absent;
     let left = inventory.nodes.values().filter(is_left);
     let left: Vec<_> = left.map(|node| node.id).collect();

@@ -72,3 +72,19 @@ fn pausing_takes_precedence_over_hibernation() {
     assert_eq!(run.shared.get().up().len(), 3);
     assert_eq!(reason(&status, ConditionType::Ready), Some("Serving"));
 }
+
+/// A deleted volume remains only while a pod uses it.
+#[test]
+fn a_node_with_a_deleted_volume_is_replaced_before_the_hibernation() {
+    let mut run = Run::new(spec(3));
+    run.reconcile_times(10);
+    run.shared.get().inventory.volume_deleted.insert(NodeId(2));
+    run.apply(suspended(false, true, 3));
+    assert_eq!(degraded(&run.reconcile()).0, "NodesLost");
+
+    let status = run.reconcile_times(90);
+    assert!(holds(&status.conditions, ConditionType::Hibernated));
+    let world = run.shared.get();
+    assert!(world.model.nodes.contains_key(&4));
+    assert!(world.model.nodes[&2].tokens.is_empty());
+}
