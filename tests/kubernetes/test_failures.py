@@ -188,7 +188,7 @@ def test_zone_outage_keeps_serving(kind, operator, cluster, log_result):
         # Exceed `repair.after`. The replacement must wait for a Kubernetes node in the same zone.
         load.run_for(60)
         load.wait_for_acks(100)
-        assert rides.condition("Ready")[:2] == ("True", "QuorumAvailable"), rides.condition_summary()
+        eventually(rides.condition_summary, lambda: rides.condition("Ready")[:2] == ("True", "QuorumAvailable"), 30, every=0.5)
         placed = [pod for pod in rides.pods().values() if pod["spec"].get("nodeName") not in (None, *lost)]
         assert len(placed) == 2, "a node has left its zone"
     finally:

@@ -48,17 +48,19 @@ fn a_rolling_restart_is_reconciling_but_stays_ready_and_healthy() {
 }
 
 #[test]
-fn ready_ends_with_the_quorum_and_returns_with_all_nodes() {
+fn ready_follows_the_quorum_but_waits_for_nodes_that_have_just_started() {
     let mut run = Run::new(spec(3));
     run.reconcile_times(10);
-    for (down, expected) in [
-        (1, "QuorumAvailable"),
-        (2, "NodesNotUp"),
-        (1, "NodesNotUp"),
-        (0, "Serving"),
+    for (down, uptime, expected) in [
+        (1, 60, "QuorumAvailable"),
+        (2, 60, "NodesNotUp"),
+        (1, 14, "NodesNotUp"),
+        (1, 15, "QuorumAvailable"),
+        (0, 60, "Serving"),
     ] {
         for node in run.shared.get().inventory.nodes.values_mut() {
             let is_down = node.id.0 <= down;
+            node.runs_for = (!is_down).then_some(std::time::Duration::from_secs(uptime));
             node.phase = if is_down {
                 Phase::Unknown
             } else {

@@ -1,5 +1,5 @@
-//! The `Ready` condition. It becomes true once all nodes that hold data are up, and then stays true
-//! for as long as every partition has a quorum and a leader.
+//! The `Ready` condition. It is true while every partition has a quorum and a leader. To become
+//! true, it also waits for nodes that have just started.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,7 +59,9 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Co
         facts.up < needed || facts.up == 0 || (!has_metadata && facts.up < facts.desired);
     let of = if has_metadata { needed } else { facts.desired };
     let up = format!("{} of {} up", facts.up, plural(of, "node is", "nodes are"));
-    if lacks_nodes && !(was_ready && keeps_quorum(inputs, facts)) {
+    // The election after a node's failure may have made the condition false for a moment.
+    let may_lack_nodes = was_ready || has_no_new_process(inputs);
+    if lacks_nodes && !(may_lack_nodes && keeps_quorum(inputs, facts)) {
         return ConditionUpdate::no(Ready, Reason::NodesNotUp, up);
     }
     let missed = &inputs.plan.get().missed;
@@ -97,6 +99,13 @@ pub fn ready(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> Co
             plural(facts.serving, "node is", "nodes are")
         ),
     )
+}
+
+/// Whether processes run, and all of them have had the time to start.
+fn has_no_new_process(inputs: &Inputs<'_>) -> bool {
+    let nodes = inputs.observed.inventory().nodes.values();
+    let shortest = nodes.filter_map(|node| node.runs_for).min();
+    shortest.is_some_and(|uptime| uptime >= STARTUP)
 }
 
 /// Whether every partition has a quorum without the nodes that are not serving, wherever its
@@ -161,7 +170,8 @@ pub fn with_pod_readiness(
         return ready;
     };
     let was_serving = keep(before, ConditionType::Ready, &[Reason::Serving]).is_some();
-    if ready.reason != Reason::Serving || was_serving {
+    let was_ready = condition::holds(before, ConditionType::Ready);
+    if !ready.holds || was_serving || (was_ready && ready.reason != Reason::Serving) {
         return ready;
     }
     // Other members do not count: their pods may be on a Kubernetes node that no longer exists.
@@ -175,7 +185,7 @@ pub fn with_pod_readiness(
     }
     let pods = plural(pods, "pod is", "pods are");
     let message = format!("{ready_pods} of {pods} ready");
-    if condition::holds(before, ConditionType::Ready) {
+    if was_ready {
         return ConditionUpdate::yes(ConditionType::Ready, Reason::QuorumAvailable, message);
     }
     ConditionUpdate::no(ConditionType::Ready, Reason::NodesNotUp, message)
