@@ -259,9 +259,13 @@ impl Declared {
         // Recovery comes last, because a cluster without a backup location rejects it.
         let (recovery, other): (Vec<Change>, Vec<Change>) = { self.difference(found).into_iter() }
             .partition(|change| matches!(change, Change::Recovery(_)));
+        // Protection comes first, so that no rejected change leaves the table unprotected.
+        let (protection, other): (Vec<Change>, Vec<Change>) =
+            { other.into_iter() }.partition(|change| matches!(change, Change::Protection(_)));
         let first = settings.access_changes().into_iter().chain(deletions);
         let later = settings.throughput_changes().into_iter().chain(additions);
-        let changes = first.map(Change::Setting).chain(other);
+        let changes = protection.into_iter().chain(first.map(Change::Setting));
+        let changes = changes.chain(other);
         let changes = changes.chain(later.map(Change::Setting));
         changes.chain(recovery).collect()
     }
@@ -404,7 +408,7 @@ impl Declared {
 fn accepts(found: &ObservedTable, change: &Change) -> bool {
     use SettingChange::{CreateIndex, DeleteIndex, Policy, Tag, Untag};
     match (change, found.settings.changing_index()) {
-        (Change::Setting(Policy(_) | Tag(_) | Untag(_)), _) => true,
+        (Change::Protection(_) | Change::Setting(Policy(_) | Tag(_) | Untag(_)), _) => true,
         (Change::Setting(DeleteIndex(index)), Some(changing)) => changing.name == index.name,
         (Change::Setting(CreateIndex(_)), Some(_)) => false,
         _ => found.state == State::Active,
@@ -817,9 +821,20 @@ mod tests {
     }
 
     #[test]
+    fn protects_a_table_before_any_other_change_and_while_it_is_updated() {
+        let mut wanted = declared();
+        wanted.deletion_protection = Some(true);
+        wanted.settings.policy = Some("a policy that the nodes reject".into());
+        for state in [State::Active, State::Updating] {
+            let step = wanted.step(Some(&found(state, None)));
+            assert_eq!(step, Step::Change(Change::Protection(true)), "{state:?}");
+        }
+    }
+
+    #[test]
     fn waits_while_the_table_is_changing() {
         let wanted = Declared {
-            deletion_protection: Some(true),
+            billing: Some(provisioned(5, 5)),
             ..declared()
         };
         for state in [State::Creating, State::Updating, State::Deleting] {
