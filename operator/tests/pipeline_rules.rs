@@ -105,10 +105,6 @@ fn every_rule_rejects_the_same_specs_in_cel_and_in_rust() {
             "webhook",
             json!({"pod.volumes": [{"name": "ringkv-ca", "emptyDir": {}}], "pod.sidecars": [{"name": "worker", "image": "i"}]}),
         ),
-        (
-            "webhook",
-            json!({"pod.labels": {"ringkv.dev/cluster": "rides"}}),
-        ),
         ("webhook", json!({"filter": "fare > 10"})),
         ("webhook", json!({"filter": "(fare > :min"})),
         (
@@ -199,6 +195,7 @@ fn the_rules_for_the_pods_of_nodes_apply_to_workers() {
     let privileged = json!({"name": "a", "image": "i", "securityContext": {"privileged": true}});
     for (path, value) in [
         ("pod.labels", json!({"team": "a b"})),
+        ("pod.labels", json!({"ringkv.dev/cluster": "rides"})),
         (
             "pod.volumes",
             json!([{"name": "a", "hostPath": {"path": "/"}}]),

@@ -26,6 +26,7 @@ fn spec(fields: &str) -> KvClusterSpec {
 fn each_rule_of_a_pod_rejects_its_case() {
     let broken = [
         "labels: {team: a b}",
+        "labels: {ringkv.dev/cache: other}",
         "annotations: {a b: c}",
         "nodeSelector: {Example.com/disk: ssd}",
         "containerSecurityContext: {privileged: true}",

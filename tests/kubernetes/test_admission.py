@@ -38,6 +38,7 @@ INVALID_SPECS = [
     ({"nodes": 3, "resources": {"requests": {"cpu": 2}, "limits": {"cpu": "1"}}}, "spec.resources.requests", "must not exceed"),
     ({"nodes": 3, "nodeGroups": [{"name": "x"} | memory("512m")]}, "spec.nodeGroups", "thousandths of a byte"),
     (pod(labels={"team": "a b"}), "spec.pod.labels", "must be valid labels"),
+    (pod(labels={"ringkv.dev/cache": "other"}), "spec.pod.labels", "which the operator sets"),
     (pod(annotations={"a b": "c"}), "spec.pod.annotations", "must have valid keys"),
     (pod(labels=TOO_MANY), "spec.pod.labels", "at most 64"),
     (pod(nodeSelector=TOO_MANY), "spec.pod.nodeSelector", "at most 64"),

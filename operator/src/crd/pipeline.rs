@@ -167,17 +167,6 @@ pub const RULES: &[Rule<KvPipelineSpec>] = &[
             store.is_none_or(|store| store.url.starts_with("s3://"))
         }),
     },
-    // With the label of a cluster, a worker would pass for one of its nodes.
-    Rule {
-        field: "pod.labels",
-        cel: "!has(self.pod) || !has(self.pod.labels) || self.pod.labels.all(key, !key.startsWith('ringkv.dev/'))",
-        message: "must not have keys that start with ringkv.dev/, which the operator sets",
-        got: None,
-        check: Check::Spec(|spec| {
-            let mut all = spec.pod.iter().flat_map(|pod| &pod.labels).flatten();
-            all.all(|(key, _)| !key.starts_with("ringkv.dev/"))
-        }),
-    },
     Rule {
         field: "pod.volumes",
         cel: "!has(self.pod) || !has(self.pod.volumes) || self.pod.volumes.all(one, !one.name.startsWith('ringkv-'))",

@@ -3,7 +3,9 @@
 use k8s_openapi::api::core::v1::ResourceRequirements;
 
 use super::pod::{HasPod, pod_violations, resources_violation};
-use super::syntax::{ANNOTATIONS, LABELS, Map, are_labels, has_valid_keys};
+use super::syntax::{
+    ANNOTATIONS, LABELS, RESERVED, are_labels, has_no_reserved_key, has_valid_keys,
+};
 use crate::crd::rules::{self, Check, Rule, Violation};
 use crate::crd::{KvClusterSpec, Pod, Service, quantity};
 
@@ -149,9 +151,6 @@ pub const CLUSTER: &[Rule] = &[
     ),
 ];
 
-/// The operator records on a volume whether it is in use and whether it holds data.
-const RESERVED: &str = "must not have keys that start with ringkv.dev/, which the operator sets";
-
 /// Returns the violations of `spec.pod` and of [`CLUSTER`], and the invalid quantities.
 #[must_use]
 pub fn violations(spec: &KvClusterSpec) -> Vec<Violation> {
@@ -173,10 +172,6 @@ pub fn violations(spec: &KvClusterSpec) -> Vec<Violation> {
 
 fn regions_service(spec: &KvClusterSpec) -> Option<&Service> {
     spec.regions.as_ref()?.service.as_ref()
-}
-
-fn has_no_reserved_key(map: Map<'_>) -> bool {
-    map.is_none_or(|map| map.keys().all(|key| !key.starts_with("ringkv.dev/")))
 }
 
 fn has_enough_memory(resources: Option<&ResourceRequirements>) -> bool {

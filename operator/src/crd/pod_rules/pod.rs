@@ -2,7 +2,9 @@
 
 use k8s_openapi::api::core::v1::{ResourceRequirements, SecurityContext};
 
-use super::syntax::{ANNOTATIONS, LABELS, are_labels, has_valid_keys, is_subdomain};
+use super::syntax::{
+    ANNOTATIONS, LABELS, RESERVED, are_labels, has_no_reserved_key, has_valid_keys, is_subdomain,
+};
 use crate::crd::condition::Reason;
 use crate::crd::rules::{self, Rule, Violation, is_label};
 use crate::crd::{Mount, Pod, PodVolume, Sidecar, quantity};
@@ -64,13 +66,19 @@ const MOUNTS: &str = "may mount only volumes that spec.pod.volumes lists";
 
 /// Returns the rules of `spec.pod`, in the order in which violations are reported.
 #[must_use]
-pub const fn rules<S: HasPod>() -> [Rule<S>; 14] {
+pub const fn rules<S: HasPod>() -> [Rule<S>; 15] {
     [
         rule!(
             "pod"."labels",
             LABELS,
             |spec: &S| holds(spec, |pod| are_labels(pod.labels.as_ref())),
             are_labels!("self.pod.labels"),
+        ),
+        rule!(
+            "pod"."labels",
+            RESERVED,
+            |spec: &S| holds(spec, |pod| has_no_reserved_key(pod.labels.as_ref())),
+            "self.pod.labels.all(key, !key.startsWith('ringkv.dev/'))",
         ),
         rule!(
             "pod"."annotations",

@@ -35,6 +35,14 @@ pub(super) const LABELS: &str = "must be valid labels: a value has at most 63 le
 pub(super) const ANNOTATIONS: &str = "must have valid keys: at most 63 letters, digits, '-', '_' \
     or '.' that start and end with a letter or digit, with an optional prefix such as example.com/";
 
+/// The operator's keys select the pods of Services, and record whether a volume holds data.
+pub(super) const RESERVED: &str =
+    "must not have keys that start with ringkv.dev/, which the operator sets";
+
+pub(super) fn has_no_reserved_key(map: Map<'_>) -> bool {
+    map.is_none_or(|map| map.keys().all(|key| !key.starts_with("ringkv.dev/")))
+}
+
 /// CEL: all keys of the map are valid.
 macro_rules! has_valid_keys {
     ($map:expr) => {
