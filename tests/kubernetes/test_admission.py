@@ -46,6 +46,8 @@ INVALID_SPECS = [
     (pod(affinity={"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [LONG_TERM]}}}), "spec.pod.affinity", "at most 64"),
     (pod(volumes=[{"name": "host", "hostPath": {"path": "/"}}]), "spec.pod.volumes", "must not use hostPath"),
     (pod(sidecars=[{"name": "s", "image": "i", "securityContext": {"privileged": True}}]), "spec.pod.sidecars", "must not be privileged"),
+    (pod(env=[{"name": "A", "value": "1"}, {"name": "A", "value": "2"}]), "spec.pod.env", "duplicate entries"),
+    (pod(sidecars=[{"name": "s", "image": "i", "ports": [{"containerPort": 80}] * 2}]), "spec.pod.sidecars", "duplicate entries"),
     (pod(containerSecurityContext={"privileged": True}), "spec.pod.containerSecurityContext", "must not be privileged"),
     ({"nodes": 3, "service": {"labels": {"team": "a b"}}}, "spec.service.labels", "must be valid labels"),
     ({"nodes": 3, "storage": {"annotations": {"ringkv.dev/used": "false"}}}, "spec.storage.annotations", "which the operator sets"),

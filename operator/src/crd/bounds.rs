@@ -13,6 +13,18 @@ use super::quantity;
 const FIELDS: [&str; 5] = ["pod", "resources", "labels", "annotations", "tags"];
 /// The fields that hold free text instead of names.
 const TEXT_FIELDS: [&str; 4] = ["annotations", "value", "command", "args"];
+/// The lists that a pod merges by key, with their keys. The API server then rejects a duplicate in
+/// the spec. Otherwise it would fail each write of the pod template with an internal error.
+const KEYED_LISTS: [(&str, &[&str]); 5] = [
+    ("env", &["name"]),
+    ("imagePullSecrets", &["name"]),
+    ("ports", &["containerPort"]),
+    ("volumeMounts", &["mountPath"]),
+    (
+        "topologySpreadConstraints",
+        &["topologyKey", "whenUnsatisfiable"],
+    ),
+];
 /// The maximum number of entries in a list or a map.
 const ENTRIES_MAX: i64 = 64;
 const NAME_CHARS_MAX: i64 = 512;
@@ -51,6 +63,11 @@ fn bound(field: &str, schema: &mut JSONSchemaProps) {
     }
     if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
         schema.max_items.get_or_insert(ENTRIES_MAX);
+        if let Some((_, keys)) = KEYED_LISTS.iter().find(|(name, _)| *name == field) {
+            schema.x_kubernetes_list_type = Some("map".to_owned());
+            schema.x_kubernetes_list_map_keys =
+                Some(keys.iter().map(|&key| key.to_owned()).collect());
+        }
         bound(field, item);
     }
     if let Some(JSONSchemaPropsOrBool::Schema(value)) = &mut schema.additional_properties {
