@@ -60,7 +60,7 @@ fn ready_follows_the_quorum_but_waits_for_nodes_that_have_just_started() {
     ] {
         for node in run.shared.get().inventory.nodes.values_mut() {
             let is_down = node.id.0 <= down;
-            node.runs_for = (!is_down).then_some(std::time::Duration::from_secs(uptime));
+            node.runs_for = (!is_down).then_some(Duration::from_secs(uptime));
             node.phase = if is_down {
                 Phase::Unknown
             } else {

@@ -697,10 +697,10 @@ mod tests {
 
     #[test]
     fn operator_labels_override_spec_labels() {
-        let spec = "{nodes: 3, pod: {labels: {ringkv.dev/cluster: other, team: a}}}";
+        let spec = "{nodes: 3, pod: {labels: {app.kubernetes.io/component: other, team: a}}}";
         let set = stateful_set(&desired(spec), &member(), "r1", 10, 1);
         let meta = set.spec.template.metadata.clone().expect("metadata");
-        assert_eq!(names::label(&meta, names::CLUSTER), Some("rides"));
+        assert_eq!(names::label(&meta, names::COMPONENT), Some("node"));
         assert_eq!(names::label(&meta, "team"), Some("a"));
         assert_eq!(names::annotation(&meta, names::REVISION), Some("r1"));
     }
