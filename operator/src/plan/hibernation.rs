@@ -26,8 +26,12 @@ pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
         _ => matches!(node.phase, Phase::Starting | Phase::Running),
     };
     // A deleted volume exists only as long as its pod, so its data must move to a new node first.
-    let is_doomed =
-        |node: &NodeObject| node.disk == Disk::Used && inventory.volume_deleted.contains(&node.id);
+    let is_doomed = |node: &NodeObject| {
+        let mut members = input.view.cluster.iter().flat_map(|known| &known.nodes);
+        node.disk == Disk::Used
+            && inventory.volume_deleted.contains(&node.id)
+            && !members.any(|member| member.id == node.id.0 && member.state == "Removed")
+    };
     if inventory.nodes.values().filter(may_run).any(is_doomed) {
         return None;
     }
