@@ -16,7 +16,7 @@ spec:
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - description: Whether every node is serving and every partition has a leader
+    - description: Whether every partition has a quorum and a leader
       jsonPath: .status.conditions[?(@.type=="Ready")].status
       name: Ready
       type: string
@@ -53,16 +53,21 @@ spec:
             description: Desired state of the cluster. Only `nodes` is required.
             properties:
               auth:
-                description: 'Authentication for the DynamoDB API. Default: on Kubernetes, the access keys that the operator generates in the Secret `<cluster>-credentials`; on the local platform, no authentication.'
+                description: 'Authentication of clients. A change restarts no nodes. Default: mode `Generated` on Kubernetes, and mode `None` on the local platform.'
                 properties:
+                  gracePeriod:
+                    description: 'How long the cluster''s previous key stays valid after the key was replaced, such as `30m`. With `0s`, it is revoked at once. Default: 1h.'
+                    maxLength: 7
+                    type: string
                   mode:
-                    description: '`None` accepts any signature. `Secret` requires requests to be signed with the access keys in the Secret `secretName`, and is not available on the local platform. Required.'
+                    description: '`None` accepts any signature. With the other modes, requests must be signed with the cluster''s key or with a `KvAccessKey`. `Generated` creates the cluster''s key in the Secret `<cluster>-credentials`, and `Secret` reads it from the Secret `secretName`. Required.'
                     enum:
                     - None
                     - Secret
+                    - Generated
                     type: string
                   secretName:
-                    description: Name of the Secret with the access keys, in the cluster's namespace. At most 253 characters. Required with mode `Secret`, and not allowed with mode `None`. Changing the keys in the Secret restarts all nodes, one at a time. They also accept the previous keys until you restart them again by changing `restartedAt`.
+                    description: 'Name of the Secret with the cluster''s key, in the cluster''s namespace. At most 253 characters. It needs the label `ringkv.dev/allow-use: "true"`. Required with mode `Secret`, and not allowed with other modes.'
                     maxLength: 253
                     type: string
                 required:
@@ -118,7 +123,7 @@ spec:
                     maxLength: 16
                     type: string
                   transferUrls:
-                    description: 'Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and import tables from. The nodes reach them with the endpoint and the credentials of `location`. Every client can read all data under them, so they must not contain the backups. `{account}` in a prefix stands for the client''s account ID, which separates accounts. At most 20 entries. Default: none, which disables export and import.'
+                    description: 'Buckets and prefixes, such as `s3://exchange/rides`, that clients may export tables to and import tables from. The nodes reach them with the endpoint and the credentials of `location`. `Admin` keys can read all data under them, so they must not contain the backups. `{account}` in a prefix stands for the client''s account ID, which separates accounts. At most 20 entries. Default: none, which disables export and import.'
                     items:
                       maxLength: 512
                       type: string
@@ -150,6 +155,31 @@ spec:
                         type: integer
                     type: object
                 type: object
+              clientTls:
+                description: 'TLS for clients. A change restarts no nodes. Default: unset, so clients connect without TLS.'
+                properties:
+                  dnsNames:
+                    description: 'DNS names or IPv4 addresses for the certificate, in addition to the names of the Service. At most 20. Not allowed with `secretName`. Default: none.'
+                    items:
+                      maxLength: 253
+                      type: string
+                    maxItems: 20
+                    type: array
+                  gracePeriod:
+                    description: 'How long the previous certificate is served after a rotation of the cluster''s CA, so that clients can load the new CA. Not allowed with `secretName`. Default: 24h.'
+                    maxLength: 7
+                    type: string
+                  mode:
+                    description: Whether clients must use TLS.
+                    enum:
+                    - Required
+                    - Optional
+                    type: string
+                  secretName:
+                    description: 'Name of a Secret in the cluster''s namespace with the certificate in `tls.crt` and its key in `tls.key`, as cert-manager writes them. At most 253 characters. It needs the label `ringkv.dev/allow-use: "true"`. Default: the cluster''s CA issues the certificate, and the Secret `<cluster>-client-ca` holds the CA for clients.'
+                    maxLength: 253
+                    type: string
+                type: object
               disruption:
                 description: Disruption allowed during planned restarts and evictions.
                 properties:
@@ -161,6 +191,9 @@ spec:
                 description: 'Number of seconds that a node keeps serving after it is told to stop, so that clients can switch to other nodes. From 0 to 3600. A change takes effect at each node''s next start. Default: 10.'
                 format: int32
                 type: integer
+              hibernate:
+                description: 'Whether all nodes are stopped. Their volumes are kept, and the cluster starts again with its data when this is false. Peer regions see an outage. Default: false.'
+                type: boolean
               image:
                 description: 'Container image of the nodes, at most 512 characters. An image without a tag or with the tag `latest` is pulled at every start, so nodes may run different builds. Kubernetes only. Default: the operator''s node image (`nodeImage` in the Helm chart).'
                 maxLength: 512
@@ -247,25 +280,34 @@ spec:
                             properties:
                               name:
                                 description: Name must match the name of one entry in pod.spec.resourceClaims of the Pod where this field is used. It makes that resource available inside a container.
+                                maxLength: 512
                                 type: string
                               request:
                                 description: Request is the name chosen for a request in the referenced claim. If empty, everything from the claim is made available, otherwise only the result of this request.
+                                maxLength: 512
                                 type: string
                             required:
                             - name
                             type: object
+                          maxItems: 64
                           type: array
                         limits:
                           additionalProperties:
                             description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                            maxLength: 32
+                            pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
                             x-kubernetes-int-or-string: true
                           description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                          maxProperties: 64
                           type: object
                         requests:
                           additionalProperties:
                             description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                            maxLength: 32
+                            pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
                             x-kubernetes-int-or-string: true
                           description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                          maxProperties: 64
                           type: object
                       type: object
                     weight:
@@ -285,6 +327,24 @@ spec:
                 description: Number of nodes, from 1 to 1000. A cluster of three nodes tolerates the loss of one. Changing this value scales the cluster without downtime. It cannot be less than the replication factor; scaling down never lowers the replication factor implicitly. Required.
                 format: int32
                 type: integer
+              nodesService:
+                description: Headless Service `<cluster>-nodes`, which gives each node a DNS name. Kubernetes only.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      maxLength: 8192
+                      type: string
+                    description: 'Annotations for the Service, at most 64. Default: none.'
+                    maxProperties: 64
+                    type: object
+                  labels:
+                    additionalProperties:
+                      maxLength: 512
+                      type: string
+                    description: 'Additional labels for the Service, at most 64. The operator''s own labels take precedence. Default: none.'
+                    maxProperties: 64
+                    type: object
+                type: object
               partitions:
                 description: Partition size limit.
                 properties:
@@ -292,6 +352,9 @@ spec:
                     description: 'Maximum size of a partition, in bytes or as a quantity such as `10Gi`. A table or global index splits earlier while it has few partitions: at 128Mi with fewer than 2 per node, and at 1Gi with fewer than 8 per node. Minimum: 100k. Default: 10Gi.'
                     x-kubernetes-int-or-string: true
                 type: object
+              paused:
+                description: 'Whether the operator leaves the cluster and its tables unchanged, and only reports the status. The nodes keep serving, but failed nodes are not replaced, volumes do not grow and certificates are not renewed. Backups and restores continue. Default: false.'
+                type: boolean
               pod:
                 description: Additions to the pod template of the nodes. Kubernetes only.
                 properties:
@@ -316,19 +379,24 @@ spec:
                                         properties:
                                           key:
                                             description: The label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                     matchFields:
                                       description: A list of node selector requirements by node's fields.
@@ -337,19 +405,24 @@ spec:
                                         properties:
                                           key:
                                             description: The label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                   type: object
                                 weight:
@@ -360,6 +433,7 @@ spec:
                               - preference
                               - weight
                               type: object
+                            maxItems: 64
                             type: array
                           requiredDuringSchedulingIgnoredDuringExecution:
                             description: If the affinity requirements specified by this field are not met at scheduling time, the pod will not be scheduled onto the node. If the affinity requirements specified by this field cease to be met at some point during pod execution (e.g. due to an update), the system may or may not try to eventually evict the pod from its node.
@@ -376,19 +450,24 @@ spec:
                                         properties:
                                           key:
                                             description: The label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                     matchFields:
                                       description: A list of node selector requirements by node's fields.
@@ -397,21 +476,27 @@ spec:
                                         properties:
                                           key:
                                             description: The label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: Represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists, DoesNotExist. Gt, and Lt.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: An array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. If the operator is Gt or Lt, the values array must have a single element, which will be interpreted as an integer. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                   type: object
+                                maxItems: 64
                                 type: array
                             required:
                             - nodeSelectorTerms
@@ -438,35 +523,46 @@ spec:
                                             properties:
                                               key:
                                                 description: key is the label key that the selector applies to.
+                                                maxLength: 512
                                                 type: string
                                               operator:
                                                 description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                maxLength: 512
                                                 type: string
                                               values:
                                                 description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                                 items:
+                                                  maxLength: 512
                                                   type: string
+                                                maxItems: 64
                                                 type: array
                                             required:
                                             - key
                                             - operator
                                             type: object
+                                          maxItems: 64
                                           type: array
                                         matchLabels:
                                           additionalProperties:
+                                            maxLength: 512
                                             type: string
                                           description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          maxProperties: 64
                                           type: object
                                       type: object
                                     matchLabelKeys:
                                       description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
                                       items:
+                                        maxLength: 512
                                         type: string
+                                      maxItems: 64
                                       type: array
                                     mismatchLabelKeys:
                                       description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
                                       items:
+                                        maxLength: 512
                                         type: string
+                                      maxItems: 64
                                       type: array
                                     namespaceSelector:
                                       description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
@@ -478,33 +574,43 @@ spec:
                                             properties:
                                               key:
                                                 description: key is the label key that the selector applies to.
+                                                maxLength: 512
                                                 type: string
                                               operator:
                                                 description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                maxLength: 512
                                                 type: string
                                               values:
                                                 description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                                 items:
+                                                  maxLength: 512
                                                   type: string
+                                                maxItems: 64
                                                 type: array
                                             required:
                                             - key
                                             - operator
                                             type: object
+                                          maxItems: 64
                                           type: array
                                         matchLabels:
                                           additionalProperties:
+                                            maxLength: 512
                                             type: string
                                           description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          maxProperties: 64
                                           type: object
                                       type: object
                                     namespaces:
                                       description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
                                       items:
+                                        maxLength: 512
                                         type: string
+                                      maxItems: 64
                                       type: array
                                     topologyKey:
                                       description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                      maxLength: 512
                                       type: string
                                   required:
                                   - topologyKey
@@ -517,6 +623,7 @@ spec:
                               - podAffinityTerm
                               - weight
                               type: object
+                            maxItems: 64
                             type: array
                           requiredDuringSchedulingIgnoredDuringExecution:
                             description: If the affinity requirements specified by this field are not met at scheduling time, the pod will not be scheduled onto the node. If the affinity requirements specified by this field cease to be met at some point during pod execution (e.g. due to a pod label update), the system may or may not try to eventually evict the pod from its node. When there are multiple elements, the lists of nodes corresponding to each podAffinityTerm are intersected, i.e. all terms must be satisfied.
@@ -533,35 +640,46 @@ spec:
                                         properties:
                                           key:
                                             description: key is the label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                     matchLabels:
                                       additionalProperties:
+                                        maxLength: 512
                                         type: string
                                       description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      maxProperties: 64
                                       type: object
                                   type: object
                                 matchLabelKeys:
                                   description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
                                   items:
+                                    maxLength: 512
                                     type: string
+                                  maxItems: 64
                                   type: array
                                 mismatchLabelKeys:
                                   description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
                                   items:
+                                    maxLength: 512
                                     type: string
+                                  maxItems: 64
                                   type: array
                                 namespaceSelector:
                                   description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
@@ -573,37 +691,48 @@ spec:
                                         properties:
                                           key:
                                             description: key is the label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                     matchLabels:
                                       additionalProperties:
+                                        maxLength: 512
                                         type: string
                                       description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      maxProperties: 64
                                       type: object
                                   type: object
                                 namespaces:
                                   description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
                                   items:
+                                    maxLength: 512
                                     type: string
+                                  maxItems: 64
                                   type: array
                                 topologyKey:
                                   description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                  maxLength: 512
                                   type: string
                               required:
                               - topologyKey
                               type: object
+                            maxItems: 64
                             type: array
                         type: object
                       podAntiAffinity:
@@ -627,35 +756,46 @@ spec:
                                             properties:
                                               key:
                                                 description: key is the label key that the selector applies to.
+                                                maxLength: 512
                                                 type: string
                                               operator:
                                                 description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                maxLength: 512
                                                 type: string
                                               values:
                                                 description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                                 items:
+                                                  maxLength: 512
                                                   type: string
+                                                maxItems: 64
                                                 type: array
                                             required:
                                             - key
                                             - operator
                                             type: object
+                                          maxItems: 64
                                           type: array
                                         matchLabels:
                                           additionalProperties:
+                                            maxLength: 512
                                             type: string
                                           description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          maxProperties: 64
                                           type: object
                                       type: object
                                     matchLabelKeys:
                                       description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
                                       items:
+                                        maxLength: 512
                                         type: string
+                                      maxItems: 64
                                       type: array
                                     mismatchLabelKeys:
                                       description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
                                       items:
+                                        maxLength: 512
                                         type: string
+                                      maxItems: 64
                                       type: array
                                     namespaceSelector:
                                       description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
@@ -667,33 +807,43 @@ spec:
                                             properties:
                                               key:
                                                 description: key is the label key that the selector applies to.
+                                                maxLength: 512
                                                 type: string
                                               operator:
                                                 description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                                maxLength: 512
                                                 type: string
                                               values:
                                                 description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                                 items:
+                                                  maxLength: 512
                                                   type: string
+                                                maxItems: 64
                                                 type: array
                                             required:
                                             - key
                                             - operator
                                             type: object
+                                          maxItems: 64
                                           type: array
                                         matchLabels:
                                           additionalProperties:
+                                            maxLength: 512
                                             type: string
                                           description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                          maxProperties: 64
                                           type: object
                                       type: object
                                     namespaces:
                                       description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
                                       items:
+                                        maxLength: 512
                                         type: string
+                                      maxItems: 64
                                       type: array
                                     topologyKey:
                                       description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                      maxLength: 512
                                       type: string
                                   required:
                                   - topologyKey
@@ -706,6 +856,7 @@ spec:
                               - podAffinityTerm
                               - weight
                               type: object
+                            maxItems: 64
                             type: array
                           requiredDuringSchedulingIgnoredDuringExecution:
                             description: If the anti-affinity requirements specified by this field are not met at scheduling time, the pod will not be scheduled onto the node. If the anti-affinity requirements specified by this field cease to be met at some point during pod execution (e.g. due to a pod label update), the system may or may not try to eventually evict the pod from its node. When there are multiple elements, the lists of nodes corresponding to each podAffinityTerm are intersected, i.e. all terms must be satisfied.
@@ -722,35 +873,46 @@ spec:
                                         properties:
                                           key:
                                             description: key is the label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                     matchLabels:
                                       additionalProperties:
+                                        maxLength: 512
                                         type: string
                                       description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      maxProperties: 64
                                       type: object
                                   type: object
                                 matchLabelKeys:
                                   description: MatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key in (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both matchLabelKeys and labelSelector. Also, matchLabelKeys cannot be set when labelSelector isn't set.
                                   items:
+                                    maxLength: 512
                                     type: string
+                                  maxItems: 64
                                   type: array
                                 mismatchLabelKeys:
                                   description: MismatchLabelKeys is a set of pod label keys to select which pods will be taken into consideration. The keys are used to lookup values from the incoming pod labels, those key-value labels are merged with `labelSelector` as `key notin (value)` to select the group of existing pods which pods will be taken into consideration for the incoming pod's pod (anti) affinity. Keys that don't exist in the incoming pod labels will be ignored. The default value is empty. The same key is forbidden to exist in both mismatchLabelKeys and labelSelector. Also, mismatchLabelKeys cannot be set when labelSelector isn't set.
                                   items:
+                                    maxLength: 512
                                     type: string
+                                  maxItems: 64
                                   type: array
                                 namespaceSelector:
                                   description: A label query over the set of namespaces that the term applies to. The term is applied to the union of the namespaces selected by this field and the ones listed in the namespaces field. null selector and null or empty namespaces list means "this pod's namespace". An empty selector ({}) matches all namespaces.
@@ -762,47 +924,330 @@ spec:
                                         properties:
                                           key:
                                             description: key is the label key that the selector applies to.
+                                            maxLength: 512
                                             type: string
                                           operator:
                                             description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                            maxLength: 512
                                             type: string
                                           values:
                                             description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
                                             items:
+                                              maxLength: 512
                                               type: string
+                                            maxItems: 64
                                             type: array
                                         required:
                                         - key
                                         - operator
                                         type: object
+                                      maxItems: 64
                                       type: array
                                     matchLabels:
                                       additionalProperties:
+                                        maxLength: 512
                                         type: string
                                       description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                                      maxProperties: 64
                                       type: object
                                   type: object
                                 namespaces:
                                   description: namespaces specifies a static list of namespace names that the term applies to. The term is applied to the union of the namespaces listed in this field and the ones selected by namespaceSelector. null or empty namespaces list and null namespaceSelector means "this pod's namespace".
                                   items:
+                                    maxLength: 512
                                     type: string
+                                  maxItems: 64
                                   type: array
                                 topologyKey:
                                   description: This pod should be co-located (affinity) or not co-located (anti-affinity) with the pods matching the labelSelector in the specified namespaces, where co-located is defined as running on a node whose value of the label with key topologyKey matches that of any node on which any of the selected pods is running. Empty topologyKey is not allowed.
+                                  maxLength: 512
                                   type: string
                               required:
                               - topologyKey
                               type: object
+                            maxItems: 64
                             type: array
                         type: object
                     type: object
                   annotations:
                     additionalProperties:
+                      maxLength: 8192
                       type: string
                     description: 'Additional annotations for each pod. Default: none.'
+                    maxProperties: 64
                     type: object
+                  containerSecurityContext:
+                    description: 'Security context of the main container. It replaces the default, and must not add privileges. Default: a read-only root file system, no capabilities and no privilege escalation.'
+                    properties:
+                      allowPrivilegeEscalation:
+                        description: 'AllowPrivilegeEscalation controls whether a process can gain more privileges than its parent process. This bool directly controls if the no_new_privs flag will be set on the container process. AllowPrivilegeEscalation is true always when the container is: 1) run as Privileged 2) has CAP_SYS_ADMIN Note that this field cannot be set when spec.os.name is windows.'
+                        type: boolean
+                      appArmorProfile:
+                        description: appArmorProfile is the AppArmor options to use by this container. If set, this profile overrides the pod's appArmorProfile. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          localhostProfile:
+                            description: localhostProfile indicates a profile loaded on the node that should be used. The profile must be preconfigured on the node to work. Must match the loaded name of the profile. Must be set if and only if type is "Localhost".
+                            maxLength: 512
+                            type: string
+                          type:
+                            description: 'type indicates which kind of AppArmor profile will be applied. Valid options are: Localhost - a profile pre-loaded on the node. RuntimeDefault - the container runtime''s default profile. Unconfined - no AppArmor enforcement.'
+                            maxLength: 512
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      capabilities:
+                        description: The capabilities to add/drop when running containers. Defaults to the default set of capabilities granted by the container runtime. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          add:
+                            description: Added capabilities
+                            items:
+                              maxLength: 512
+                              type: string
+                            maxItems: 64
+                            type: array
+                          drop:
+                            description: Removed capabilities
+                            items:
+                              maxLength: 512
+                              type: string
+                            maxItems: 64
+                            type: array
+                        type: object
+                      privileged:
+                        description: Run container in privileged mode. Processes in privileged containers are essentially equivalent to root on the host. Defaults to false. Note that this field cannot be set when spec.os.name is windows.
+                        type: boolean
+                      procMount:
+                        description: procMount denotes the type of proc mount to use for the containers. The default value is Default which uses the container runtime defaults for readonly paths and masked paths. Note that this field cannot be set when spec.os.name is windows.
+                        maxLength: 512
+                        type: string
+                      readOnlyRootFilesystem:
+                        description: Whether this container has a read-only root filesystem. Default is false. Note that this field cannot be set when spec.os.name is windows.
+                        type: boolean
+                      runAsGroup:
+                        description: The GID to run the entrypoint of the container process. Uses runtime default if unset. May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is windows.
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        description: Indicates that the container must run as a non-root user. If true, the Kubelet will validate the image at runtime to ensure that it does not run as UID 0 (root) and fail to start the container if it does. If unset or false, no such validation will be performed. May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence.
+                        type: boolean
+                      runAsUser:
+                        description: The UID to run the entrypoint of the container process. Defaults to user specified in image metadata if unspecified. May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is windows.
+                        format: int64
+                        type: integer
+                      seLinuxOptions:
+                        description: The SELinux context to be applied to the container. If unspecified, the container runtime will allocate a random SELinux context for each container.  May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          level:
+                            description: Level is SELinux level label that applies to the container.
+                            maxLength: 512
+                            type: string
+                          role:
+                            description: Role is a SELinux role label that applies to the container.
+                            maxLength: 512
+                            type: string
+                          type:
+                            description: Type is a SELinux type label that applies to the container.
+                            maxLength: 512
+                            type: string
+                          user:
+                            description: User is a SELinux user label that applies to the container.
+                            maxLength: 512
+                            type: string
+                        type: object
+                      seccompProfile:
+                        description: The seccomp options to use by this container. If seccomp options are provided at both the pod & container level, the container options override the pod options. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          localhostProfile:
+                            description: localhostProfile indicates a profile defined in a file on the node should be used. The profile must be preconfigured on the node to work. Must be a descending path, relative to the kubelet's configured seccomp profile location. Must be set if type is "Localhost". Must NOT be set for any other type.
+                            maxLength: 512
+                            type: string
+                          type:
+                            description: |-
+                              type indicates which kind of seccomp profile will be applied. Valid options are:
+
+                              Localhost - a profile defined in a file on the node should be used. RuntimeDefault - the container runtime default profile should be used. Unconfined - no profile should be applied.
+                            maxLength: 512
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      windowsOptions:
+                        description: The Windows specific settings applied to all containers. If unspecified, the options from the PodSecurityContext will be used. If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is linux.
+                        properties:
+                          gmsaCredentialSpec:
+                            description: GMSACredentialSpec is where the GMSA admission webhook (https://github.com/kubernetes-sigs/windows-gmsa) inlines the contents of the GMSA credential spec named by the GMSACredentialSpecName field.
+                            maxLength: 512
+                            type: string
+                          gmsaCredentialSpecName:
+                            description: GMSACredentialSpecName is the name of the GMSA credential spec to use.
+                            maxLength: 512
+                            type: string
+                          hostProcess:
+                            description: HostProcess determines if a container should be run as a 'Host Process' container. All of a Pod's containers must have the same effective HostProcess value (it is not allowed to have a mix of HostProcess containers and non-HostProcess containers). In addition, if HostProcess is true then HostNetwork must also be set to true.
+                            type: boolean
+                          runAsUserName:
+                            description: The UserName in Windows to run the entrypoint of the container process. Defaults to the user specified in image metadata if unspecified. May also be set in PodSecurityContext. If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence.
+                            maxLength: 512
+                            type: string
+                        type: object
+                    type: object
+                  env:
+                    description: 'Environment variables of the main container. Secrets need the label `ringkv.dev/allow-use: "true"`. Default: none.'
+                    items:
+                      description: EnvVar represents an environment variable present in a Container.
+                      properties:
+                        name:
+                          description: Name of the environment variable. May consist of any printable ASCII characters except '='.
+                          maxLength: 512
+                          type: string
+                        value:
+                          description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                          maxLength: 8192
+                          type: string
+                        valueFrom:
+                          description: Source for the environment variable's value. Cannot be used if value is not empty.
+                          properties:
+                            configMapKeyRef:
+                              description: Selects a key of a ConfigMap.
+                              properties:
+                                key:
+                                  description: The key to select from the ConfigMap's Data field. Keys in the BinaryData field are not currently propagated to container env vars.
+                                  maxLength: 512
+                                  type: string
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  maxLength: 512
+                                  type: string
+                                optional:
+                                  description: Specify whether the ConfigMap or its key must be defined
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, `metadata.labels[''<KEY>'']`, `metadata.annotations[''<KEY>'']`, spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                              properties:
+                                apiVersion:
+                                  description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                  maxLength: 512
+                                  type: string
+                                fieldPath:
+                                  description: Path of the field to select in the specified API version.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            fileKeyRef:
+                              description: FileKeyRef selects a key of the env file. Requires the EnvFiles feature gate to be enabled.
+                              properties:
+                                key:
+                                  description: The key within the env file. An invalid key will prevent the pod from starting. The keys defined within a source may consist of any printable ASCII characters except '='. During Alpha stage of the EnvFiles feature gate, the key size is limited to 128 characters.
+                                  maxLength: 512
+                                  type: string
+                                optional:
+                                  description: |-
+                                    Specify whether the file or its key must be defined. If the file or key does not exist, then the env var is not published. If optional is set to true and the specified key does not exist, the environment variable will not be set in the Pod's containers.
+
+                                    If optional is set to false and the specified key does not exist, an error will be returned during Pod creation.
+                                  type: boolean
+                                path:
+                                  description: The path within the volume from which to select the file. Must be relative and may not contain the '..' path or start with '..'.
+                                  maxLength: 512
+                                  type: string
+                                volumeName:
+                                  description: The name of the volume mount containing the env file.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - key
+                              - path
+                              - volumeName
+                              type: object
+                            resourceFieldRef:
+                              description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                              properties:
+                                containerName:
+                                  description: 'Container name: required for volumes, optional for env vars'
+                                  maxLength: 512
+                                  type: string
+                                divisor:
+                                  description: Specifies the output format of the exposed resources, defaults to "1"
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                                resource:
+                                  description: 'Required: resource to select'
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - resource
+                              type: object
+                            secretKeyRef:
+                              description: Selects a key of a secret in the pod's namespace
+                              properties:
+                                key:
+                                  description: The key of the secret to select from.  Must be a valid secret key.
+                                  maxLength: 512
+                                  type: string
+                                name:
+                                  description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                  maxLength: 512
+                                  type: string
+                                optional:
+                                  description: Specify whether the Secret or its key must be defined
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 64
+                    type: array
+                  envFrom:
+                    description: 'ConfigMaps and Secrets whose entries become environment variables of the main container. Secrets need the label `ringkv.dev/allow-use: "true"`. Default: none.'
+                    items:
+                      description: EnvFromSource represents the source of a set of ConfigMaps or Secrets
+                      properties:
+                        configMapRef:
+                          description: The ConfigMap to select from
+                          properties:
+                            name:
+                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                              maxLength: 512
+                              type: string
+                            optional:
+                              description: Specify whether the ConfigMap must be defined
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                        prefix:
+                          description: Optional text to prepend to the name of each environment variable. May consist of any printable ASCII characters except '='.
+                          maxLength: 512
+                          type: string
+                        secretRef:
+                          description: The Secret to select from
+                          properties:
+                            name:
+                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                              maxLength: 512
+                              type: string
+                            optional:
+                              description: Specify whether the Secret must be defined
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                      type: object
+                    maxItems: 64
+                    type: array
                   imagePullSecrets:
-                    description: 'Secrets in the cluster''s namespace for pulling the image, at most 20. A change restarts no nodes and takes effect at each node''s next start. Default: `nodeImage.pullSecrets` from the Helm chart, or else the pull Secrets of the ServiceAccount.'
+                    description: 'Secrets in the cluster''s namespace for pulling the image, at most 20. Each needs the label `ringkv.dev/allow-use: "true"`. A change restarts no nodes and takes effect at each node''s next start. Default: `nodeImage.pullSecrets` from the Helm chart, or else the pull Secrets of the ServiceAccount.'
                     items:
                       description: Reference to a Secret with registry credentials.
                       properties:
@@ -817,22 +1262,920 @@ spec:
                     type: array
                   labels:
                     additionalProperties:
+                      maxLength: 512
                       type: string
                     description: 'Additional labels for each pod. The operator''s own labels take precedence. Default: none.'
+                    maxProperties: 64
                     type: object
                   nodeSelector:
                     additionalProperties:
+                      maxLength: 512
                       type: string
                     description: 'Labels that a Kubernetes node must have to run a pod. Default: none.'
+                    maxProperties: 64
                     type: object
                   priorityClassName:
                     description: 'Name of the pods'' PriorityClass. Default: none.'
                     maxLength: 253
                     type: string
+                  securityContext:
+                    description: 'Security context of each pod. It replaces the default, so `{}` lets an admission policy assign the user. Default: user, group and `fsGroup` 65532, `runAsNonRoot`, and the seccomp profile `RuntimeDefault`.'
+                    properties:
+                      appArmorProfile:
+                        description: appArmorProfile is the AppArmor options to use by the containers in this pod. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          localhostProfile:
+                            description: localhostProfile indicates a profile loaded on the node that should be used. The profile must be preconfigured on the node to work. Must match the loaded name of the profile. Must be set if and only if type is "Localhost".
+                            maxLength: 512
+                            type: string
+                          type:
+                            description: 'type indicates which kind of AppArmor profile will be applied. Valid options are: Localhost - a profile pre-loaded on the node. RuntimeDefault - the container runtime''s default profile. Unconfined - no AppArmor enforcement.'
+                            maxLength: 512
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      fsGroup:
+                        description: |-
+                          A special supplemental group that applies to all containers in a pod. Some volume types allow the Kubelet to change the ownership of that volume to be owned by the pod:
+
+                          1. The owning GID will be the FSGroup 2. The setgid bit is set (new files created in the volume will be owned by FSGroup) 3. The permission bits are OR'd with rw-rw----
+
+                          If unset, the Kubelet will not modify the ownership and permissions of any volume. Note that this field cannot be set when spec.os.name is windows.
+                        format: int64
+                        type: integer
+                      fsGroupChangePolicy:
+                        description: 'fsGroupChangePolicy defines behavior of changing ownership and permission of the volume before being exposed inside Pod. This field will only apply to volume types which support fsGroup based ownership(and permissions). It will have no effect on ephemeral volume types such as: secret, configmaps and emptydir. Valid values are "OnRootMismatch" and "Always". If not specified, "Always" is used. Note that this field cannot be set when spec.os.name is windows.'
+                        maxLength: 512
+                        type: string
+                      runAsGroup:
+                        description: The GID to run the entrypoint of the container process. Uses runtime default if unset. May also be set in SecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence for that container. Note that this field cannot be set when spec.os.name is windows.
+                        format: int64
+                        type: integer
+                      runAsNonRoot:
+                        description: Indicates that the container must run as a non-root user. If true, the Kubelet will validate the image at runtime to ensure that it does not run as UID 0 (root) and fail to start the container if it does. If unset or false, no such validation will be performed. May also be set in SecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence.
+                        type: boolean
+                      runAsUser:
+                        description: The UID to run the entrypoint of the container process. Defaults to user specified in image metadata if unspecified. May also be set in SecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence for that container. Note that this field cannot be set when spec.os.name is windows.
+                        format: int64
+                        type: integer
+                      seLinuxChangePolicy:
+                        description: |-
+                          seLinuxChangePolicy defines how the container's SELinux label is applied to all volumes used by the Pod. It has no effect on nodes that do not support SELinux or to volumes does not support SELinux. Valid values are "MountOption" and "Recursive".
+
+                          "Recursive" means relabeling of all files on all Pod volumes by the container runtime. This may be slow for large volumes, but allows mixing privileged and unprivileged Pods sharing the same volume on the same node.
+
+                          "MountOption" mounts all eligible Pod volumes with `-o context` mount option. This requires all Pods that share the same volume to use the same SELinux label. It is not possible to share the same volume among privileged and unprivileged Pods. Eligible volumes are in-tree FibreChannel and iSCSI volumes, and all CSI volumes whose CSI driver announces SELinux support by setting spec.seLinuxMount: true in their CSIDriver instance. Other volumes are always re-labelled recursively.
+
+                          If not specified, "MountOption" is used.
+
+                          This field affects only Pods that have SELinux label set, either in PodSecurityContext or in SecurityContext of all containers.
+
+                          All Pods that use the same volume should use the same seLinuxChangePolicy, otherwise some pods can get stuck in ContainerCreating state. Note that this field cannot be set when spec.os.name is windows.
+                        maxLength: 512
+                        type: string
+                      seLinuxOptions:
+                        description: The SELinux context to be applied to all containers. If unspecified, the container runtime will allocate a random SELinux context for each container.  May also be set in SecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence for that container. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          level:
+                            description: Level is SELinux level label that applies to the container.
+                            maxLength: 512
+                            type: string
+                          role:
+                            description: Role is a SELinux role label that applies to the container.
+                            maxLength: 512
+                            type: string
+                          type:
+                            description: Type is a SELinux type label that applies to the container.
+                            maxLength: 512
+                            type: string
+                          user:
+                            description: User is a SELinux user label that applies to the container.
+                            maxLength: 512
+                            type: string
+                        type: object
+                      seccompProfile:
+                        description: The seccomp options to use by the containers in this pod. Note that this field cannot be set when spec.os.name is windows.
+                        properties:
+                          localhostProfile:
+                            description: localhostProfile indicates a profile defined in a file on the node should be used. The profile must be preconfigured on the node to work. Must be a descending path, relative to the kubelet's configured seccomp profile location. Must be set if type is "Localhost". Must NOT be set for any other type.
+                            maxLength: 512
+                            type: string
+                          type:
+                            description: |-
+                              type indicates which kind of seccomp profile will be applied. Valid options are:
+
+                              Localhost - a profile defined in a file on the node should be used. RuntimeDefault - the container runtime default profile should be used. Unconfined - no profile should be applied.
+                            maxLength: 512
+                            type: string
+                        required:
+                        - type
+                        type: object
+                      supplementalGroups:
+                        description: A list of groups applied to the first process run in each container, in addition to the container's primary GID and fsGroup (if specified).  If the SupplementalGroupsPolicy feature is enabled, the supplementalGroupsPolicy field determines whether these are in addition to or instead of any group memberships defined in the container image. If unspecified, no additional groups are added, though group memberships defined in the container image may still be used, depending on the supplementalGroupsPolicy field. Note that this field cannot be set when spec.os.name is windows.
+                        items:
+                          format: int64
+                          type: integer
+                        maxItems: 64
+                        type: array
+                      supplementalGroupsPolicy:
+                        description: Defines how supplemental groups of the first container processes are calculated. Valid values are "Merge" and "Strict". If not specified, "Merge" is used. (Alpha) Using the field requires the SupplementalGroupsPolicy feature gate to be enabled and the container runtime must implement support for this feature. Note that this field cannot be set when spec.os.name is windows.
+                        maxLength: 512
+                        type: string
+                      sysctls:
+                        description: Sysctls hold a list of namespaced sysctls used for the pod. Pods with unsupported sysctls (by the container runtime) might fail to launch. Note that this field cannot be set when spec.os.name is windows.
+                        items:
+                          description: Sysctl defines a kernel parameter to be set
+                          properties:
+                            name:
+                              description: Name of a property to set
+                              maxLength: 512
+                              type: string
+                            value:
+                              description: Value of a property to set
+                              maxLength: 8192
+                              type: string
+                          required:
+                          - name
+                          - value
+                          type: object
+                        maxItems: 64
+                        type: array
+                      windowsOptions:
+                        description: The Windows specific settings applied to all containers. If unspecified, the options within a container's SecurityContext will be used. If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is linux.
+                        properties:
+                          gmsaCredentialSpec:
+                            description: GMSACredentialSpec is where the GMSA admission webhook (https://github.com/kubernetes-sigs/windows-gmsa) inlines the contents of the GMSA credential spec named by the GMSACredentialSpecName field.
+                            maxLength: 512
+                            type: string
+                          gmsaCredentialSpecName:
+                            description: GMSACredentialSpecName is the name of the GMSA credential spec to use.
+                            maxLength: 512
+                            type: string
+                          hostProcess:
+                            description: HostProcess determines if a container should be run as a 'Host Process' container. All of a Pod's containers must have the same effective HostProcess value (it is not allowed to have a mix of HostProcess containers and non-HostProcess containers). In addition, if HostProcess is true then HostNetwork must also be set to true.
+                            type: boolean
+                          runAsUserName:
+                            description: The UserName in Windows to run the entrypoint of the container process. Defaults to the user specified in image metadata if unspecified. May also be set in PodSecurityContext. If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence.
+                            maxLength: 512
+                            type: string
+                        type: object
+                    type: object
                   serviceAccountName:
                     description: 'Name of the pods'' ServiceAccount. Its token is not mounted. Default: `default`.'
                     maxLength: 253
                     type: string
+                  sidecars:
+                    description: 'Additional containers of each pod, at most 10. They start before the main container and stop after it. Default: none.'
+                    items:
+                      description: A container that starts before the main container and stops after it.
+                      properties:
+                        args:
+                          description: 'Arguments of the command. Default: those of the image.'
+                          items:
+                            maxLength: 8192
+                            type: string
+                          maxItems: 64
+                          type: array
+                        command:
+                          description: 'Command to run. Default: the entry point of the image.'
+                          items:
+                            maxLength: 8192
+                            type: string
+                          maxItems: 64
+                          type: array
+                        env:
+                          description: 'Environment variables. Secrets need the opt-in label. Default: none.'
+                          items:
+                            description: EnvVar represents an environment variable present in a Container.
+                            properties:
+                              name:
+                                description: Name of the environment variable. May consist of any printable ASCII characters except '='.
+                                maxLength: 512
+                                type: string
+                              value:
+                                description: 'Variable references $(VAR_NAME) are expanded using the previously defined environment variables in the container and any service environment variables. If a variable cannot be resolved, the reference in the input string will be unchanged. Double $$ are reduced to a single $, which allows for escaping the $(VAR_NAME) syntax: i.e. "$$(VAR_NAME)" will produce the string literal "$(VAR_NAME)". Escaped references will never be expanded, regardless of whether the variable exists or not. Defaults to "".'
+                                maxLength: 8192
+                                type: string
+                              valueFrom:
+                                description: Source for the environment variable's value. Cannot be used if value is not empty.
+                                properties:
+                                  configMapKeyRef:
+                                    description: Selects a key of a ConfigMap.
+                                    properties:
+                                      key:
+                                        description: The key to select from the ConfigMap's Data field. Keys in the BinaryData field are not currently propagated to container env vars.
+                                        maxLength: 512
+                                        type: string
+                                      name:
+                                        description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                        maxLength: 512
+                                        type: string
+                                      optional:
+                                        description: Specify whether the ConfigMap or its key must be defined
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                  fieldRef:
+                                    description: 'Selects a field of the pod: supports metadata.name, metadata.namespace, `metadata.labels[''<KEY>'']`, `metadata.annotations[''<KEY>'']`, spec.nodeName, spec.serviceAccountName, status.hostIP, status.podIP, status.podIPs.'
+                                    properties:
+                                      apiVersion:
+                                        description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                        maxLength: 512
+                                        type: string
+                                      fieldPath:
+                                        description: Path of the field to select in the specified API version.
+                                        maxLength: 512
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  fileKeyRef:
+                                    description: FileKeyRef selects a key of the env file. Requires the EnvFiles feature gate to be enabled.
+                                    properties:
+                                      key:
+                                        description: The key within the env file. An invalid key will prevent the pod from starting. The keys defined within a source may consist of any printable ASCII characters except '='. During Alpha stage of the EnvFiles feature gate, the key size is limited to 128 characters.
+                                        maxLength: 512
+                                        type: string
+                                      optional:
+                                        description: |-
+                                          Specify whether the file or its key must be defined. If the file or key does not exist, then the env var is not published. If optional is set to true and the specified key does not exist, the environment variable will not be set in the Pod's containers.
+
+                                          If optional is set to false and the specified key does not exist, an error will be returned during Pod creation.
+                                        type: boolean
+                                      path:
+                                        description: The path within the volume from which to select the file. Must be relative and may not contain the '..' path or start with '..'.
+                                        maxLength: 512
+                                        type: string
+                                      volumeName:
+                                        description: The name of the volume mount containing the env file.
+                                        maxLength: 512
+                                        type: string
+                                    required:
+                                    - key
+                                    - path
+                                    - volumeName
+                                    type: object
+                                  resourceFieldRef:
+                                    description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, limits.ephemeral-storage, requests.cpu, requests.memory and requests.ephemeral-storage) are currently supported.'
+                                    properties:
+                                      containerName:
+                                        description: 'Container name: required for volumes, optional for env vars'
+                                        maxLength: 512
+                                        type: string
+                                      divisor:
+                                        description: Specifies the output format of the exposed resources, defaults to "1"
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                      resource:
+                                        description: 'Required: resource to select'
+                                        maxLength: 512
+                                        type: string
+                                    required:
+                                    - resource
+                                    type: object
+                                  secretKeyRef:
+                                    description: Selects a key of a secret in the pod's namespace
+                                    properties:
+                                      key:
+                                        description: The key of the secret to select from.  Must be a valid secret key.
+                                        maxLength: 512
+                                        type: string
+                                      name:
+                                        description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                        maxLength: 512
+                                        type: string
+                                      optional:
+                                        description: Specify whether the Secret or its key must be defined
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                type: object
+                            required:
+                            - name
+                            type: object
+                          maxItems: 64
+                          type: array
+                        envFrom:
+                          description: 'ConfigMaps and Secrets whose entries become environment variables. Secrets need the opt-in label. Default: none.'
+                          items:
+                            description: EnvFromSource represents the source of a set of ConfigMaps or Secrets
+                            properties:
+                              configMapRef:
+                                description: The ConfigMap to select from
+                                properties:
+                                  name:
+                                    description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                    maxLength: 512
+                                    type: string
+                                  optional:
+                                    description: Specify whether the ConfigMap must be defined
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                              prefix:
+                                description: Optional text to prepend to the name of each environment variable. May consist of any printable ASCII characters except '='.
+                                maxLength: 512
+                                type: string
+                              secretRef:
+                                description: The Secret to select from
+                                properties:
+                                  name:
+                                    description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                                    maxLength: 512
+                                    type: string
+                                  optional:
+                                    description: Specify whether the Secret must be defined
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                            type: object
+                          maxItems: 64
+                          type: array
+                        image:
+                          description: Container image. Required.
+                          maxLength: 512
+                          type: string
+                        livenessProbe:
+                          description: 'Probe whose failure restarts the container. Default: none.'
+                          properties:
+                            exec:
+                              description: Exec specifies a command to execute in the container.
+                              properties:
+                                command:
+                                  description: Command is the command line to execute inside the container, the working directory for the command  is root ('/') in the container's filesystem. The command is simply exec'd, it is not run inside a shell, so traditional shell instructions ('|', etc) won't work. To use a shell, you need to explicitly call out to that shell. Exit status of 0 is treated as live/healthy and non-zero is unhealthy.
+                                  items:
+                                    maxLength: 8192
+                                    type: string
+                                  maxItems: 64
+                                  type: array
+                              type: object
+                            failureThreshold:
+                              description: Minimum consecutive failures for the probe to be considered failed after having succeeded. Defaults to 3. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            grpc:
+                              description: GRPC specifies a GRPC HealthCheckRequest.
+                              properties:
+                                mode:
+                                  description: mode specifies the connection mode for the gRPC health probe. Set to "TLS" to use TLS without certificate verification. Set to "Plaintext" to use a plaintext (insecure) connection explicitly. If not specified, the probe uses a plaintext (insecure) connection.
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Port number of the gRPC service. Number must be in the range 1 to 65535.
+                                  format: int32
+                                  type: integer
+                                service:
+                                  description: |-
+                                    Service is the name of the service to place in the gRPC HealthCheckRequest (see https://github.com/grpc/grpc/blob/master/doc/health-checking.md).
+
+                                    If this is not specified, the default behavior is defined by gRPC.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            httpGet:
+                              description: HTTPGet specifies an HTTP GET request to perform.
+                              properties:
+                                host:
+                                  description: Host name to connect to, defaults to the pod IP. You probably want to set "Host" in httpHeaders instead.
+                                  maxLength: 512
+                                  type: string
+                                httpHeaders:
+                                  description: Custom headers to set in the request. HTTP allows repeated headers.
+                                  items:
+                                    description: HTTPHeader describes a custom header to be used in HTTP probes
+                                    properties:
+                                      name:
+                                        description: The header field name. This will be canonicalized upon output, so case-variant names will be understood as the same header.
+                                        maxLength: 512
+                                        type: string
+                                      value:
+                                        description: The header field value
+                                        maxLength: 8192
+                                        type: string
+                                    required:
+                                    - name
+                                    - value
+                                    type: object
+                                  maxItems: 64
+                                  type: array
+                                path:
+                                  description: Path to access on the HTTP server.
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Name or number of the port to access on the container. Number must be in the range 1 to 65535. Name must be an IANA_SVC_NAME.
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                                protocol:
+                                  description: Protocol selects the wire protocol for the probe connection. Nil defaults to HTTP/1.1.
+                                  maxLength: 512
+                                  type: string
+                                scheme:
+                                  description: Scheme to use for connecting to the host. Defaults to HTTP.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Number of seconds after the container has started before liveness probes are initiated. More info: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle#container-probes'
+                              format: int32
+                              type: integer
+                            periodSeconds:
+                              description: How often (in seconds) to perform the probe. Default to 10 seconds. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            successThreshold:
+                              description: Minimum consecutive successes for the probe to be considered successful after having failed. Defaults to 1. Must be 1 for liveness and startup. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            tcpSocket:
+                              description: TCPSocket specifies a connection to a TCP port.
+                              properties:
+                                host:
+                                  description: 'Optional: Host name to connect to, defaults to the pod IP.'
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Number or name of the port to access on the container. Number must be in the range 1 to 65535. Name must be an IANA_SVC_NAME.
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            terminationGracePeriodSeconds:
+                              description: Optional duration in seconds the pod needs to terminate gracefully upon probe failure. The grace period is the duration in seconds after the processes running in the pod are sent a termination signal and the time when the processes are forcibly halted with a kill signal. Set this value longer than the expected cleanup time for your process. If this value is nil, the pod's terminationGracePeriodSeconds will be used. Otherwise, this value overrides the value provided by the pod spec. Value must be non-negative integer. The value zero indicates stop immediately via the kill signal (no opportunity to shut down). This is a beta field and requires enabling ProbeTerminationGracePeriod feature gate. Minimum value is 1. spec.terminationGracePeriodSeconds is used if unset.
+                              format: int64
+                              type: integer
+                            timeoutSeconds:
+                              description: 'Number of seconds after which the probe times out. Defaults to 1 second. Minimum value is 1. More info: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle#container-probes'
+                              format: int32
+                              type: integer
+                          type: object
+                        name:
+                          description: 'Unique name of the container: a DNS label other than `node`. Required.'
+                          maxLength: 63
+                          type: string
+                        ports:
+                          description: 'TCP ports on which the container listens. Default: none.'
+                          items:
+                            description: A port of a sidecar.
+                            properties:
+                              containerPort:
+                                description: Number of the port, from 1 to 65535. Required.
+                                format: int32
+                                maximum: 65535.0
+                                minimum: 1.0
+                                type: integer
+                              name:
+                                description: 'Name of the port, at most 15 characters. Default: none.'
+                                maxLength: 15
+                                type: string
+                            required:
+                            - containerPort
+                            type: object
+                          maxItems: 64
+                          type: array
+                        readinessProbe:
+                          description: 'Probe that must succeed for the pod to receive requests. Default: none.'
+                          properties:
+                            exec:
+                              description: Exec specifies a command to execute in the container.
+                              properties:
+                                command:
+                                  description: Command is the command line to execute inside the container, the working directory for the command  is root ('/') in the container's filesystem. The command is simply exec'd, it is not run inside a shell, so traditional shell instructions ('|', etc) won't work. To use a shell, you need to explicitly call out to that shell. Exit status of 0 is treated as live/healthy and non-zero is unhealthy.
+                                  items:
+                                    maxLength: 8192
+                                    type: string
+                                  maxItems: 64
+                                  type: array
+                              type: object
+                            failureThreshold:
+                              description: Minimum consecutive failures for the probe to be considered failed after having succeeded. Defaults to 3. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            grpc:
+                              description: GRPC specifies a GRPC HealthCheckRequest.
+                              properties:
+                                mode:
+                                  description: mode specifies the connection mode for the gRPC health probe. Set to "TLS" to use TLS without certificate verification. Set to "Plaintext" to use a plaintext (insecure) connection explicitly. If not specified, the probe uses a plaintext (insecure) connection.
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Port number of the gRPC service. Number must be in the range 1 to 65535.
+                                  format: int32
+                                  type: integer
+                                service:
+                                  description: |-
+                                    Service is the name of the service to place in the gRPC HealthCheckRequest (see https://github.com/grpc/grpc/blob/master/doc/health-checking.md).
+
+                                    If this is not specified, the default behavior is defined by gRPC.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            httpGet:
+                              description: HTTPGet specifies an HTTP GET request to perform.
+                              properties:
+                                host:
+                                  description: Host name to connect to, defaults to the pod IP. You probably want to set "Host" in httpHeaders instead.
+                                  maxLength: 512
+                                  type: string
+                                httpHeaders:
+                                  description: Custom headers to set in the request. HTTP allows repeated headers.
+                                  items:
+                                    description: HTTPHeader describes a custom header to be used in HTTP probes
+                                    properties:
+                                      name:
+                                        description: The header field name. This will be canonicalized upon output, so case-variant names will be understood as the same header.
+                                        maxLength: 512
+                                        type: string
+                                      value:
+                                        description: The header field value
+                                        maxLength: 8192
+                                        type: string
+                                    required:
+                                    - name
+                                    - value
+                                    type: object
+                                  maxItems: 64
+                                  type: array
+                                path:
+                                  description: Path to access on the HTTP server.
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Name or number of the port to access on the container. Number must be in the range 1 to 65535. Name must be an IANA_SVC_NAME.
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                                protocol:
+                                  description: Protocol selects the wire protocol for the probe connection. Nil defaults to HTTP/1.1.
+                                  maxLength: 512
+                                  type: string
+                                scheme:
+                                  description: Scheme to use for connecting to the host. Defaults to HTTP.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Number of seconds after the container has started before liveness probes are initiated. More info: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle#container-probes'
+                              format: int32
+                              type: integer
+                            periodSeconds:
+                              description: How often (in seconds) to perform the probe. Default to 10 seconds. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            successThreshold:
+                              description: Minimum consecutive successes for the probe to be considered successful after having failed. Defaults to 1. Must be 1 for liveness and startup. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            tcpSocket:
+                              description: TCPSocket specifies a connection to a TCP port.
+                              properties:
+                                host:
+                                  description: 'Optional: Host name to connect to, defaults to the pod IP.'
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Number or name of the port to access on the container. Number must be in the range 1 to 65535. Name must be an IANA_SVC_NAME.
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            terminationGracePeriodSeconds:
+                              description: Optional duration in seconds the pod needs to terminate gracefully upon probe failure. The grace period is the duration in seconds after the processes running in the pod are sent a termination signal and the time when the processes are forcibly halted with a kill signal. Set this value longer than the expected cleanup time for your process. If this value is nil, the pod's terminationGracePeriodSeconds will be used. Otherwise, this value overrides the value provided by the pod spec. Value must be non-negative integer. The value zero indicates stop immediately via the kill signal (no opportunity to shut down). This is a beta field and requires enabling ProbeTerminationGracePeriod feature gate. Minimum value is 1. spec.terminationGracePeriodSeconds is used if unset.
+                              format: int64
+                              type: integer
+                            timeoutSeconds:
+                              description: 'Number of seconds after which the probe times out. Defaults to 1 second. Minimum value is 1. More info: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle#container-probes'
+                              format: int32
+                              type: integer
+                          type: object
+                        resources:
+                          description: 'CPU and memory of the container. Default: no requests and no limits.'
+                          properties:
+                            claims:
+                              description: |-
+                                Claims lists the names of resources, defined in spec.resourceClaims, that are used by this container.
+
+                                This field depends on the DynamicResourceAllocation feature gate.
+
+                                This field is immutable. It can only be set for containers.
+                              items:
+                                description: ResourceClaim references one entry in PodSpec.ResourceClaims.
+                                properties:
+                                  name:
+                                    description: Name must match the name of one entry in pod.spec.resourceClaims of the Pod where this field is used. It makes that resource available inside a container.
+                                    maxLength: 512
+                                    type: string
+                                  request:
+                                    description: Request is the name chosen for a request in the referenced claim. If empty, everything from the claim is made available, otherwise only the result of this request.
+                                    maxLength: 512
+                                    type: string
+                                required:
+                                - name
+                                type: object
+                              maxItems: 64
+                              type: array
+                            limits:
+                              additionalProperties:
+                                description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                                maxLength: 32
+                                pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
+                                x-kubernetes-int-or-string: true
+                              description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                              maxProperties: 64
+                              type: object
+                            requests:
+                              additionalProperties:
+                                description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                                maxLength: 32
+                                pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
+                                x-kubernetes-int-or-string: true
+                              description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                              maxProperties: 64
+                              type: object
+                          type: object
+                        securityContext:
+                          description: 'Security context of the container. It must not add privileges. Default: that of the main container.'
+                          properties:
+                            allowPrivilegeEscalation:
+                              description: 'AllowPrivilegeEscalation controls whether a process can gain more privileges than its parent process. This bool directly controls if the no_new_privs flag will be set on the container process. AllowPrivilegeEscalation is true always when the container is: 1) run as Privileged 2) has CAP_SYS_ADMIN Note that this field cannot be set when spec.os.name is windows.'
+                              type: boolean
+                            appArmorProfile:
+                              description: appArmorProfile is the AppArmor options to use by this container. If set, this profile overrides the pod's appArmorProfile. Note that this field cannot be set when spec.os.name is windows.
+                              properties:
+                                localhostProfile:
+                                  description: localhostProfile indicates a profile loaded on the node that should be used. The profile must be preconfigured on the node to work. Must match the loaded name of the profile. Must be set if and only if type is "Localhost".
+                                  maxLength: 512
+                                  type: string
+                                type:
+                                  description: 'type indicates which kind of AppArmor profile will be applied. Valid options are: Localhost - a profile pre-loaded on the node. RuntimeDefault - the container runtime''s default profile. Unconfined - no AppArmor enforcement.'
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - type
+                              type: object
+                            capabilities:
+                              description: The capabilities to add/drop when running containers. Defaults to the default set of capabilities granted by the container runtime. Note that this field cannot be set when spec.os.name is windows.
+                              properties:
+                                add:
+                                  description: Added capabilities
+                                  items:
+                                    maxLength: 512
+                                    type: string
+                                  maxItems: 64
+                                  type: array
+                                drop:
+                                  description: Removed capabilities
+                                  items:
+                                    maxLength: 512
+                                    type: string
+                                  maxItems: 64
+                                  type: array
+                              type: object
+                            privileged:
+                              description: Run container in privileged mode. Processes in privileged containers are essentially equivalent to root on the host. Defaults to false. Note that this field cannot be set when spec.os.name is windows.
+                              type: boolean
+                            procMount:
+                              description: procMount denotes the type of proc mount to use for the containers. The default value is Default which uses the container runtime defaults for readonly paths and masked paths. Note that this field cannot be set when spec.os.name is windows.
+                              maxLength: 512
+                              type: string
+                            readOnlyRootFilesystem:
+                              description: Whether this container has a read-only root filesystem. Default is false. Note that this field cannot be set when spec.os.name is windows.
+                              type: boolean
+                            runAsGroup:
+                              description: The GID to run the entrypoint of the container process. Uses runtime default if unset. May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is windows.
+                              format: int64
+                              type: integer
+                            runAsNonRoot:
+                              description: Indicates that the container must run as a non-root user. If true, the Kubelet will validate the image at runtime to ensure that it does not run as UID 0 (root) and fail to start the container if it does. If unset or false, no such validation will be performed. May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence.
+                              type: boolean
+                            runAsUser:
+                              description: The UID to run the entrypoint of the container process. Defaults to user specified in image metadata if unspecified. May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is windows.
+                              format: int64
+                              type: integer
+                            seLinuxOptions:
+                              description: The SELinux context to be applied to the container. If unspecified, the container runtime will allocate a random SELinux context for each container.  May also be set in PodSecurityContext.  If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is windows.
+                              properties:
+                                level:
+                                  description: Level is SELinux level label that applies to the container.
+                                  maxLength: 512
+                                  type: string
+                                role:
+                                  description: Role is a SELinux role label that applies to the container.
+                                  maxLength: 512
+                                  type: string
+                                type:
+                                  description: Type is a SELinux type label that applies to the container.
+                                  maxLength: 512
+                                  type: string
+                                user:
+                                  description: User is a SELinux user label that applies to the container.
+                                  maxLength: 512
+                                  type: string
+                              type: object
+                            seccompProfile:
+                              description: The seccomp options to use by this container. If seccomp options are provided at both the pod & container level, the container options override the pod options. Note that this field cannot be set when spec.os.name is windows.
+                              properties:
+                                localhostProfile:
+                                  description: localhostProfile indicates a profile defined in a file on the node should be used. The profile must be preconfigured on the node to work. Must be a descending path, relative to the kubelet's configured seccomp profile location. Must be set if type is "Localhost". Must NOT be set for any other type.
+                                  maxLength: 512
+                                  type: string
+                                type:
+                                  description: |-
+                                    type indicates which kind of seccomp profile will be applied. Valid options are:
+
+                                    Localhost - a profile defined in a file on the node should be used. RuntimeDefault - the container runtime default profile should be used. Unconfined - no profile should be applied.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - type
+                              type: object
+                            windowsOptions:
+                              description: The Windows specific settings applied to all containers. If unspecified, the options from the PodSecurityContext will be used. If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence. Note that this field cannot be set when spec.os.name is linux.
+                              properties:
+                                gmsaCredentialSpec:
+                                  description: GMSACredentialSpec is where the GMSA admission webhook (https://github.com/kubernetes-sigs/windows-gmsa) inlines the contents of the GMSA credential spec named by the GMSACredentialSpecName field.
+                                  maxLength: 512
+                                  type: string
+                                gmsaCredentialSpecName:
+                                  description: GMSACredentialSpecName is the name of the GMSA credential spec to use.
+                                  maxLength: 512
+                                  type: string
+                                hostProcess:
+                                  description: HostProcess determines if a container should be run as a 'Host Process' container. All of a Pod's containers must have the same effective HostProcess value (it is not allowed to have a mix of HostProcess containers and non-HostProcess containers). In addition, if HostProcess is true then HostNetwork must also be set to true.
+                                  type: boolean
+                                runAsUserName:
+                                  description: The UserName in Windows to run the entrypoint of the container process. Defaults to the user specified in image metadata if unspecified. May also be set in PodSecurityContext. If set in both SecurityContext and PodSecurityContext, the value specified in SecurityContext takes precedence.
+                                  maxLength: 512
+                                  type: string
+                              type: object
+                          type: object
+                        startupProbe:
+                          description: 'Probe that must succeed before the main container starts. Default: none.'
+                          properties:
+                            exec:
+                              description: Exec specifies a command to execute in the container.
+                              properties:
+                                command:
+                                  description: Command is the command line to execute inside the container, the working directory for the command  is root ('/') in the container's filesystem. The command is simply exec'd, it is not run inside a shell, so traditional shell instructions ('|', etc) won't work. To use a shell, you need to explicitly call out to that shell. Exit status of 0 is treated as live/healthy and non-zero is unhealthy.
+                                  items:
+                                    maxLength: 8192
+                                    type: string
+                                  maxItems: 64
+                                  type: array
+                              type: object
+                            failureThreshold:
+                              description: Minimum consecutive failures for the probe to be considered failed after having succeeded. Defaults to 3. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            grpc:
+                              description: GRPC specifies a GRPC HealthCheckRequest.
+                              properties:
+                                mode:
+                                  description: mode specifies the connection mode for the gRPC health probe. Set to "TLS" to use TLS without certificate verification. Set to "Plaintext" to use a plaintext (insecure) connection explicitly. If not specified, the probe uses a plaintext (insecure) connection.
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Port number of the gRPC service. Number must be in the range 1 to 65535.
+                                  format: int32
+                                  type: integer
+                                service:
+                                  description: |-
+                                    Service is the name of the service to place in the gRPC HealthCheckRequest (see https://github.com/grpc/grpc/blob/master/doc/health-checking.md).
+
+                                    If this is not specified, the default behavior is defined by gRPC.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            httpGet:
+                              description: HTTPGet specifies an HTTP GET request to perform.
+                              properties:
+                                host:
+                                  description: Host name to connect to, defaults to the pod IP. You probably want to set "Host" in httpHeaders instead.
+                                  maxLength: 512
+                                  type: string
+                                httpHeaders:
+                                  description: Custom headers to set in the request. HTTP allows repeated headers.
+                                  items:
+                                    description: HTTPHeader describes a custom header to be used in HTTP probes
+                                    properties:
+                                      name:
+                                        description: The header field name. This will be canonicalized upon output, so case-variant names will be understood as the same header.
+                                        maxLength: 512
+                                        type: string
+                                      value:
+                                        description: The header field value
+                                        maxLength: 8192
+                                        type: string
+                                    required:
+                                    - name
+                                    - value
+                                    type: object
+                                  maxItems: 64
+                                  type: array
+                                path:
+                                  description: Path to access on the HTTP server.
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Name or number of the port to access on the container. Number must be in the range 1 to 65535. Name must be an IANA_SVC_NAME.
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                                protocol:
+                                  description: Protocol selects the wire protocol for the probe connection. Nil defaults to HTTP/1.1.
+                                  maxLength: 512
+                                  type: string
+                                scheme:
+                                  description: Scheme to use for connecting to the host. Defaults to HTTP.
+                                  maxLength: 512
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Number of seconds after the container has started before liveness probes are initiated. More info: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle#container-probes'
+                              format: int32
+                              type: integer
+                            periodSeconds:
+                              description: How often (in seconds) to perform the probe. Default to 10 seconds. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            successThreshold:
+                              description: Minimum consecutive successes for the probe to be considered successful after having failed. Defaults to 1. Must be 1 for liveness and startup. Minimum value is 1.
+                              format: int32
+                              type: integer
+                            tcpSocket:
+                              description: TCPSocket specifies a connection to a TCP port.
+                              properties:
+                                host:
+                                  description: 'Optional: Host name to connect to, defaults to the pod IP.'
+                                  maxLength: 512
+                                  type: string
+                                port:
+                                  description: Number or name of the port to access on the container. Number must be in the range 1 to 65535. Name must be an IANA_SVC_NAME.
+                                  maxLength: 32
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            terminationGracePeriodSeconds:
+                              description: Optional duration in seconds the pod needs to terminate gracefully upon probe failure. The grace period is the duration in seconds after the processes running in the pod are sent a termination signal and the time when the processes are forcibly halted with a kill signal. Set this value longer than the expected cleanup time for your process. If this value is nil, the pod's terminationGracePeriodSeconds will be used. Otherwise, this value overrides the value provided by the pod spec. Value must be non-negative integer. The value zero indicates stop immediately via the kill signal (no opportunity to shut down). This is a beta field and requires enabling ProbeTerminationGracePeriod feature gate. Minimum value is 1. spec.terminationGracePeriodSeconds is used if unset.
+                              format: int64
+                              type: integer
+                            timeoutSeconds:
+                              description: 'Number of seconds after which the probe times out. Defaults to 1 second. Minimum value is 1. More info: https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle#container-probes'
+                              format: int32
+                              type: integer
+                          type: object
+                        volumeMounts:
+                          description: 'Volumes of `spec.pod.volumes` that the container mounts, at most 20. Default: none.'
+                          items:
+                            description: The place at which a container sees a volume.
+                            properties:
+                              mountPath:
+                                description: Absolute path in the container. Required.
+                                maxLength: 512
+                                type: string
+                              name:
+                                description: Name of a volume in `spec.pod.volumes`. Required.
+                                maxLength: 63
+                                type: string
+                              readOnly:
+                                description: 'Whether the container can only read the volume. Default: false.'
+                                type: boolean
+                              subPath:
+                                description: 'Path within the volume. Default: its root.'
+                                maxLength: 512
+                                type: string
+                            required:
+                            - mountPath
+                            - name
+                            type: object
+                          maxItems: 20
+                          type: array
+                      required:
+                      - image
+                      - name
+                      type: object
+                    maxItems: 10
+                    type: array
                   tolerations:
                     description: 'Tolerations of each pod, at most 50. Default: none.'
                     items:
@@ -840,12 +2183,15 @@ spec:
                       properties:
                         effect:
                           description: Effect indicates the taint effect to match. Empty means match all taint effects. When specified, allowed values are NoSchedule, PreferNoSchedule and NoExecute.
+                          maxLength: 512
                           type: string
                         key:
                           description: Key is the taint key that the toleration applies to. Empty means match all taint keys. If the key is empty, operator must be Exists; this combination means to match all values and all keys.
+                          maxLength: 512
                           type: string
                         operator:
                           description: Operator represents a key's relationship to the value. Valid operators are Exists, Equal, Lt, and Gt. Defaults to Equal. Exists is equivalent to wildcard for value, so that a pod can tolerate all taints of a particular category. Lt and Gt perform numeric comparisons (requires feature gate TaintTolerationComparisonOperators).
+                          maxLength: 512
                           type: string
                         tolerationSeconds:
                           description: TolerationSeconds represents the period of time the toleration (which must be of effect NoExecute, otherwise this field is ignored) tolerates the taint. By default, it is not set, which means tolerate the taint forever (do not evict). Zero and negative values will be treated as 0 (evict immediately) by the system.
@@ -853,9 +2199,346 @@ spec:
                           type: integer
                         value:
                           description: Value is the taint value the toleration matches to. If the operator is Exists, the value should be empty, otherwise just a regular string.
+                          maxLength: 8192
                           type: string
                       type: object
                     maxItems: 50
+                    type: array
+                  topologySpreadConstraints:
+                    description: 'Constraints that spread the pods. One without a `labelSelector` selects the pods that belong together, such as the nodes of this cluster. Default: none.'
+                    items:
+                      description: TopologySpreadConstraint specifies how to spread matching pods among the given topology.
+                      properties:
+                        labelSelector:
+                          description: LabelSelector is used to find matching pods. Pods that match this label selector are counted to determine the number of pods in their corresponding topology domain.
+                          properties:
+                            matchExpressions:
+                              description: matchExpressions is a list of label selector requirements. The requirements are ANDed.
+                              items:
+                                description: A label selector requirement is a selector that contains values, a key, and an operator that relates the key and values.
+                                properties:
+                                  key:
+                                    description: key is the label key that the selector applies to.
+                                    maxLength: 512
+                                    type: string
+                                  operator:
+                                    description: operator represents a key's relationship to a set of values. Valid operators are In, NotIn, Exists and DoesNotExist.
+                                    maxLength: 512
+                                    type: string
+                                  values:
+                                    description: values is an array of string values. If the operator is In or NotIn, the values array must be non-empty. If the operator is Exists or DoesNotExist, the values array must be empty. This array is replaced during a strategic merge patch.
+                                    items:
+                                      maxLength: 512
+                                      type: string
+                                    maxItems: 64
+                                    type: array
+                                required:
+                                - key
+                                - operator
+                                type: object
+                              maxItems: 64
+                              type: array
+                            matchLabels:
+                              additionalProperties:
+                                maxLength: 512
+                                type: string
+                              description: matchLabels is a map of {key,value} pairs. A single {key,value} in the matchLabels map is equivalent to an element of matchExpressions, whose key field is "key", the operator is "In", and the values array contains only "value". The requirements are ANDed.
+                              maxProperties: 64
+                              type: object
+                          type: object
+                        matchLabelKeys:
+                          description: |-
+                            MatchLabelKeys is a set of pod label keys to select the pods over which spreading will be calculated. The keys are used to lookup values from the incoming pod labels, those key-value labels are ANDed with labelSelector to select the group of existing pods over which spreading will be calculated for the incoming pod. The same key is forbidden to exist in both MatchLabelKeys and LabelSelector. MatchLabelKeys cannot be set when LabelSelector isn't set. Keys that don't exist in the incoming pod labels will be ignored. A null or empty list means only match against labelSelector.
+
+                            This is a beta field and requires the MatchLabelKeysInPodTopologySpread feature gate to be enabled (enabled by default).
+                          items:
+                            maxLength: 512
+                            type: string
+                          maxItems: 64
+                          type: array
+                        maxSkew:
+                          description: 'MaxSkew describes the degree to which pods may be unevenly distributed. When `whenUnsatisfiable=DoNotSchedule`, it is the maximum permitted difference between the number of matching pods in the target topology and the global minimum. The global minimum is the minimum number of matching pods in an eligible domain or zero if the number of eligible domains is less than MinDomains. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 2/2/1: In this case, the global minimum is 1. | zone1 | zone2 | zone3 | |  P P  |  P P  |   P   | - if MaxSkew is 1, incoming pod can only be scheduled to zone3 to become 2/2/2; scheduling it onto zone1(zone2) would make the ActualSkew(3-1) on zone1(zone2) violate MaxSkew(1). - if MaxSkew is 2, incoming pod can be scheduled onto any zone. When `whenUnsatisfiable=ScheduleAnyway`, it is used to give higher precedence to topologies that satisfy it. It''s a required field. Default value is 1 and 0 is not allowed.'
+                          format: int32
+                          type: integer
+                        minDomains:
+                          description: |-
+                            MinDomains indicates a minimum number of eligible domains. When the number of eligible domains with matching topology keys is less than minDomains, Pod Topology Spread treats "global minimum" as 0, and then the calculation of Skew is performed. And when the number of eligible domains with matching topology keys equals or greater than minDomains, this value has no effect on scheduling. As a result, when the number of eligible domains is less than minDomains, scheduler won't schedule more than maxSkew Pods to those domains. If value is nil, the constraint behaves as if MinDomains is equal to 1. Valid values are integers greater than 0. When value is not nil, WhenUnsatisfiable must be DoNotSchedule.
+
+                            For example, in a 3-zone cluster, MaxSkew is set to 2, MinDomains is set to 5 and pods with the same labelSelector spread as 2/2/2: | zone1 | zone2 | zone3 | |  P P  |  P P  |  P P  | The number of domains is less than 5(MinDomains), so "global minimum" is treated as 0. In this situation, new pod with the same labelSelector cannot be scheduled, because computed skew will be 3(3 - 0) if new Pod is scheduled to any of the three zones, it will violate MaxSkew.
+                          format: int32
+                          type: integer
+                        nodeAffinityPolicy:
+                          description: |-
+                            NodeAffinityPolicy indicates how we will treat Pod's nodeAffinity/nodeSelector when calculating pod topology spread skew. Options are: - Honor: only nodes matching nodeAffinity/nodeSelector are included in the calculations. - Ignore: nodeAffinity/nodeSelector are ignored. All nodes are included in the calculations.
+
+                            If this value is nil, the behavior is equivalent to the Honor policy.
+                          maxLength: 512
+                          type: string
+                        nodeTaintsPolicy:
+                          description: |-
+                            NodeTaintsPolicy indicates how we will treat node taints when calculating pod topology spread skew. Options are: - Honor: nodes without taints, along with tainted nodes for which the incoming pod has a toleration, are included. - Ignore: node taints are ignored. All nodes are included.
+
+                            If this value is nil, the behavior is equivalent to the Ignore policy.
+                          maxLength: 512
+                          type: string
+                        topologyKey:
+                          description: TopologyKey is the key of node labels. Nodes that have a label with this key and identical values are considered to be in the same topology. We consider each <key, value> as a "bucket", and try to put balanced number of pods into each bucket. We define a domain as a particular instance of a topology. Also, we define an eligible domain as a domain whose nodes meet the requirements of nodeAffinityPolicy and nodeTaintsPolicy. e.g. If TopologyKey is "kubernetes.io/hostname", each Node is a domain of that topology. And, if TopologyKey is "topology.kubernetes.io/zone", each zone is a domain of that topology. It's a required field.
+                          maxLength: 512
+                          type: string
+                        whenUnsatisfiable:
+                          description: 'WhenUnsatisfiable indicates how to deal with a pod if it doesn''t satisfy the spread constraint. - DoNotSchedule (default) tells the scheduler not to schedule it. - ScheduleAnyway tells the scheduler to schedule the pod in any location, but giving higher precedence to topologies that would help reduce the skew. A constraint is considered "Unsatisfiable" for an incoming pod if and only if every possible node assignment for that pod would violate "MaxSkew" on some topology. For example, in a 3-zone cluster, MaxSkew is set to 1, and pods with the same labelSelector spread as 3/1/1: | zone1 | zone2 | zone3 | | P P P |   P   |   P   | If WhenUnsatisfiable is set to DoNotSchedule, incoming pod can only be scheduled to zone2(zone3) to become 3/2/1(3/1/2) as ActualSkew(2-1) on zone2(zone3) satisfies MaxSkew(1). In other words, the cluster can still be imbalanced, but scheduler won''t make it *more* imbalanced. It''s a required field.'
+                          maxLength: 512
+                          type: string
+                      required:
+                      - maxSkew
+                      - topologyKey
+                      - whenUnsatisfiable
+                      type: object
+                    maxItems: 64
+                    type: array
+                  volumeMounts:
+                    description: 'Volumes of `volumes` that the main container mounts, at most 20. Default: none.'
+                    items:
+                      description: The place at which a container sees a volume.
+                      properties:
+                        mountPath:
+                          description: Absolute path in the container. Required.
+                          maxLength: 512
+                          type: string
+                        name:
+                          description: Name of a volume in `spec.pod.volumes`. Required.
+                          maxLength: 63
+                          type: string
+                        readOnly:
+                          description: 'Whether the container can only read the volume. Default: false.'
+                          type: boolean
+                        subPath:
+                          description: 'Path within the volume. Default: its root.'
+                          maxLength: 512
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 20
+                    type: array
+                  volumes:
+                    description: 'Additional volumes of each pod, at most 20. Default: none.'
+                    items:
+                      description: An additional volume of a pod. It has exactly one source.
+                      properties:
+                        configMap:
+                          description: A ConfigMap in the same namespace.
+                          properties:
+                            defaultMode:
+                              description: 'defaultMode is optional: mode bits used to set permissions on created files by default. Must be an octal value between 0000 and 0777 or a decimal value between 0 and 511. YAML accepts both octal and decimal values, JSON requires decimal values for mode bits. Defaults to 0644. Directories within the path are not affected by this setting. This might be in conflict with other options that affect the file mode, like fsGroup, and the result can be other mode bits set.'
+                              format: int32
+                              type: integer
+                            defaultUser:
+                              description: 'defaultUser is Optional: The owner UID of the created files by default. The defaultUser field is only used as a fallback when the item-level user field is unset. (Alpha) This field requires the AtomicWriteVolumeUserFields feature gate to be enabled.'
+                              format: int64
+                              type: integer
+                            items:
+                              description: items if unspecified, each key-value pair in the Data field of the referenced ConfigMap will be projected into the volume as a file whose name is the key and content is the value. If specified, the listed keys will be projected into the specified paths, and unlisted keys will not be present. If a key is specified which is not present in the ConfigMap, the volume setup will error unless it is marked optional. Paths must be relative and may not contain the '..' path or start with '..'.
+                              items:
+                                description: Maps a string key to a path within a volume.
+                                properties:
+                                  key:
+                                    description: key is the key to project.
+                                    maxLength: 512
+                                    type: string
+                                  mode:
+                                    description: 'mode is Optional: mode bits used to set permissions on this file. Must be an octal value between 0000 and 0777 or a decimal value between 0 and 511. YAML accepts both octal and decimal values, JSON requires decimal values for mode bits. If not specified, the volume defaultMode will be used. This might be in conflict with other options that affect the file mode, like fsGroup, and the result can be other mode bits set.'
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    description: path is the relative path of the file to map the key to. May not be an absolute path. May not contain the path element '..'. May not start with the string '..'.
+                                    maxLength: 512
+                                    type: string
+                                  user:
+                                    description: 'user is Optional: The owner UID of the created file. If specified, the item-level user field takes precedence over defaultUser. (Alpha) This field requires the AtomicWriteVolumeUserFields feature gate to be enabled.'
+                                    format: int64
+                                    type: integer
+                                required:
+                                - key
+                                - path
+                                type: object
+                              maxItems: 64
+                              type: array
+                            name:
+                              description: 'Name of the referent. This field is effectively required, but due to backwards compatibility is allowed to be empty. Instances of this type with an empty value here are almost certainly wrong. More info: https://kubernetes.io/docs/concepts/overview/working-with-objects/names/#names'
+                              maxLength: 512
+                              type: string
+                            optional:
+                              description: optional specify whether the ConfigMap or its keys must be defined
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                        downwardAPI:
+                          description: Fields of the pod, as files.
+                          properties:
+                            defaultMode:
+                              description: 'Optional: mode bits to use on created files by default. Must be a Optional: mode bits used to set permissions on created files by default. Must be an octal value between 0000 and 0777 or a decimal value between 0 and 511. YAML accepts both octal and decimal values, JSON requires decimal values for mode bits. Defaults to 0644. Directories within the path are not affected by this setting. This might be in conflict with other options that affect the file mode, like fsGroup, and the result can be other mode bits set.'
+                              format: int32
+                              type: integer
+                            defaultUser:
+                              description: 'defaultUser is Optional: The owner UID of the created files by default. The defaultUser field is only used as a fallback when the item-level user field is unset. (Alpha) This field requires the AtomicWriteVolumeUserFields feature gate to be enabled.'
+                              format: int64
+                              type: integer
+                            items:
+                              description: Items is a list of downward API volume file
+                              items:
+                                description: DownwardAPIVolumeFile represents information to create the file containing the pod field
+                                properties:
+                                  fieldRef:
+                                    description: 'Required: Selects a field of the pod: only annotations, labels, name, namespace and uid are supported.'
+                                    properties:
+                                      apiVersion:
+                                        description: Version of the schema the FieldPath is written in terms of, defaults to "v1".
+                                        maxLength: 512
+                                        type: string
+                                      fieldPath:
+                                        description: Path of the field to select in the specified API version.
+                                        maxLength: 512
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  mode:
+                                    description: 'Optional: mode bits used to set permissions on this file, must be an octal value between 0000 and 0777 or a decimal value between 0 and 511. YAML accepts both octal and decimal values, JSON requires decimal values for mode bits. If not specified, the volume defaultMode will be used. This might be in conflict with other options that affect the file mode, like fsGroup, and the result can be other mode bits set.'
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    description: 'Required: Path is  the relative path name of the file to be created. Must not be absolute or contain the ''..'' path. Must be utf-8 encoded. The first item of the relative path must not start with ''..'''
+                                    maxLength: 512
+                                    type: string
+                                  resourceFieldRef:
+                                    description: 'Selects a resource of the container: only resources limits and requests (limits.cpu, limits.memory, requests.cpu and requests.memory) are currently supported.'
+                                    properties:
+                                      containerName:
+                                        description: 'Container name: required for volumes, optional for env vars'
+                                        maxLength: 512
+                                        type: string
+                                      divisor:
+                                        description: Specifies the output format of the exposed resources, defaults to "1"
+                                        maxLength: 32
+                                        x-kubernetes-int-or-string: true
+                                      resource:
+                                        description: 'Required: resource to select'
+                                        maxLength: 512
+                                        type: string
+                                    required:
+                                    - resource
+                                    type: object
+                                  user:
+                                    description: 'user is Optional: The owner UID of the created file. If specified, the item-level user field takes precedence over defaultUser. (Alpha) This field requires the AtomicWriteVolumeUserFields feature gate to be enabled.'
+                                    format: int64
+                                    type: integer
+                                required:
+                                - path
+                                type: object
+                              maxItems: 64
+                              type: array
+                          type: object
+                        emptyDir:
+                          description: A temporary directory that is deleted with the pod.
+                          properties:
+                            medium:
+                              description: 'medium represents what type of storage medium should back this directory. The default is "" which means to use the node''s default medium. Must be an empty string (default) or Memory. More info: https://kubernetes.io/docs/concepts/storage/volumes#emptydir'
+                              maxLength: 512
+                              type: string
+                            mode:
+                              description: mode specifies the permission bits for the emptyDir directory, in numeric notation (e.g., 0755, 01777). Must be a value between 0000 and 01777. If not specified, defaults to 0777. This might be in conflict with other options that affect the file mode, like fsGroup. If fsGroup is specified, the fsGroup permissions will override the mode specified here. This field has no effect on Windows. This field is alpha and requires EmptyDirVolumeMode featuregate to be enabled.
+                              format: int32
+                              type: integer
+                            sizeLimit:
+                              description: 'sizeLimit is the total amount of local storage required for this EmptyDir volume. The size limit is also applicable for memory medium. The maximum usage on memory medium EmptyDir would be the minimum value between the SizeLimit specified here and the sum of memory limits of all containers in a pod. The default is nil which means that the limit is undefined. More info: https://kubernetes.io/docs/concepts/storage/volumes#emptydir'
+                              maxLength: 32
+                              pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
+                              x-kubernetes-int-or-string: true
+                          type: object
+                        hostPath:
+                          description: Not allowed, because it gives access to the Kubernetes node.
+                          properties:
+                            path:
+                              description: 'path of the directory on the host. If the path is a symlink, it will follow the link to the real path. More info: https://kubernetes.io/docs/concepts/storage/volumes#hostpath'
+                              maxLength: 512
+                              type: string
+                            type:
+                              description: 'type for HostPath Volume Defaults to "" More info: https://kubernetes.io/docs/concepts/storage/volumes#hostpath'
+                              maxLength: 512
+                              type: string
+                          required:
+                          - path
+                          type: object
+                        name:
+                          description: 'Unique name of the volume: a DNS label other than `data`, `config`, `access-config`, `backup-config` and `backups`. Required.'
+                          maxLength: 63
+                          type: string
+                        persistentVolumeClaim:
+                          description: A PersistentVolumeClaim that all pods share. Its name must not start with `data-`, as those of the nodes' volumes do.
+                          properties:
+                            claimName:
+                              description: 'claimName is the name of a PersistentVolumeClaim in the same namespace as the pod using this volume. More info: https://kubernetes.io/docs/concepts/storage/persistent-volumes#persistentvolumeclaims'
+                              maxLength: 512
+                              type: string
+                            readOnly:
+                              description: readOnly Will force the ReadOnly setting in VolumeMounts. Default false.
+                              type: boolean
+                          required:
+                          - claimName
+                          type: object
+                        secret:
+                          description: A Secret in the same namespace. It must exist and have the opt-in label.
+                          properties:
+                            defaultMode:
+                              description: 'defaultMode is Optional: mode bits used to set permissions on created files by default. Must be an octal value between 0000 and 0777 or a decimal value between 0 and 511. YAML accepts both octal and decimal values, JSON requires decimal values for mode bits. Defaults to 0644. Directories within the path are not affected by this setting. This might be in conflict with other options that affect the file mode, like fsGroup, and the result can be other mode bits set.'
+                              format: int32
+                              type: integer
+                            defaultUser:
+                              description: 'defaultUser is Optional: The owner UID of the created files by default. The defaultUser field is only used as a fallback when the item-level user field is unset. (Alpha) This field requires the AtomicWriteVolumeUserFields feature gate to be enabled.'
+                              format: int64
+                              type: integer
+                            items:
+                              description: items If unspecified, each key-value pair in the Data field of the referenced Secret will be projected into the volume as a file whose name is the key and content is the value. If specified, the listed keys will be projected into the specified paths, and unlisted keys will not be present. If a key is specified which is not present in the Secret, the volume setup will error unless it is marked optional. Paths must be relative and may not contain the '..' path or start with '..'.
+                              items:
+                                description: Maps a string key to a path within a volume.
+                                properties:
+                                  key:
+                                    description: key is the key to project.
+                                    maxLength: 512
+                                    type: string
+                                  mode:
+                                    description: 'mode is Optional: mode bits used to set permissions on this file. Must be an octal value between 0000 and 0777 or a decimal value between 0 and 511. YAML accepts both octal and decimal values, JSON requires decimal values for mode bits. If not specified, the volume defaultMode will be used. This might be in conflict with other options that affect the file mode, like fsGroup, and the result can be other mode bits set.'
+                                    format: int32
+                                    type: integer
+                                  path:
+                                    description: path is the relative path of the file to map the key to. May not be an absolute path. May not contain the path element '..'. May not start with the string '..'.
+                                    maxLength: 512
+                                    type: string
+                                  user:
+                                    description: 'user is Optional: The owner UID of the created file. If specified, the item-level user field takes precedence over defaultUser. (Alpha) This field requires the AtomicWriteVolumeUserFields feature gate to be enabled.'
+                                    format: int64
+                                    type: integer
+                                required:
+                                - key
+                                - path
+                                type: object
+                              maxItems: 64
+                              type: array
+                            optional:
+                              description: optional field specify whether the Secret or its keys must be defined
+                              type: boolean
+                            secretName:
+                              description: 'secretName is the name of the secret in the pod''s namespace to use. More info: https://kubernetes.io/docs/concepts/storage/volumes#secret'
+                              maxLength: 512
+                              type: string
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 20
                     type: array
                 type: object
               rebalance:
@@ -929,8 +2612,24 @@ spec:
                     properties:
                       annotations:
                         additionalProperties:
+                          maxLength: 8192
                           type: string
-                        description: 'Annotations for the Service, for example to configure a load balancer. Default: none.'
+                        description: 'Annotations for the Service, for example to configure a load balancer. At most 64. Default: none.'
+                        maxProperties: 64
+                        type: object
+                      ipFamilyPolicy:
+                        description: IP families of a Service.
+                        enum:
+                        - SingleStack
+                        - PreferDualStack
+                        - RequireDualStack
+                        type: string
+                      labels:
+                        additionalProperties:
+                          maxLength: 512
+                          type: string
+                        description: 'Additional labels for the Service, at most 64. The operator''s own labels take precedence. Default: none.'
+                        maxProperties: 64
                         type: object
                       type:
                         description: Type of a Service.
@@ -956,7 +2655,7 @@ spec:
                 format: int32
                 type: integer
               resources:
-                description: 'CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes. The local platform does not enforce these values. Default: no requests and no limits.'
+                description: 'CPU and memory of each node, unless its group sets `resources`. A change restarts the nodes. A memory limit must be at least 128Mi, and should be at least 512Mi. The local platform does not enforce these values. Default: no requests and no limits.'
                 properties:
                   claims:
                     description: |-
@@ -970,25 +2669,34 @@ spec:
                       properties:
                         name:
                           description: Name must match the name of one entry in pod.spec.resourceClaims of the Pod where this field is used. It makes that resource available inside a container.
+                          maxLength: 512
                           type: string
                         request:
                           description: Request is the name chosen for a request in the referenced claim. If empty, everything from the claim is made available, otherwise only the result of this request.
+                          maxLength: 512
                           type: string
                       required:
                       - name
                       type: object
+                    maxItems: 64
                     type: array
                   limits:
                     additionalProperties:
                       description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                      maxLength: 32
+                      pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
                       x-kubernetes-int-or-string: true
                     description: 'Limits describes the maximum amount of compute resources allowed. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                    maxProperties: 64
                     type: object
                   requests:
                     additionalProperties:
                       description: "Quantity is a fixed-point representation of a number. It provides convenient marshaling/unmarshaling in JSON and YAML, in addition to String() and AsInt64() accessors.\n\nThe serialization format is:\n\n``` <quantity>        ::= <signedNumber><suffix>\n\n\t(Note that <suffix> may be empty, from the \"\" case in <decimalSI>.)\n\n<digit>           ::= 0 | 1 | ... | 9 <digits>          ::= <digit> | <digit><digits> <number>          ::= <digits> | <digits>.<digits> | <digits>. | .<digits> <sign>            ::= \"+\" | \"-\" <signedNumber>    ::= <number> | <sign><number> <suffix>          ::= <binarySI> | <decimalExponent> | <decimalSI> <binarySI>        ::= Ki | Mi | Gi | Ti | Pi | Ei\n\n\t(International System of units; See: http://physics.nist.gov/cuu/Units/binary.html)\n\n<decimalSI>       ::= m | \"\" | k | M | G | T | P | E\n\n\t(Note that 1024 = 1Ki but 1000 = 1k; I didn't choose the capitalization.)\n\n<decimalExponent> ::= \"e\" <signedNumber> | \"E\" <signedNumber> ```\n\nNo matter which of the three exponent forms is used, no quantity may represent a number greater than 2^63-1 in magnitude, nor may it have more than 3 decimal places. Numbers larger or more precise will be capped or rounded up. (E.g.: 0.1m will rounded up to 1m.) This may be extended in the future if we require larger or smaller quantities.\n\nWhen a Quantity is parsed from a string, it will remember the type of suffix it had, and will use the same type again when it is serialized.\n\nBefore serializing, Quantity will be put in \"canonical form\". This means that Exponent/suffix will be adjusted up or down (with a corresponding increase or decrease in Mantissa) such that:\n\n- No precision is lost - No fractional digits will be emitted - The exponent (or suffix) is as large as possible.\n\nThe sign will be omitted unless the number is negative.\n\nExamples:\n\n- 1.5 will be serialized as \"1500m\" - 1.5Gi will be serialized as \"1536Mi\"\n\nNote that the quantity will NEVER be internally represented by a floating point number. That is the whole point of this exercise.\n\nNon-canonical values will still parse as long as they are well formed, but will be re-emitted in their canonical form. (So always use canonical form, or don't diff.)\n\nThis format is intended to make it difficult to use these numbers without writing some sort of special handling code in the hopes that that will cause implementors to also use a fixed point implementation."
+                      maxLength: 32
+                      pattern: ^([0-9]+[.]?[0-9]*|[.][0-9]+)([KMGTPE]i|[mkMGTPE]|e[0-9]{1,2})?$
                       x-kubernetes-int-or-string: true
                     description: 'Requests describes the minimum amount of compute resources required. If Requests is omitted for a container, it defaults to Limits if that is explicitly specified, otherwise to an implementation-defined value. Requests cannot exceed Limits. More info: https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/'
+                    maxProperties: 64
                     type: object
                 type: object
               restartedAt:
@@ -1000,8 +2708,24 @@ spec:
                 properties:
                   annotations:
                     additionalProperties:
+                      maxLength: 8192
                       type: string
-                    description: 'Annotations for the Service, for example to configure a load balancer. Default: none.'
+                    description: 'Annotations for the Service, for example to configure a load balancer. At most 64. Default: none.'
+                    maxProperties: 64
+                    type: object
+                  ipFamilyPolicy:
+                    description: IP families of a Service.
+                    enum:
+                    - SingleStack
+                    - PreferDualStack
+                    - RequireDualStack
+                    type: string
+                  labels:
+                    additionalProperties:
+                      maxLength: 512
+                      type: string
+                    description: 'Additional labels for the Service, at most 64. The operator''s own labels take precedence. Default: none.'
+                    maxProperties: 64
                     type: object
                   type:
                     description: Type of a Service.
@@ -1018,6 +2742,13 @@ spec:
                     description: 'ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts those volumes with all their data. At most 64 characters. Kubernetes only. Default: unset.'
                     maxLength: 64
                     type: string
+                  annotations:
+                    additionalProperties:
+                      maxLength: 8192
+                      type: string
+                    description: 'Additional annotations for each PersistentVolumeClaim, at most 64. Keys must not start with `ringkv.dev/`. Kubernetes only. Default: none.'
+                    maxProperties: 64
+                    type: object
                   className:
                     description: 'Name of the StorageClass for new volumes, at most 253 characters. Immutable. Kubernetes only. Default: the default StorageClass.'
                     maxLength: 253
@@ -1038,6 +2769,13 @@ spec:
                         type: string
                     required:
                     - limit
+                    type: object
+                  labels:
+                    additionalProperties:
+                      maxLength: 512
+                      type: string
+                    description: 'Additional labels for each PersistentVolumeClaim, at most 64. Keys must not start with `ringkv.dev/`. Kubernetes only. Default: none.'
+                    maxProperties: 64
                     type: object
                   policy:
                     description: Retention policy for the volume of a removed node.
@@ -1065,7 +2803,7 @@ spec:
                     maxLength: 64
                     type: string
                   secretName:
-                    description: 'Name of a Secret in the cluster''s namespace that supplies the CA in `ca.crt` and `ca.key`. At most 253 characters. Updating the Secret rotates the CA without downtime. An unusable CA is rejected, and the previous one stays in use. If this field is set, `rotatedAt` and `caDuration` are ignored. Kubernetes only. Default: the operator generates a CA.'
+                    description: 'Name of a Secret in the cluster''s namespace that supplies the CA in `ca.crt` and `ca.key`. At most 253 characters. It needs the label `ringkv.dev/allow-use: "true"`. Updating the Secret rotates the CA without downtime. An unusable CA is rejected, and the previous one stays in use. If this field is set, `rotatedAt` and `caDuration` are ignored. Kubernetes only. Default: the operator generates a CA.'
                     maxLength: 253
                     type: string
                 type: object
@@ -1279,7 +3017,120 @@ spec:
             - fieldPath: .backup
               message: transferUrls must not overlap location.url, because every client can read the data under them; use another bucket or prefix
               rule: '!has(self.backup) || !has(self.backup.transferUrls) || self.backup.transferUrls.all(url, !(url + ''/'').startsWith(self.backup.location.url + (self.backup.location.url.endsWith(''/'') ? '''' : ''/'')) && !(self.backup.location.url + ''/'').startsWith(url + (url.endsWith(''/'') ? '''' : ''/'')))'
+            - fieldPath: .auth
+              message: 'secretName must be the name of a Secret: DNS labels in lowercase, separated by ''.'''
+              rule: '!has(self.auth) || (!has(self.auth.secretName) || self.auth.secretName.matches(''^[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$''))'
+            - fieldPath: .tls
+              message: 'secretName must be the name of a Secret: DNS labels in lowercase, separated by ''.'''
+              rule: '!has(self.tls) || (!has(self.tls.secretName) || self.tls.secretName.matches(''^[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$''))'
+            - fieldPath: .clientTls
+              message: 'secretName must be the name of a Secret: DNS labels in lowercase, separated by ''.'''
+              rule: '!has(self.clientTls) || (!has(self.clientTls.secretName) || self.clientTls.secretName.matches(''^[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$''))'
+            - fieldPath: .pod
+              message: 'imagePullSecrets must be names of Secrets: DNS labels in lowercase, separated by ''.'''
+              rule: '!has(self.pod) || !has(self.pod.imagePullSecrets) || self.pod.imagePullSecrets.all(secret, secret.name.matches(''^[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$''))'
+            - fieldPath: .auth
+              message: secretName must be omitted when mode is Generated
+              rule: '!has(self.auth) || self.auth.mode != ''Generated'' || !has(self.auth.secretName)'
+            - fieldPath: .auth
+              message: gracePeriod must be a duration such as 0s, 30m or 24h
+              rule: '!has(self.auth) || (!has(self.auth.gracePeriod) || self.auth.gracePeriod.matches(''^[0-9]{1,6}[smh]$''))'
+            - fieldPath: .clientTls
+              message: gracePeriod must be a duration such as 0s, 30m or 24h
+              rule: '!has(self.clientTls) || (!has(self.clientTls.gracePeriod) || self.clientTls.gracePeriod.matches(''^[0-9]{1,6}[smh]$''))'
+            - fieldPath: .clientTls
+              message: dnsNames must be DNS names in lowercase, which may start with '*.', or IPv4 addresses
+              rule: '!has(self.clientTls) || !has(self.clientTls.dnsNames) || self.clientTls.dnsNames.all(name, name.matches(''^([*][.])?[a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*$''))'
+            - fieldPath: .clientTls
+              message: dnsNames and gracePeriod apply only to a certificate from the CA of the cluster; remove them or secretName
+              rule: '!has(self.clientTls) || !has(self.clientTls.secretName) || !(has(self.clientTls.dnsNames) || has(self.clientTls.gracePeriod))'
+            - fieldPath: .resources.limits
+              message: memory must be a quantity of at least 128Mi, such as 2Gi; the suffix m means thousandths of a byte
+              rule: '!has(self.resources) || !has(self.resources.limits) || (!(''memory'' in self.resources.limits) || (isQuantity(string(self.resources.limits[''memory''])) && quantity(string(self.resources.limits[''memory''])).compareTo(quantity(''128Mi'')) >= 0))'
+            - fieldPath: .resources.requests
+              message: memory must not have the suffix m, which means thousandths of a byte; use Mi
+              rule: '!has(self.resources) || !has(self.resources.requests) || (!(''memory'' in self.resources.requests) || !string(self.resources.requests[''memory'']).matches(''m$''))'
+            - fieldPath: .resources.requests
+              message: cpu and memory must not exceed their limits
+              rule: '!has(self.resources) || !has(self.resources.requests) || (!has(self.resources.limits) || ((!(''cpu'' in self.resources.requests) || !(''cpu'' in self.resources.limits) || !isQuantity(string(self.resources.requests[''cpu''])) || !isQuantity(string(self.resources.limits[''cpu''])) || quantity(string(self.resources.requests[''cpu''])).compareTo(quantity(string(self.resources.limits[''cpu'']))) <= 0) && (!(''memory'' in self.resources.requests) || !(''memory'' in self.resources.limits) || !isQuantity(string(self.resources.requests[''memory''])) || !isQuantity(string(self.resources.limits[''memory''])) || quantity(string(self.resources.requests[''memory''])).compareTo(quantity(string(self.resources.limits[''memory'']))) <= 0)))'
+            - fieldPath: .nodeGroups
+              message: resources.limits.memory must be a quantity of at least 128Mi, such as 2Gi; the suffix m means thousandths of a byte
+              rule: '!has(self.nodeGroups) || self.nodeGroups.all(group, !has(group.resources) || !has(group.resources.limits) || !(''memory'' in group.resources.limits) || quantity(string(group.resources.limits[''memory''])).compareTo(quantity(''128Mi'')) >= 0)'
+            - fieldPath: .service.labels
+              message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
+              rule: '!has(self.service) || !has(self.service.labels) || (self.service.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.service.labels.all(key, self.service.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .service.annotations
+              message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
+              rule: '!has(self.service) || !has(self.service.annotations) || (self.service.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'
+            - fieldPath: .nodesService.labels
+              message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
+              rule: '!has(self.nodesService) || !has(self.nodesService.labels) || (self.nodesService.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.nodesService.labels.all(key, self.nodesService.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .nodesService.annotations
+              message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
+              rule: '!has(self.nodesService) || !has(self.nodesService.annotations) || (self.nodesService.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'
+            - fieldPath: .regions.service
+              message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
+              rule: '!has(self.regions) || !has(self.regions.service) || (!has(self.regions.service.labels) || (self.regions.service.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.regions.service.labels.all(key, self.regions.service.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$''))))'
+            - fieldPath: .regions.service
+              message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
+              rule: '!has(self.regions) || !has(self.regions.service) || (!has(self.regions.service.annotations) || self.regions.service.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'
+            - fieldPath: .storage.labels
+              message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
+              rule: '!has(self.storage) || !has(self.storage.labels) || (self.storage.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.storage.labels.all(key, self.storage.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .storage.annotations
+              message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
+              rule: '!has(self.storage) || !has(self.storage.annotations) || (self.storage.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'
+            - fieldPath: .storage.labels
+              message: must not have keys that start with ringkv.dev/, which the operator sets
+              rule: '!has(self.storage) || !has(self.storage.labels) || (self.storage.labels.all(key, !key.startsWith(''ringkv.dev/'')))'
+            - fieldPath: .storage.annotations
+              message: must not have keys that start with ringkv.dev/, which the operator sets
+              rule: '!has(self.storage) || !has(self.storage.annotations) || (self.storage.annotations.all(key, !key.startsWith(''ringkv.dev/'')))'
+            - fieldPath: .pod.labels
+              message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
+              rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.pod.labels.all(key, self.pod.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .pod.annotations
+              message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
+              rule: '!has(self.pod) || !has(self.pod.annotations) || (self.pod.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'
+            - fieldPath: .pod.nodeSelector
+              message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
+              rule: '!has(self.pod) || !has(self.pod.nodeSelector) || (self.pod.nodeSelector.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.pod.nodeSelector.all(key, self.pod.nodeSelector[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .pod.containerSecurityContext
+              message: must not be privileged, allow privilege escalation, or add capabilities other than NET_BIND_SERVICE
+              rule: '!has(self.pod) || !has(self.pod.containerSecurityContext) || ((!has(self.pod.containerSecurityContext.privileged) || !self.pod.containerSecurityContext.privileged) && (!has(self.pod.containerSecurityContext.allowPrivilegeEscalation) || !self.pod.containerSecurityContext.allowPrivilegeEscalation) && (!has(self.pod.containerSecurityContext.capabilities) || !has(self.pod.containerSecurityContext.capabilities.add) || self.pod.containerSecurityContext.capabilities.add.all(added, added == ''NET_BIND_SERVICE'')))'
+            - fieldPath: .pod.topologySpreadConstraints
+              message: need a maxSkew of at least 1, a topologyKey, and a whenUnsatisfiable of DoNotSchedule or ScheduleAnyway
+              rule: '!has(self.pod) || !has(self.pod.topologySpreadConstraints) || (self.pod.topologySpreadConstraints.all(one, one.maxSkew >= 1 && one.topologyKey != '''' && one.whenUnsatisfiable in [''DoNotSchedule'', ''ScheduleAnyway'']))'
+            - fieldPath: .pod.volumes
+              message: must have unique names that are DNS labels, other than data, config, access-config, backup-config and backups
+              rule: '!has(self.pod) || !has(self.pod.volumes) || (self.pod.volumes.all(one, one.name.matches(''^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$'') && !(one.name in [''data'', ''config'', ''access-config'', ''backup-config'', ''backups'']) && self.pod.volumes.exists_one(other, other.name == one.name)))'
+            - fieldPath: .pod.volumes
+              message: must not use hostPath, which gives access to the Kubernetes node
+              rule: '!has(self.pod) || !has(self.pod.volumes) || (self.pod.volumes.all(one, !has(one.hostPath)))'
+            - fieldPath: .pod.volumes
+              message: 'must each have one source: configMap, secret, emptyDir, downwardAPI or persistentVolumeClaim'
+              rule: '!has(self.pod) || !has(self.pod.volumes) || (self.pod.volumes.all(one, [has(one.configMap), has(one.secret), has(one.emptyDir), has(one.downwardAPI), has(one.persistentVolumeClaim), has(one.hostPath)].exists_one(given, given)))'
+            - fieldPath: .pod.volumes
+              message: must not use a claim whose name starts with data-, as those of the nodes do
+              rule: '!has(self.pod) || !has(self.pod.volumes) || (self.pod.volumes.all(one, !has(one.persistentVolumeClaim) || !one.persistentVolumeClaim.claimName.startsWith(''data-'')))'
+            - fieldPath: .pod.volumeMounts
+              message: may mount only volumes that spec.pod.volumes lists
+              rule: '!has(self.pod) || !has(self.pod.volumeMounts) || (self.pod.volumeMounts.all(mount, has(self.pod.volumes) && self.pod.volumes.exists(one, one.name == mount.name)))'
+            - fieldPath: .pod.volumeMounts
+              message: must have absolute paths outside /data, /etc/ringkv, /etc/ringkv-access, /etc/ringkv-backup and /backups
+              rule: '!has(self.pod) || !has(self.pod.volumeMounts) || (self.pod.volumeMounts.all(mount, mount.mountPath.startsWith(''/'') && !mount.mountPath.matches(''^/(data|etc/ringkv|etc/ringkv-access|etc/ringkv-backup|backups)(/|$)'')))'
+            - fieldPath: .pod.sidecars
+              message: must have unique names that are DNS labels, other than node
+              rule: '!has(self.pod) || !has(self.pod.sidecars) || (self.pod.sidecars.all(one, one.name.matches(''^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$'') && one.name != ''node'' && self.pod.sidecars.exists_one(other, other.name == one.name)))'
+            - fieldPath: .pod.sidecars
+              message: must not be privileged, allow privilege escalation, or add capabilities other than NET_BIND_SERVICE
+              rule: '!has(self.pod) || !has(self.pod.sidecars) || (self.pod.sidecars.all(one, !has(one.securityContext) || ((!has(one.securityContext.privileged) || !one.securityContext.privileged) && (!has(one.securityContext.allowPrivilegeEscalation) || !one.securityContext.allowPrivilegeEscalation) && (!has(one.securityContext.capabilities) || !has(one.securityContext.capabilities.add) || one.securityContext.capabilities.add.all(added, added == ''NET_BIND_SERVICE'')))))'
+            - fieldPath: .pod.sidecars
+              message: may mount only volumes that spec.pod.volumes lists
+              rule: '!has(self.pod) || !has(self.pod.sidecars) || (self.pod.sidecars.all(sidecar, !has(sidecar.volumeMounts) || sidecar.volumeMounts.all(mount, has(self.pod.volumes) && self.pod.volumes.exists(one, one.name == mount.name))))'
           status:
+            default:
+              observedGeneration: -1
             description: Most recently observed state of the cluster.
             nullable: true
             properties:
@@ -1295,7 +3146,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap.'
+                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused and Hibernated are present only when they apply. A hibernated cluster has no Ready.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1337,10 +3188,10 @@ spec:
                   description: A client endpoint.
                   properties:
                     name:
-                      description: 'Protocol: `dynamodb` for the DynamoDB API over HTTP, or `grpc` for the native API.'
+                      description: 'Protocol: `dynamodb` for the DynamoDB API over HTTP, or `grpc` for the native API. On the local platform, `cache` and `cache-grpc` are the same at a proxy.'
                       type: string
                     node:
-                      description: Name of the node, if the endpoint belongs to a single node.
+                      description: Name of the node or the proxy, if the endpoint belongs to a single one.
                       type: string
                     url:
                       description: URL for clients, such as `http://127.0.0.1:8000`.
@@ -1477,7 +3328,7 @@ spec:
                 nullable: true
                 type: integer
               plan:
-                description: The change in progress. Omitted if there is none.
+                description: The change in progress, or whether the cluster is paused or hibernated. Omitted otherwise.
                 nullable: true
                 properties:
                   bytesDone:

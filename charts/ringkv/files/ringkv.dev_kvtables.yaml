@@ -52,7 +52,7 @@ spec:
         description: A DynamoDB-compatible table in a KvCluster of the same namespace. The operator creates a missing table, adopts an existing table with the same keys, and leaves a table with different keys unchanged.
         properties:
           spec:
-            description: Desired state of a table. The operator leaves undeclared settings unchanged, such as indexes, streams and tags.
+            description: Desired state of a table. The operator leaves settings, indexes and tags unchanged that the `KvTable` has never declared.
             properties:
               billing:
                 description: 'Billing mode and provisioned throughput. Default: `PayPerRequest` for a new table; an adopted table keeps its setting.'
@@ -129,6 +129,176 @@ spec:
               deletionProtection:
                 description: 'Whether requests to delete the table are rejected. Default: false for a new table; an adopted table keeps its setting.'
                 type: boolean
+              encryption:
+                description: 'KMS key that the table reports. It has no other effect: only the encryption of the volumes protects stored data. Default: unset, which leaves the setting unchanged.'
+                properties:
+                  enabled:
+                    description: Whether the table reports a KMS key. Required.
+                    type: boolean
+                  kmsKeyId:
+                    description: 'ID, alias or ARN of the key. Only if `enabled` is true. Default: the AWS managed key.'
+                    maxLength: 2048
+                    type: string
+                required:
+                - enabled
+                type: object
+              globalIndexes:
+                description: 'Global secondary indexes, at most 20. An index that you add is built from the existing items, and one that you remove is deleted. Default: none.'
+                items:
+                  description: A global secondary index, which has a primary key of its own.
+                  properties:
+                    keys:
+                      description: Key of the index. It cannot be changed on an existing index. Required.
+                      properties:
+                        additionalPartition:
+                          description: 'Further attributes of the partition key, at most 3. Default: none.'
+                          items:
+                            description: A key attribute.
+                            properties:
+                              name:
+                                description: Name of the attribute, 1 to 255 characters. Required.
+                                maxLength: 255
+                                type: string
+                              type:
+                                description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                                enum:
+                                - String
+                                - Number
+                                - Binary
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          maxItems: 3
+                          type: array
+                        additionalSort:
+                          description: 'Further attributes of the sort key, at most 3. They require `sort`. Default: none.'
+                          items:
+                            description: A key attribute.
+                            properties:
+                              name:
+                                description: Name of the attribute, 1 to 255 characters. Required.
+                                maxLength: 255
+                                type: string
+                              type:
+                                description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                                enum:
+                                - String
+                                - Number
+                                - Binary
+                                type: string
+                            required:
+                            - name
+                            - type
+                            type: object
+                          maxItems: 3
+                          type: array
+                        partition:
+                          description: Partition key, or its first attribute. Required.
+                          properties:
+                            name:
+                              description: Name of the attribute, 1 to 255 characters. Required.
+                              maxLength: 255
+                              type: string
+                            type:
+                              description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                              enum:
+                              - String
+                              - Number
+                              - Binary
+                              type: string
+                          required:
+                          - name
+                          - type
+                          type: object
+                        sort:
+                          description: 'Sort key, or its first attribute. Default: none.'
+                          properties:
+                            name:
+                              description: Name of the attribute, 1 to 255 characters. Required.
+                              maxLength: 255
+                              type: string
+                            type:
+                              description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                              enum:
+                              - String
+                              - Number
+                              - Binary
+                              type: string
+                          required:
+                          - name
+                          - type
+                          type: object
+                      required:
+                      - partition
+                      type: object
+                    maxThroughput:
+                      description: 'Limit of the index. Not with `billing.mode` Provisioned. Default: no limit.'
+                      properties:
+                        readUnits:
+                          description: Read units per second, from 1 to 1000000000000.
+                          format: int64
+                          type: integer
+                        writeUnits:
+                          description: Write units per second, from 1 to 1000000000000.
+                          format: int64
+                          type: integer
+                      type: object
+                    name:
+                      description: 'Name of the index: 3 to 255 letters, digits, ''_'', ''.'' or ''-''. Required.'
+                      maxLength: 255
+                      type: string
+                    projection:
+                      description: 'Attributes that the index holds. It cannot be changed on an existing index. Default: all attributes.'
+                      properties:
+                        attributes:
+                          description: Names of 1 to 20 attributes. Required with type `Include`, and not allowed otherwise.
+                          items:
+                            maxLength: 255
+                            type: string
+                          maxItems: 20
+                          type: array
+                        type:
+                          description: '`All`, `KeysOnly`, or `Include` for the keys and `attributes`. Required.'
+                          enum:
+                          - All
+                          - KeysOnly
+                          - Include
+                          type: string
+                      required:
+                      - type
+                      type: object
+                    provisionedThroughput:
+                      description: 'Provisioned capacity. Only with `billing.mode` Provisioned and without auto scaling. Default: the units that the table has when the index is created.'
+                      properties:
+                        readUnits:
+                          description: Read units per second, from 1 to 1000000000000.
+                          format: int64
+                          type: integer
+                        writeUnits:
+                          description: Write units per second, from 1 to 1000000000000.
+                          format: int64
+                          type: integer
+                      type: object
+                    warmThroughput:
+                      description: 'Warm throughput of the index. It is never lowered. Default: that of the billing mode.'
+                      properties:
+                        readUnits:
+                          description: Read units per second, from 1 to 1000000000000.
+                          format: int64
+                          type: integer
+                        writeUnits:
+                          description: Write units per second, from 1 to 1000000000000.
+                          format: int64
+                          type: integer
+                      type: object
+                  required:
+                  - keys
+                  - name
+                  type: object
+                maxItems: 20
+                type: array
               keys:
                 description: Primary key of the table. Required and immutable.
                 properties:
@@ -171,6 +341,71 @@ spec:
                 required:
                 - partition
                 type: object
+              localIndexes:
+                description: 'Local secondary indexes, at most 5. They require a sort key. Immutable. Default: none.'
+                items:
+                  description: A local secondary index, which orders the items of a partition key by another attribute.
+                  properties:
+                    name:
+                      description: 'Name of the index: 3 to 255 letters, digits, ''_'', ''.'' or ''-''. Required.'
+                      maxLength: 255
+                      type: string
+                    projection:
+                      description: 'Attributes that the index holds. Default: all attributes.'
+                      properties:
+                        attributes:
+                          description: Names of 1 to 20 attributes. Required with type `Include`, and not allowed otherwise.
+                          items:
+                            maxLength: 255
+                            type: string
+                          maxItems: 20
+                          type: array
+                        type:
+                          description: '`All`, `KeysOnly`, or `Include` for the keys and `attributes`. Required.'
+                          enum:
+                          - All
+                          - KeysOnly
+                          - Include
+                          type: string
+                      required:
+                      - type
+                      type: object
+                    sort:
+                      description: Sort key of the index. Required.
+                      properties:
+                        name:
+                          description: Name of the attribute, 1 to 255 characters. Required.
+                          maxLength: 255
+                          type: string
+                        type:
+                          description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                          enum:
+                          - String
+                          - Number
+                          - Binary
+                          type: string
+                      required:
+                      - name
+                      - type
+                      type: object
+                  required:
+                  - name
+                  - sort
+                  type: object
+                maxItems: 5
+                type: array
+              maxThroughput:
+                description: 'Limit of an on-demand table (`OnDemandThroughput` in the DynamoDB API). Removing the field removes the limit. Default: no limit; an adopted table keeps its limit.'
+                properties:
+                  readUnits:
+                    description: Read units per second, from 1 to 1000000000000.
+                    format: int64
+                    type: integer
+                  writeUnits:
+                    description: Write units per second, from 1 to 1000000000000.
+                    format: int64
+                    type: integer
+                type: object
               pointInTimeRecovery:
                 description: 'Point-in-time recovery. It requires `spec.backup` in the `KvCluster`. Default: unset, which leaves the table''s setting unchanged.'
                 properties:
@@ -186,14 +421,171 @@ spec:
                   type: string
                 maxItems: 9
                 type: array
+              replication:
+                description: 'Replication of the table within the cluster. Its `mode` and `n` are immutable. Default: `Raft` for a new table; an adopted table keeps its setting.'
+                properties:
+                  mode:
+                    description: '`Raft` for a strongly consistent table, or `Leaderless` for one that can stay writable on both sides of a network partition. Required and immutable.'
+                    enum:
+                    - Raft
+                    - Leaderless
+                    type: string
+                  n:
+                    description: 'Number of replicas of a leaderless table, from 1 to 5. The cluster needs at least as many nodes. Immutable. Default: 3.'
+                    format: int32
+                    type: integer
+                  r:
+                    description: 'Number of replicas that must respond to a read, from 1 to `n`. Default: a majority of `n`.'
+                    format: int32
+                    type: integer
+                  sloppyQuorum:
+                    description: 'Whether other nodes may store a write in place of unreachable replicas. Reads may then miss it until those replicas return. Default: false.'
+                    type: boolean
+                  w:
+                    description: 'Number of nodes that must store a write, from 1 to `n`. Default: a majority of `n`.'
+                    format: int32
+                    type: integer
+                required:
+                - mode
+                type: object
+              resourcePolicy:
+                description: 'Resource policy of the table, as JSON of at most 20480 characters. Removing the field deletes the policy. Default: no policy; an adopted table keeps its policy.'
+                maxLength: 20480
+                type: string
+              stream:
+                description: Content of a stream's records.
+                enum:
+                - Disabled
+                - KeysOnly
+                - NewImage
+                - OldImage
+                - NewAndOldImages
+                type: string
+              tableClass:
+                description: Class of a table.
+                enum:
+                - Standard
+                - StandardInfrequentAccess
+                type: string
               tableName:
                 description: 'Name of the table in the DynamoDB API: 3 to 255 letters, digits, ''_'', ''.'' or ''-''. Immutable. Default: the name of the `KvTable`.'
                 maxLength: 255
                 type: string
+              tags:
+                additionalProperties:
+                  maxLength: 512
+                  type: string
+                description: 'Tags of the table, at most 49, or 44 with `replication`. A tag that you remove is deleted. Default: none.'
+                maxProperties: 49
+                type: object
               timeToLive:
                 description: 'Name of the attribute that holds an item''s expiry time, in Unix seconds. 1 to 255 characters. Default: unset, which leaves the table''s TTL setting unchanged.'
                 maxLength: 255
                 type: string
+              vectorIndexes:
+                description: 'Vector indexes, at most 5. They are added and removed like global indexes, and cannot be changed. Not with `billing.mode` Provisioned. Default: none.'
+                items:
+                  description: An index for `SearchVectors`.
+                  properties:
+                    attribute:
+                      description: Name of the attribute that holds the vector. Required.
+                      maxLength: 255
+                      type: string
+                    dimensions:
+                      description: Number of dimensions, from 1 to 4096. Required.
+                      format: int32
+                      type: integer
+                    distance:
+                      description: 'Distance function: `Cosine`, `Euclidean` or `DotProduct`. Required.'
+                      enum:
+                      - Cosine
+                      - Euclidean
+                      - DotProduct
+                      type: string
+                    filters:
+                      description: 'Attributes by which a search can filter, at most 19. Default: none.'
+                      items:
+                        description: A key attribute.
+                        properties:
+                          name:
+                            description: Name of the attribute, 1 to 255 characters. Required.
+                            maxLength: 255
+                            type: string
+                          type:
+                            description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                            enum:
+                            - String
+                            - Number
+                            - Binary
+                            type: string
+                        required:
+                        - name
+                        - type
+                        type: object
+                      maxItems: 19
+                      type: array
+                    name:
+                      description: 'Name of the index: 3 to 255 letters, digits, ''_'', ''.'' or ''-''. Required.'
+                      maxLength: 255
+                      type: string
+                    partition:
+                      description: 'Attribute that every search must specify. Default: none.'
+                      properties:
+                        name:
+                          description: Name of the attribute, 1 to 255 characters. Required.
+                          maxLength: 255
+                          type: string
+                        type:
+                          description: 'Type of the attribute: `String`, `Number` or `Binary` (S, N or B in the DynamoDB API). Required.'
+                          enum:
+                          - String
+                          - Number
+                          - Binary
+                          type: string
+                      required:
+                      - name
+                      - type
+                      type: object
+                    projection:
+                      description: 'Attributes that the index holds. Default: all attributes.'
+                      properties:
+                        attributes:
+                          description: Names of 1 to 20 attributes. Required with type `Include`, and not allowed otherwise.
+                          items:
+                            maxLength: 255
+                            type: string
+                          maxItems: 20
+                          type: array
+                        type:
+                          description: '`All`, `KeysOnly`, or `Include` for the keys and `attributes`. Required.'
+                          enum:
+                          - All
+                          - KeysOnly
+                          - Include
+                          type: string
+                      required:
+                      - type
+                      type: object
+                  required:
+                  - attribute
+                  - dimensions
+                  - distance
+                  - name
+                  type: object
+                maxItems: 5
+                type: array
+              warmThroughput:
+                description: 'Warm throughput, which determines the initial number of partitions. It is never lowered. Default: that of the billing mode.'
+                properties:
+                  readUnits:
+                    description: Read units per second, from 1 to 1000000000000.
+                    format: int64
+                    type: integer
+                  writeUnits:
+                    description: Write units per second, from 1 to 1000000000000.
+                    format: int64
+                    type: integer
+                type: object
             required:
             - clusterName
             - keys
@@ -235,6 +627,15 @@ spec:
             - fieldPath: .pointInTimeRecovery
               message: days must be between 1 and 35, or 0 to disable recovery
               rule: '!has(self.pointInTimeRecovery) || !has(self.pointInTimeRecovery.days) || (self.pointInTimeRecovery.days >= 0 && self.pointInTimeRecovery.days <= 35)'
+            - fieldPath: .replication
+              message: n, r, w and sloppyQuorum require mode Leaderless
+              rule: '!has(self.replication) || self.replication.mode == ''Leaderless'' || !(has(self.replication.n) || has(self.replication.r) || has(self.replication.w) || has(self.replication.sloppyQuorum))'
+            - fieldPath: .replication
+              message: n must be between 1 and 5, and r and w between 1 and n
+              rule: '!has(self.replication) || ((!has(self.replication.n) || (self.replication.n >= 1 && self.replication.n <= 5)) && (!has(self.replication.r) || (self.replication.r >= 1 && self.replication.r <= (has(self.replication.n) ? self.replication.n : 3))) && (!has(self.replication.w) || (self.replication.w >= 1 && self.replication.w <= (has(self.replication.n) ? self.replication.n : 3))))'
+            - fieldPath: .replication
+              message: a leaderless table has no change log, so it supports neither replicas nor pointInTimeRecovery; use a KvBackupSchedule, or mode Raft
+              rule: '!has(self.replication) || self.replication.mode != ''Leaderless'' || ((!has(self.replicas) || size(self.replicas) == 0) && (!has(self.pointInTimeRecovery) || (has(self.pointInTimeRecovery.days) && self.pointInTimeRecovery.days == 0)))'
             - fieldPath: .clusterName
               message: 'is immutable: a table cannot move to another cluster; create a new KvTable'
               rule: self.clusterName == oldSelf.clusterName
@@ -244,13 +645,84 @@ spec:
             - fieldPath: .keys
               message: 'is immutable: a table''s keys cannot change; create a new KvTable and copy the data'
               rule: self.keys == oldSelf.keys
+            - fieldPath: .replication
+              message: mode and n are immutable; create a new KvTable and copy the data
+              rule: '!has(self.replication) || !has(oldSelf.replication) || (self.replication.mode == oldSelf.replication.mode && (has(self.replication.n) ? self.replication.n : 3) == (has(oldSelf.replication.n) ? oldSelf.replication.n : 3))'
+            - fieldPath: .localIndexes
+              message: names must be 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-', and unique among all indexes of the table
+              rule: '!has(self.localIndexes) || (self.localIndexes.all(index, index.name.matches(''^[a-zA-Z0-9_.-]{3,255}$'') && self.localIndexes.exists_one(other, other.name == index.name)))'
+            - fieldPath: .localIndexes
+              message: require spec.keys.sort, and a sort key that is not the table's partition key
+              rule: '!has(self.localIndexes) || (self.localIndexes.all(index, has(self.keys.sort) && index.sort.name != '''' && index.sort.name != self.keys.partition.name))'
+            - fieldPath: .localIndexes
+              message: projection.attributes is required with type Include, and must be omitted otherwise
+              rule: '!has(self.localIndexes) || (self.localIndexes.all(index, !has(index.projection) || (index.projection.type == ''Include'' ? (has(index.projection.attributes) && size(index.projection.attributes) > 0) : !has(index.projection.attributes))))'
+            - fieldPath: .globalIndexes
+              message: names must be 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-', and unique among all indexes of the table
+              rule: '!has(self.globalIndexes) || (self.globalIndexes.all(index, index.name.matches(''^[a-zA-Z0-9_.-]{3,255}$'') && self.globalIndexes.exists_one(other, other.name == index.name) && (!has(self.localIndexes) || self.localIndexes.all(other, other.name != index.name))))'
+            - fieldPath: .globalIndexes
+              message: keys need a partition key with a name, a sort key with another name if there is one, and a sort key if they have additionalSort
+              rule: '!has(self.globalIndexes) || (self.globalIndexes.all(index, index.keys.partition.name != '''' && (has(index.keys.sort) ? (index.keys.sort.name != '''' && index.keys.sort.name != index.keys.partition.name) : !has(index.keys.additionalSort))))'
+            - fieldPath: .globalIndexes
+              message: projection.attributes is required with type Include, and must be omitted otherwise
+              rule: '!has(self.globalIndexes) || (self.globalIndexes.all(index, !has(index.projection) || (index.projection.type == ''Include'' ? (has(index.projection.attributes) && size(index.projection.attributes) > 0) : !has(index.projection.attributes))))'
+            - fieldPath: .globalIndexes
+              message: readUnits and writeUnits must be between 1 and 1000000000000
+              rule: '!has(self.globalIndexes) || (self.globalIndexes.all(index, (!has(index.provisionedThroughput) || ((!has(index.provisionedThroughput.readUnits) || (index.provisionedThroughput.readUnits >= 1 && index.provisionedThroughput.readUnits <= 1000000000000)) && (!has(index.provisionedThroughput.writeUnits) || (index.provisionedThroughput.writeUnits >= 1 && index.provisionedThroughput.writeUnits <= 1000000000000)))) && (!has(index.maxThroughput) || ((!has(index.maxThroughput.readUnits) || (index.maxThroughput.readUnits >= 1 && index.maxThroughput.readUnits <= 1000000000000)) && (!has(index.maxThroughput.writeUnits) || (index.maxThroughput.writeUnits >= 1 && index.maxThroughput.writeUnits <= 1000000000000)))) && (!has(index.warmThroughput) || ((!has(index.warmThroughput.readUnits) || (index.warmThroughput.readUnits >= 1 && index.warmThroughput.readUnits <= 1000000000000)) && (!has(index.warmThroughput.writeUnits) || (index.warmThroughput.writeUnits >= 1 && index.warmThroughput.writeUnits <= 1000000000000))))))'
+            - fieldPath: .globalIndexes
+              message: provisionedThroughput needs both readUnits and writeUnits, and billing.mode Provisioned without autoScaling
+              rule: '!has(self.globalIndexes) || (self.globalIndexes.all(index, !has(index.provisionedThroughput) || (!(!has(self.billing) || self.billing.mode != ''Provisioned'') && !has(self.billing.autoScaling) && has(index.provisionedThroughput.readUnits) && has(index.provisionedThroughput.writeUnits))))'
+            - fieldPath: .globalIndexes
+              message: maxThroughput must be omitted when billing.mode is Provisioned
+              rule: '!has(self.globalIndexes) || ((!has(self.billing) || self.billing.mode != ''Provisioned'') || self.globalIndexes.all(index, !has(index.maxThroughput)))'
+            - fieldPath: .vectorIndexes
+              message: names must be 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-', and unique among all indexes of the table
+              rule: '!has(self.vectorIndexes) || (self.vectorIndexes.all(index, index.name.matches(''^[a-zA-Z0-9_.-]{3,255}$'') && self.vectorIndexes.exists_one(other, other.name == index.name) && (!has(self.localIndexes) || self.localIndexes.all(other, other.name != index.name)) && (!has(self.globalIndexes) || self.globalIndexes.all(other, other.name != index.name))))'
+            - fieldPath: .vectorIndexes
+              message: need an attribute, and dimensions between 1 and 4096
+              rule: '!has(self.vectorIndexes) || (self.vectorIndexes.all(index, index.attribute != '''' && index.dimensions >= 1 && index.dimensions <= 4096))'
+            - fieldPath: .vectorIndexes
+              message: projection.attributes is required with type Include, and must be omitted otherwise
+              rule: '!has(self.vectorIndexes) || (self.vectorIndexes.all(index, !has(index.projection) || (index.projection.type == ''Include'' ? (has(index.projection.attributes) && size(index.projection.attributes) > 0) : !has(index.projection.attributes))))'
+            - fieldPath: .vectorIndexes
+              message: must be omitted when billing.mode is Provisioned
+              rule: '!has(self.vectorIndexes) || ((!has(self.billing) || self.billing.mode != ''Provisioned'') || size(self.vectorIndexes) == 0)'
+            - fieldPath: .tags
+              message: 'keys must have 1 to 128 characters and values at most 256; ringkv.dev/kvtable and keys that start with aws: are reserved'
+              rule: '!has(self.tags) || (self.tags.all(key, size(key) >= 1 && size(key) <= 128 && size(self.tags[key]) <= 256 && key != ''ringkv.dev/kvtable'' && !key.startsWith(''aws:'')))'
+            - fieldPath: .tags
+              message: must not have the keys ringkv:replication, ringkv:n, ringkv:r, ringkv:w or ringkv:sloppy-quorum; set spec.replication instead
+              rule: '!has(self.tags) || (self.tags.all(key, !(key in [''ringkv:replication'', ''ringkv:n'', ''ringkv:r'', ''ringkv:w'', ''ringkv:sloppy-quorum''])))'
+            - fieldPath: .tags
+              message: must have at most 44 entries with spec.replication, which is stored in 5 more tags
+              rule: '!has(self.tags) || (!has(self.replication) || size(self.tags) <= 44)'
+            - fieldPath: .replication
+              message: a leaderless table supports neither indexes nor a stream, because its writes have no order; remove them, or use mode Raft
+              rule: '!has(self.replication) || (self.replication.mode != ''Leaderless'' || ((!has(self.localIndexes) || size(self.localIndexes) == 0) && (!has(self.globalIndexes) || size(self.globalIndexes) == 0) && (!has(self.vectorIndexes) || size(self.vectorIndexes) == 0) && (!has(self.stream) || self.stream == ''Disabled'')))'
+            - fieldPath: .maxThroughput
+              message: readUnits and writeUnits must be between 1 and 1000000000000
+              rule: '!has(self.maxThroughput) || ((!has(self.maxThroughput.readUnits) || (self.maxThroughput.readUnits >= 1 && self.maxThroughput.readUnits <= 1000000000000)) && (!has(self.maxThroughput.writeUnits) || (self.maxThroughput.writeUnits >= 1 && self.maxThroughput.writeUnits <= 1000000000000)))'
+            - fieldPath: .maxThroughput
+              message: must be omitted when billing.mode is Provisioned
+              rule: '!has(self.maxThroughput) || ((!has(self.billing) || self.billing.mode != ''Provisioned''))'
+            - fieldPath: .warmThroughput
+              message: readUnits and writeUnits must be between 1 and 1000000000000
+              rule: '!has(self.warmThroughput) || ((!has(self.warmThroughput.readUnits) || (self.warmThroughput.readUnits >= 1 && self.warmThroughput.readUnits <= 1000000000000)) && (!has(self.warmThroughput.writeUnits) || (self.warmThroughput.writeUnits >= 1 && self.warmThroughput.writeUnits <= 1000000000000)))'
+            - fieldPath: .encryption
+              message: 'kmsKeyId requires enabled: true'
+              rule: '!has(self.encryption) || (self.encryption.enabled || !has(self.encryption.kmsKeyId))'
+            - fieldPath: .localIndexes
+              message: 'is immutable: a table gets its local indexes when it is created; use a global index, or create a new KvTable and copy the data'
+              rule: 'has(self.localIndexes) ? (has(oldSelf.localIndexes) && self.localIndexes == oldSelf.localIndexes) : !has(oldSelf.localIndexes)'
           status:
+            default:
+              observedGeneration: -1
             description: Most recently observed state of the table.
             nullable: true
             properties:
               conditions:
                 default: []
-                description: 'Conditions of the table: Ready and Drifted.'
+                description: 'Conditions of the table: Ready and Drifted. Reconciling and Stalled are present only when they apply. Hibernated takes the place of Ready while the cluster hibernates.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -325,6 +797,45 @@ spec:
                       type: string
                   type: object
                 type: array
+              indexes:
+                description: All local, global and vector indexes of the table. Omitted if there are none.
+                items:
+                  description: Status of one index.
+                  properties:
+                    arn:
+                      default: ''
+                      description: ARN of the index.
+                      type: string
+                    name:
+                      default: ''
+                      description: Name of the index.
+                      type: string
+                    status:
+                      default: ''
+                      description: 'Status of the index in the DynamoDB API: `CREATING`, `ACTIVE`, `UPDATING` or `DELETING`.'
+                      type: string
+                  type: object
+                type: array
+              managed:
+                description: Indexes, tags and settings that the operator removes from the table when you remove them from the spec. Omitted if there are none.
+                nullable: true
+                properties:
+                  fields:
+                    description: 'Names of other fields of the spec: `stream`, `resourcePolicy` and `maxThroughput`.'
+                    items:
+                      type: string
+                    type: array
+                  indexes:
+                    description: Names of global and vector indexes.
+                    items:
+                      type: string
+                    type: array
+                  tags:
+                    description: Keys of tags.
+                    items:
+                      type: string
+                    type: array
+                type: object
               observedGeneration:
                 description: The `metadata.generation` that this status describes.
                 format: int64
@@ -352,6 +863,10 @@ spec:
                       type: string
                   type: object
                 type: array
+              streamArn:
+                description: ARN of the table's stream. Omitted while it has none.
+                nullable: true
+                type: string
               tableArn:
                 description: ARN of the table. Omitted if the table does not exist.
                 nullable: true
