@@ -77,7 +77,8 @@ def test_keys_are_created_rotated_and_revoked_without_restarts(cluster):
     write_with_second = on_each_node(environment(rides, "app"))
     assert write_with_first() == write_with_second() == {"Success"}
 
-    declare(rides, {}, clientTls={})
+    # A pause does not postpone a revocation.
+    declare(rides, {}, clientTls={}, paused=True)
     eventually("the revocation", lambda: write_with_first() == write_with_second() == {UNKNOWN}, 20)
     eventually("the file to be deleted", lambda: not (rides.dir / "credentials/app.env").exists())
     rides.wait_for_condition("AccessReady", "True")

@@ -184,7 +184,8 @@ pub struct KvClusterSpec {
 
     /// Whether the operator leaves the cluster and its tables unchanged, and only reports the
     /// status. The nodes keep serving, but failed nodes are not replaced, volumes do not grow and
-    /// certificates are not renewed. Backups and restores continue. Default: false.
+    /// the nodes' certificates are not renewed. Backups, restores, and changes of access keys and
+    /// of client TLS continue. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
 

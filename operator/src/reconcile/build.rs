@@ -95,6 +95,27 @@ pub fn build(cluster: &Cluster, observed: &Observed, plan: &Plan) -> Built {
     built
 }
 
+/// Keeps only the steps that deliver access keys and the client certificate, because a pause must
+/// not postpone a revocation. These steps restart nothing.
+#[must_use]
+pub fn while_paused(plan: &Plan) -> Built {
+    use ResourceStep::{ApplyAccessConfig, PublishClientSecrets, RefreshAccessConfig};
+    let mut before = plan.before.clone();
+    before.retain(|(step, _)| {
+        matches!(
+            step,
+            ApplyAccessConfig | RefreshAccessConfig(_) | PublishClientSecrets
+        )
+    });
+    Built {
+        before,
+        tasks: Vec::new(),
+        after: None,
+        addresses: Vec::new(),
+        error: None,
+    }
+}
+
 fn task(cluster: &Cluster, observed: &Observed, step: Step) -> Result<Task, Error> {
     Ok(match step {
         Step::KeepIdentity { cluster_id } => Task::Platform(Action::KeepIdentity { cluster_id }),

@@ -66,12 +66,12 @@ pub async fn run<P: Platform, D: DataPlane>(
     let observed = observe::observe(platform, dataplane).await?;
     let plan = request.plan(&observed);
     let is_paused = request.cluster.is_paused && !active(Mutant::IgnoresPause);
-    let applied = if is_paused {
-        Applied::default()
+    let built = if is_paused {
+        build::while_paused(&plan)
     } else {
-        let built = build::build(request.cluster, &observed, &plan);
-        apply::apply(platform, dataplane, built, journal).await?
+        build::build(request.cluster, &observed, &plan)
     };
+    let applied = apply::apply(platform, dataplane, built, journal).await?;
     let status = request.status(&observed, &plan, &applied);
 
     let (nodes, resources) = (plan.get(), plan.resources());

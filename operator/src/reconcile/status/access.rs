@@ -21,15 +21,7 @@ pub fn access(
         return None;
     }
     let inventory = inputs.observed.inventory();
-    let mut ready = ready(inventory, inputs.observed.view(), before);
-    if inputs.cluster.is_paused
-        && inventory.access.is_outdated
-        && ready.reason == Reason::AccessPending
-    {
-        let why = "changes of keys and certificates, including revocations, wait until \
-                   spec.paused is removed";
-        why.clone_into(&mut ready.message);
-    }
+    let ready = ready(inventory, inputs.observed.view(), before);
     if ready.reason == Reason::AccessMisconfigured && !degraded.holds {
         let message = ready.message.clone();
         *degraded = ConditionUpdate::yes(ConditionType::Degraded, ready.reason, message);

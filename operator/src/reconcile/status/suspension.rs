@@ -7,8 +7,8 @@ use crate::plan::Hibernation;
 
 /// Returns the `Paused` condition, if the cluster is paused.
 pub fn paused(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
-    let message = "the operator changes nothing, replaces no failed nodes and renews no \
-                   certificates; remove spec.paused to resume";
+    let message = "the operator changes only access keys and client TLS, replaces no failed nodes \
+                   and renews no node certificates; remove spec.paused to resume";
     let update = ConditionUpdate::yes(ConditionType::Paused, Reason::Paused, message);
     inputs.cluster.is_paused.then_some(update)
 }

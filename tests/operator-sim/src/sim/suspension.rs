@@ -1,7 +1,8 @@
 //! Pauses and hibernates the cluster in the middle of other changes. Once the operators must have
 //! seen the spec, these invariants hold:
 //!
-//! - While paused, they write only custom resources and events, and change no metadata.
+//! - While paused, they write only custom resources, events and access keys, and change no
+//!   metadata.
 //! - While hibernating, they start no node and change no metadata, and all processes exit.
 //! - A schedule creates backups while the cluster is paused, but not while it hibernates.
 //!
@@ -176,12 +177,28 @@ pub fn violation(
         call.kind.api_version == kinds::CLUSTER.api_version || call.kind == &kinds::EVENT;
     let starts_node = call.kind == &kinds::SET && after["spec"]["replicas"] == 1;
     state.counts.backups_while_paused += u64::from(is_new_backup && suspension.is_paused());
-    if suspension.is_paused() && !is_report {
+    if suspension.is_paused() && !is_report && !delivers_keys(call, after) {
         return Some("the cluster is paused".to_owned());
     }
     let is_reported = is_known(suspension.reported_since);
     (suspension.hibernates() && (starts_node || (is_new_backup && is_reported)))
         .then(|| "the cluster hibernates".to_owned())
+}
+
+/// Whether a write delivers access keys to the nodes or to clients.
+fn delivers_keys(call: &Call, after: &Value) -> bool {
+    let meta = &after["metadata"];
+    match call.kind.plural {
+        "secrets" if call.verb != "delete" => {
+            let suffixes = ["-access-config", "-credentials", "-client-ca"];
+            suffixes.iter().any(|suffix| call.name.ends_with(suffix))
+                || meta["labels"]["ringkv.dev/access-key"].is_string()
+        }
+        "pods" => {
+            call.verb == "merge" && meta["annotations"]["ringkv.dev/access-config"].is_string()
+        }
+        _ => false,
+    }
 }
 
 /// Checks a call that changes the cluster's metadata.

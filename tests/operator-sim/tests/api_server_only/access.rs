@@ -195,23 +195,27 @@ async fn the_secret_of_a_key_gets_the_label_only_if_the_key_has_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_postpones_a_revocation_and_a_hibernation_does_not() {
+async fn keys_change_during_a_pause_and_a_hibernation() {
     let fixture = Fixture::start();
     fixture.apply("rides", &json!({"nodes": 1}));
     fixture.declare("app", json!({}));
     sleep(Duration::from_secs(60)).await;
     fixture.apply("rides", &json!({"nodes": 1, "paused": true}));
     sleep(SOON).await;
+    fixture.remove(&kinds::SERVICE, "rides");
     fixture.remove(&kinds::ACCESS_KEY, "app");
-    sleep(Duration::from_secs(60)).await;
-    assert_eq!(fixture.accepted("app").len(), 1);
-    let cluster = fixture.server.store().get(&key(&kinds::CLUSTER, "rides"));
-    let conditions = cluster.expect("present")["status"]["conditions"].to_string();
-    assert!(conditions.contains("including revocations"), "{conditions}");
+    fixture.declare("successor", json!({}));
+    sleep(SOON).await;
+    assert_eq!(fixture.accepted("app"), Vec::<String>::new());
+    let published = fixture.entry("successor", "AWS_ACCESS_KEY_ID");
+    assert_eq!(fixture.accepted("successor"), [published.expect("written")]);
+    let service = fixture.server.store().get(&key(&kinds::SERVICE, "rides"));
+    assert!(service.is_none(), "nothing else is repaired");
 
     fixture.apply("rides", &json!({"nodes": 1, "hibernate": true}));
     fixture.declare("new", json!({}));
+    fixture.remove(&kinds::ACCESS_KEY, "successor");
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(fixture.accepted("app"), Vec::<String>::new());
+    assert_eq!(fixture.accepted("successor"), Vec::<String>::new());
     assert_eq!(fixture.reason("new"), "KeyActive");
 }
