@@ -86,9 +86,16 @@ impl Reconciled for KvCache {
                 port::DYNAMO
             ));
         }
+        let has_proxies = cluster.is_ok() && deployment.metadata.name.is_some();
         let (report, is_refreshing) = match applied {
-            Applied::Blocked(report) => (report, false),
-            Applied::Paused => (report_paused(self, &deployment), false),
+            Applied::Blocked(report) => (
+                report,
+                has_proxies && refresh_keys(self, context, &writer).await?,
+            ),
+            Applied::Paused => (
+                report_paused(self, &deployment),
+                has_proxies && refresh_keys(self, context, &writer).await?,
+            ),
             Applied::Done(_) if cluster.as_ref().is_ok_and(|cluster| cluster.hibernates()) => {
                 let message = "no proxies run while the KvCluster hibernates";
                 (Health::Ready.because(Reason::Hibernated, message), false)
@@ -270,6 +277,21 @@ async fn refresh_secrets<D: NodeClient>(
         }
     }
     Ok(is_due)
+}
+
+/// Like [`refresh_secrets`], for proxies whose spec is not applied. A revocation must still reach
+/// them.
+async fn refresh_keys<D: NodeClient>(
+    cache: &KvCache,
+    context: &Context<D>,
+    writer: &Writer,
+) -> Result<bool, Error> {
+    let name = names::access_config(cache.cluster_name());
+    let secret = writer.reader().secret(&name).await?;
+    match secret.and_then(|secret| secret.metadata.resource_version) {
+        Some(version) => refresh_secrets(cache, context, writer, &version).await,
+        None => Ok(false),
+    }
 }
 
 /// Describes the proxies of a paused cluster. A spec that was never applied is not ready.
