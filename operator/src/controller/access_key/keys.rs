@@ -28,18 +28,28 @@ impl Keys {
     /// Selects the keys from a cache that has received its initial list. If there are too many, the
     /// oldest ones are accepted, so that a new key never revokes another.
     pub fn of(cluster: &Cluster, cache: &Store<KvAccessKey>) -> Self {
+        let is_open = cluster.access.auth == Auth::Open;
+        Self::select(&cluster.workload.namespace, &cluster.name, is_open, cache)
+    }
+
+    /// Like [`Keys::of`], without a validated spec.
+    pub(super) fn select(
+        namespace: &str,
+        name: &str,
+        is_open: bool,
+        cache: &Store<KvAccessKey>,
+    ) -> Self {
         let mut all = cache.state();
         all.retain(|key| {
-            key.spec.cluster_name == cluster.name
-                && key.metadata.namespace.as_ref() == Some(&cluster.workload.namespace)
+            key.spec.cluster_name == name
+                && key.metadata.namespace.as_deref() == Some(namespace)
                 && key.metadata.deletion_timestamp.is_none()
         });
         all.sort_by_cached_key(|key| (key.creation_timestamp().map(|at| at.0), key.name_any()));
-        let name = &cluster.name;
         let rejected =
             |message: String| Some(Health::Stalled.because(Reason::KeyRejected, message));
         let judge = |(position, key): (usize, Arc<KvAccessKey>)| {
-            let rejection = if cluster.access.auth == Auth::Open {
+            let rejection = if is_open {
                 rejected(format!(
                     "KvCluster {name} accepts any signature, so the key would restrict nothing; \
                      change its spec.auth.mode"

@@ -10,7 +10,7 @@ use kv_proto::client::ClientTls;
 use super::requeue::{BACKOFF_MAX, Requeue};
 use super::{Context, events};
 use crate::admin_client::DataPlane;
-use crate::controller::access_key::{Keys, Statuses};
+use crate::controller::access_key::{Keys, Statuses, revoke};
 use crate::controller::status::StatusWriter;
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::event::Journal;
@@ -130,8 +130,9 @@ impl<D: DataPlane> ClusterReconciler<D> {
 
         let cluster = match validate(object, kubernetes::DEFAULTS) {
             Ok(cluster) => cluster,
-            // Admission should have rejected the spec. Only the status is written.
+            // Admission should have rejected the spec. Only revocations and the status are written.
             Err(error) => {
+                revoke(context, object, now).await;
                 let status = status::invalid_spec(&latest, &error, now);
                 self.write_status(context, object, &status).await?;
                 return Ok(BACKOFF_MAX);
@@ -159,6 +160,7 @@ impl<D: DataPlane> ClusterReconciler<D> {
             Err(error) => {
                 // This error lasts until an administrator intervenes, so the log is not enough.
                 if error.class() == Class::Rejected {
+                    revoke(context, object, now).await;
                     let status = status::failed(&latest, &error, now);
                     if let Err(error) = self.write_status(context, object, &status).await {
                         let error = &error as &dyn std::error::Error;
@@ -168,6 +170,9 @@ impl<D: DataPlane> ClusterReconciler<D> {
                 return Err(error);
             }
         };
+        if outcome.observed.inventory().identity.is_none() {
+            revoke(context, object, now).await;
+        }
         self.volumes_grow = outcome.volumes_grow;
         let (view, is_idle) = (outcome.observed.view(), !outcome.is_busy);
         let sample = Sample::of(&cluster, view, is_idle, self.volumes_grow, now.as_second());

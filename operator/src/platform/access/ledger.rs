@@ -162,6 +162,53 @@ pub fn next(previous: Option<&Stored>, inputs: &Inputs<'_>) -> Next {
     }
 }
 
+/// Applies revocations, roles and table limits to the files of a cluster that cannot be reconciled,
+/// and keeps everything else. `grace_period` is that of the cluster's previous key. Returns `None`
+/// if the configuration stays the same.
+///
+/// No new pair could be published, so a rotation waits unless it revokes its key at once.
+#[must_use]
+pub fn revoke(
+    previous: &Stored,
+    mut keys: Vec<DeclaredKey>,
+    grace_period: Duration,
+    now: i64,
+) -> Option<Stored> {
+    let config: Config = serde_json::from_str(&previous.config).ok()?;
+    if config.allow_unauthenticated {
+        return None;
+    }
+    keys.retain(|key| previous.ledger.entry(key).is_some());
+    for key in keys.iter_mut().filter(|key| !key.grace_period.is_zero()) {
+        key.rotated_at = None;
+    }
+    let policy = AccessPolicy {
+        auth: Auth::Generated,
+        grace_period,
+        tls: config.tls.map(|tls| ClientTlsPolicy {
+            allows_plaintext: tls.allow_plaintext,
+            secret_name: None,
+            dns_names: Vec::new(),
+            grace_period,
+        }),
+    };
+    // Without usable sources, the cluster's key and the certificate are kept.
+    let sources = Sources {
+        cluster_key: Some(Err(String::new())),
+        certificate: Some(Err(String::new())),
+    };
+    let inputs = Inputs {
+        policy: &policy,
+        keys: &keys,
+        sources: &sources,
+        published: BTreeMap::new(),
+        issuer: None,
+        now,
+    };
+    let files = next(Some(previous), &inputs).files;
+    files.filter(|files| files.config != previous.config)
+}
+
 impl Stored {
     /// Parses the files. Returns `None` if the ledger is missing or damaged.
     #[must_use]

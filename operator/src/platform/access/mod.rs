@@ -21,7 +21,7 @@ mod secrets;
 mod tests;
 
 pub use certificate::{Issuer, service_names};
-pub use ledger::{Inputs, Ledger, Next, Sources, Stored, next};
+pub use ledger::{Inputs, Ledger, Next, Sources, Stored, next, revoke};
 pub use secrets::{ClusterKey, Published, environment, supplied_certificate};
 
 /// The name of the file that the nodes read.

@@ -165,6 +165,34 @@ fn an_unusable_secret_neither_blocks_a_revocation_nor_leaves_the_cluster_open() 
 }
 
 #[test]
+fn a_cluster_that_cannot_be_reconciled_only_loses_keys() {
+    let mut cluster = Cluster::new("{nodes: 1, clientTls: {}}");
+    let names = ["kept", "leaked", "deleted"];
+    cluster.keys = names.map(|name| key(name, "role: Admin")).into();
+    let before = cluster.store(0);
+    let (stored, grace_period) = (cluster.stored.expect("stored"), Duration::ZERO);
+    assert_eq!(revoke(&stored, cluster.keys, grace_period, 1), None);
+
+    let keys = vec![
+        key("kept", "role: ReadOnly, rotatedAt: a"),
+        key("leaked", "role: Admin, rotatedAt: a, gracePeriod: 0s"),
+        key("new", "role: Admin"),
+    ];
+    let files = revoke(&stored, keys, grace_period, 2).expect("a change");
+    let after: Config = serde_json::from_str(&files.config).expect("JSON");
+    assert_eq!(
+        (&after.tls, &after.users[0]),
+        (&before.tls, &before.users[0])
+    );
+    assert_eq!(
+        (after.users.len(), after.users[1].role),
+        (3, Role::ReadOnly)
+    );
+    assert_eq!(ids(&after, "kept"), ids(&before, "kept"));
+    assert!(!ids(&after, "leaked").contains(&ids(&before, "leaked")[0]));
+}
+
+#[test]
 fn a_lost_ledger_is_rebuilt_from_the_secrets_and_ids_stay_unique() {
     let mut cluster = Cluster::new("nodes: 1");
     cluster.keys = ["a", "b"].map(|name| key(name, "role: Admin")).into();

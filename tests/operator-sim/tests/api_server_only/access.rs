@@ -219,3 +219,34 @@ async fn keys_change_during_a_pause_and_a_hibernation() {
     assert_eq!(fixture.accepted("successor"), Vec::<String>::new());
     assert_eq!(fixture.reason("new"), "KeyActive");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_key_is_revoked_while_its_cluster_cannot_be_reconciled() {
+    let faults: [fn(&Fixture); 3] = [
+        |fixture| fixture.apply("rides", &json!({"nodes": 1, "drainSeconds": -1})),
+        |fixture| fixture.remove(&kinds::SECRET, "rides-identity"),
+        |fixture| {
+            fixture.remove(&kinds::SECRET, "rides-identity");
+            fixture.put(&kinds::SECRET, "rides-identity", secret_with_keys());
+        },
+    ];
+    for (number, fault) in faults.into_iter().enumerate() {
+        let mut fixture = Fixture::start();
+        fixture.apply("rides", &json!({"nodes": 1}));
+        fixture.declare("app", json!({}));
+        fixture.declare("kept", json!({}));
+        sleep(Duration::from_secs(60)).await;
+        let kept = fixture.accepted("kept");
+        let set = fixture.server.store().get(&key(&kinds::SET, "rides-1"));
+        let pod = set.expect("present")["spec"]["template"].clone();
+        fixture.put(&kinds::POD, "rides-1-0", pod);
+        fault(&fixture);
+        fixture.restart();
+        sleep(SOON).await;
+        assert_eq!(fixture.accepted("app").len(), 1, "{number}");
+        fixture.remove(&kinds::ACCESS_KEY, "app");
+        sleep(SOON).await;
+        assert_eq!(fixture.accepted("app"), Vec::<String>::new(), "{number}");
+        assert_eq!(fixture.accepted("kept"), kept, "{number}");
+    }
+}
