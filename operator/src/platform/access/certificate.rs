@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use kv_proto::identity::TLS_SERVER_NAME;
 use serde::{Deserialize, Serialize};
 
 use crate::model::access::ClientTlsPolicy;
@@ -73,7 +74,10 @@ impl Issuer<'_> {
     ) -> Result<Served, pki::Error> {
         // The loopback names serve local clusters and `kubectl port-forward`.
         let loopback = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
-        let names = [&self.names[..], &tls.dns_names[..], &loopback[..]].concat();
+        let mut names = [&self.names[..], &tls.dns_names[..], &loopback[..]].concat();
+        // The operator takes any server with this name for a node. Proxies hold this certificate's
+        // key, and the name of a cache becomes one of its names.
+        names.retain(|name| name != TLS_SERVER_NAME);
         if let Some(kept) = previous.and_then(|previous| self.keep(previous, &names, tls, now)) {
             return Ok(kept);
         }

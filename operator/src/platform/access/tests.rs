@@ -237,6 +237,15 @@ fn clients_get_a_new_ca_a_grace_period_before_the_nodes_use_it() {
 }
 
 #[test]
+fn the_client_certificate_never_has_the_name_of_the_nodes() {
+    let mut cluster = Cluster::new("{nodes: 1, clientTls: {}}");
+    let before = cluster.store(0);
+    let names = &mut cluster.policy.tls.as_mut().expect("TLS").dns_names;
+    names.push(kv_proto::identity::TLS_SERVER_NAME.to_owned());
+    assert_eq!(cluster.store(1), before);
+}
+
+#[test]
 fn an_unusable_certificate_keeps_the_previous_one() {
     let mut cluster = Cluster::new("{nodes: 1, clientTls: {secretName: tls, mode: Optional}}");
     let issue = |seconds| {
