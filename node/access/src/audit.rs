@@ -107,6 +107,8 @@ struct Class {
     reason: Reason,
     key_id: Option<String>,
     operation: Option<&'static str>,
+    /// Set for management operations, so that failures cannot hide one that takes effect.
+    outcome: Option<&'static str>,
 }
 
 #[derive(Debug, Default)]
@@ -164,6 +166,7 @@ impl Log {
             key_id: record.key.map(|key| key.id.clone()),
             // These need no key, so the choice of operations must not multiply their limit.
             operation: (record.request.operation).filter(|_| reason != Reason::Unauthenticated),
+            outcome: (reason == Reason::Management).then_some(record.outcome),
         };
         let mut window = self.window.lock();
         window.start.get_or_insert_with(Instant::now);
@@ -194,6 +197,7 @@ impl Log {
                     event = "audit_suppressed",
                     reason = class.reason.name(),
                     operation = class.operation,
+                    outcome = class.outcome,
                     key_id = class.key_id.as_deref(),
                     count = count - class.reason.limit(),
                     "audit records exceeded their rate limit"
@@ -225,8 +229,9 @@ impl Log {
     }
 }
 
+/// Keeps the end of a text, because a client can pad an ARN before the name of its table.
 fn shortened(text: &str) -> &str {
-    &text[..text.floor_char_boundary(FIELD_BYTES_MAX)]
+    &text[text.ceil_char_boundary(text.len().saturating_sub(FIELD_BYTES_MAX))..]
 }
 
 #[cfg(test)]
@@ -245,6 +250,27 @@ mod tests {
             key,
             ..request.record(reason, "Success")
         }
+    }
+
+    #[test]
+    fn failures_do_not_hide_a_success() {
+        let (log, success) = (
+            Log::default(),
+            record(Reason::Management, "DeleteTable", None),
+        );
+        let failure = Record {
+            outcome: "ResourceNotFoundException",
+            ..success
+        };
+        assert_eq!((0..1000).filter(|_| log.admit(&failure)).count(), 100);
+        assert!(log.admit(&success));
+    }
+
+    #[test]
+    fn padding_does_not_hide_the_table_of_an_arn() {
+        let arn = format!("arn:{}:dynamodb:r:1:table/rides", "é".repeat(900));
+        let logged = shortened(&arn);
+        assert!(logged.ends_with(":table/rides") && logged.len() <= FIELD_BYTES_MAX);
     }
 
     #[test]

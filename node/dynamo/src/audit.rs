@@ -43,14 +43,9 @@ impl<'a> Entry<'a> {
 
     /// Notes what a management operation acts on. The memory of `body` must be reserved.
     pub fn note_resources(&mut self, body: &[u8]) {
-        if self.operation.role() != Role::Admin {
-            return;
+        if self.operation.role() == Role::Admin {
+            self.resources = resources(self.operation, body);
         }
-        // An operation also runs if its body needs this repair.
-        let repaired = input::replace_lone_surrogates(body);
-        let body = repaired.as_deref().unwrap_or(body);
-        let first_of = |paths: &[&str]| paths.iter().find_map(|path| member(body, path));
-        self.resources = resource_members(self.operation).map(first_of);
     }
 
     /// Notes how the request ended.
@@ -79,6 +74,22 @@ impl Drop for Entry<'_> {
             ..self.request.record(reason, self.outcome)
         });
     }
+}
+
+/// Returns the resource of a management operation, and its target or source.
+fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2] {
+    // An operation also runs if its body has a lone surrogate, or invalid UTF-8 in an unknown
+    // member. Neither may hide the resource, whose name is ASCII.
+    let mut repaired = input::replace_lone_surrogates(body);
+    if std::str::from_utf8(body).is_err() {
+        let bytes = repaired.get_or_insert_with(|| body.to_vec());
+        for byte in bytes.iter_mut().filter(|byte| !byte.is_ascii()) {
+            *byte = b'?';
+        }
+    }
+    let body = repaired.as_deref().unwrap_or(body);
+    let first_of = |paths: &[&str]| paths.iter().find_map(|path| member(body, path));
+    resource_members(operation).map(first_of)
 }
 
 /// Returns the members that name the resource of a management operation, and those that name its
@@ -111,4 +122,23 @@ fn member(mut json: &[u8], path: &str) -> Option<String> {
         json = members.remove(name)?.get().as_bytes();
     }
     serde_json::from_slice(json).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ignored_member_does_not_hide_the_resource() {
+        let members: [&[u8]; 3] = [
+            b"\"x\": \"\xff\"",
+            br#""\ud83c": 1"#,
+            br#""TableName": "a""#,
+        ];
+        for member in members {
+            let body = [&b"{"[..], member, &br#", "TableName": "rides"}"#[..]].concat();
+            let found = resources(Operation::DeleteTable, &body);
+            assert_eq!(found, [Some("rides".to_owned()), None], "{member:?}");
+        }
+    }
 }
