@@ -33,12 +33,7 @@ impl Keys {
     }
 
     /// Like [`Keys::of`], without a validated spec.
-    pub(super) fn select(
-        namespace: &str,
-        name: &str,
-        is_open: bool,
-        cache: &Store<KvAccessKey>,
-    ) -> Self {
+    pub fn select(namespace: &str, name: &str, is_open: bool, cache: &Store<KvAccessKey>) -> Self {
         let mut all = cache.state();
         all.retain(|key| {
             key.spec.cluster_name == name

@@ -6,14 +6,11 @@
 //!
 //! - `controller`: reports the keys whose cluster does not exist.
 //! - `keys`: selects the keys of a cluster, and writes their statuses.
-//! - `revoke`: revokes keys while their cluster cannot be reconciled.
 //! - `status`: computes the status of a key. It is pure.
 
 mod controller;
 mod keys;
-mod revoke;
 mod status;
 
 pub use controller::{Context, run};
 pub use keys::{Keys, Statuses};
-pub use revoke::revoke;

@@ -9,6 +9,7 @@
 //! - `controller`: the `kube` controller, with `Context`, `reconcile` and `error_policy`.
 //! - `reconciler`: one reconcile of one cluster, and the state that is kept between reconciles.
 //! - `requeue`: the requeue interval and the backoff.
+//! - `revoke`: revokes access keys while the cluster cannot be reconciled.
 //! - `events`: Kubernetes events for changed conditions.
 //!
 //! Clusters share only the watches, the API client and the queue.
@@ -17,5 +18,6 @@ mod controller;
 mod events;
 mod reconciler;
 mod requeue;
+mod revoke;
 
 pub use controller::{Context, run};

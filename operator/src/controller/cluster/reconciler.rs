@@ -8,9 +8,10 @@ use kube::{Resource, ResourceExt};
 use kv_proto::client::ClientTls;
 
 use super::requeue::{BACKOFF_MAX, Requeue};
+use super::revoke::revoke;
 use super::{Context, events};
 use crate::admin_client::DataPlane;
-use crate::controller::access_key::{Keys, Statuses, revoke};
+use crate::controller::access_key::{Keys, Statuses};
 use crate::controller::status::StatusWriter;
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::event::Journal;

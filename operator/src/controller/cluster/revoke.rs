@@ -6,8 +6,8 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 
-use super::Keys;
-use crate::controller::cluster::Context;
+use super::Context;
+use crate::controller::access_key::Keys;
 use crate::crd::KvCluster;
 use crate::model::access::AccessPolicy;
 use crate::platform::access::{self, FILE_NAME, LEDGER_NAME, Stored};
