@@ -53,6 +53,7 @@ impl<'a> Entry<'a> {
         self.outcome = result.as_ref().map_or_else(Error::name, |()| "Success");
         self.denial = match result {
             Err(Error::AccessDenied(message)) => Some(message.clone()),
+            Err(Error::Forwarded(_, body)) => forwarded_denial(body),
             _ => permissions.partial_denial().map(str::to_owned),
         };
     }
@@ -74,6 +75,12 @@ impl Drop for Entry<'_> {
             ..self.request.record(reason, self.outcome)
         });
     }
+}
+
+/// Returns the message of another region's error response, if that is a denial.
+fn forwarded_denial(body: &[u8]) -> Option<String> {
+    let is_denial = member(body, "__type")?.ends_with("#AccessDeniedException");
+    member(body, "Message").filter(|_| is_denial)
 }
 
 /// Returns the resource of a management operation, and its target or source.
@@ -127,6 +134,18 @@ fn member(mut json: &[u8], path: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn recognizes_the_denial_of_another_region() {
+        let denial_of = |error: Error| {
+            let mut body = Vec::new();
+            error.write(&mut body);
+            forwarded_denial(&body)
+        };
+        let denied = denial_of(Error::AccessDenied("no".into()));
+        assert_eq!(denied.as_deref(), Some("no"));
+        assert_eq!(denial_of(Error::Serialization(Some("no"))), None);
+    }
 
     #[test]
     fn an_ignored_member_does_not_hide_the_resource() {
