@@ -21,8 +21,15 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// The time that a change of the cluster may take, including its data moves.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
-const HEAD: &str =
-    "apiVersion: ringkv.dev/v1alpha1\nkind: KvCluster\nmetadata:\n  name: bench\nspec:\n";
+/// Without `auth`, a local cluster would skip the verification of signatures that it does on
+/// Kubernetes.
+const HEAD: &str = "apiVersion: ringkv.dev/v1alpha1
+kind: KvCluster
+metadata:
+  name: bench
+spec:
+  auth: {mode: Secret, secretName: bench-key}
+";
 
 /// The operator and its nodes. Dropping this stops them all and deletes their data.
 #[derive(Debug)]
@@ -69,6 +76,11 @@ impl Local {
             dir.join("operator.log"),
         );
         save(&file, spec)?;
+        let key = [
+            ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
+            ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
+        ];
+        store_secret(&state, "bench-key", secret_of(&key).as_bytes())?;
         let node = dir.join("kv-node");
         write_node_wrapper(&node, &setup.kv_node(), script)?;
         let began = Instant::now();
@@ -134,10 +146,7 @@ impl Local {
 
     /// Stores a Secret with these keys and values.
     pub fn write_secret(&self, name: &str, values: &[(&str, &str)]) -> anyhow::Result<()> {
-        let values: BTreeMap<&str, &str> = values.iter().copied().collect();
-        let secret =
-            serde_json::json!({"apiVersion": "v1", "kind": "Secret", "stringData": values});
-        self.store_secret(name, secret.to_string().as_bytes())
+        self.store_secret(name, secret_of(values).as_bytes())
     }
 
     /// Returns the value of a counter metric on each node that responds, by node name.
@@ -217,12 +226,7 @@ impl Local {
 
     /// Stores the manifest of a Secret that the cluster's spec can refer to.
     pub fn store_secret(&self, name: &str, manifest: &[u8]) -> anyhow::Result<()> {
-        let folder = self.dir.join("secrets");
-        std::fs::create_dir_all(&folder)?;
-        Ok(std::fs::write(
-            folder.join(format!("{name}.yaml")),
-            manifest,
-        )?)
+        store_secret(&self.dir, name, manifest)
     }
 
     fn is_ready(&self) -> bool {
@@ -296,23 +300,26 @@ impl Local {
     }
 }
 
-/// Writes a script that runs `kv_node` with an access key. A local cluster has none, so its nodes
-/// would skip the verification of signatures that they do on Kubernetes.
-///
-/// The operator starts a node in the node's directory, and recognizes it by the name of the
-/// configuration file. The copy with the key therefore has the same name.
+/// Returns the manifest of a Secret with these keys and values.
+fn secret_of(values: &[(&str, &str)]) -> String {
+    let values: BTreeMap<&str, &str> = values.iter().copied().collect();
+    serde_json::json!({"apiVersion": "v1", "kind": "Secret", "stringData": values}).to_string()
+}
+
+fn store_secret(dir: &Path, name: &str, manifest: &[u8]) -> anyhow::Result<()> {
+    let folder = dir.join("secrets");
+    std::fs::create_dir_all(&folder)?;
+    Ok(std::fs::write(
+        folder.join(format!("{name}.yaml")),
+        manifest,
+    )?)
+}
+
+/// Writes a program that runs the shell commands `script`, and then `kv_node`.
 fn write_node_wrapper(file: &Path, kv_node: &Path, script: &str) -> anyhow::Result<()> {
     let kv_node = std::path::absolute(kv_node)?;
     let text = format!(
-        r#"#!/bin/sh
-set -e
-{script}
-mkdir -p signed
-sed 's/"accessKeys": \[\]/"accessKeys": [{{"id": "{ACCESS_KEY}", "secret": "{SECRET_KEY}"}}]/' \
-  node.json > signed/node.json
-grep -q {SECRET_KEY} signed/node.json || {{ echo "cannot add an access key to node.json"; exit 78; }}
-exec '{}' run --config signed/node.json
-"#,
+        "#!/bin/sh\nset -e\n{script}\nexec '{}' \"$@\"\n",
         kv_node.display()
     );
     std::fs::write(file, text)?;
