@@ -13,7 +13,7 @@ use super::query;
 use crate::Setup;
 use crate::clients::http::{Http, Link, Requests, create_table};
 use crate::clients::{key_name, value_of};
-use crate::load::{Measured, drive, fill, median, percentile};
+use crate::load::{Measured, fill, median, percentile};
 use crate::report::Report;
 
 const SPEC: &str = "  nodes: 3
@@ -61,8 +61,7 @@ impl Servers {
     ) -> anyhow::Result<Measured> {
         let mut runs = Vec::new();
         for _ in 0..setup.runs {
-            let connections = Http::connect(&self.addresses, setup.connections, requests).await?;
-            runs.push(drive(connections, keys, &self.pids, setup.time()).await?);
+            runs.push(super::measure(setup, &self.addresses, &self.pids, requests, keys).await?);
         }
         Ok(median(runs))
     }
@@ -70,11 +69,8 @@ impl Servers {
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let local = Local::start_with(setup, SPEC).await?;
-    let nodes = local.nodes()?;
-    let nodes = Servers {
-        addresses: nodes.iter().map(|node| node.address).collect(),
-        pids: nodes.iter().map(|node| node.pid).collect(),
-    };
+    let (addresses, pids) = local.servers()?;
+    let nodes = Servers { addresses, pids };
     let (address, pid) = local.wait_for_proxy("cache-1").await?;
     let proxy = Servers::one(address, pid);
     create_table(address, ITEMS).await?;
@@ -171,8 +167,15 @@ async fn queries(
     let queries = query::queries(false);
     let cached = proxy.measure(setup, &queries, QUERIES).await?;
     let direct = nodes.measure(setup, &queries, QUERIES).await?;
+    // No server can beat this, so it shows whether the machine and the client allow the target.
+    let (server, address) = super::constant(setup, 100 * BYTES).await?;
+    let any_item = Requests::of("Query", vec!["{}".into()], vec![vec!["\"Item\"".into()]]);
+    let constant = Servers::one(address, server.pid())
+        .measure(setup, &any_item, 1)
+        .await?;
     report.heading("Repeated eventual Query of 100 items of 1 KB");
     report.side("one proxy", &cached);
+    report.side("constant handler", &constant);
     report.side("three nodes", &direct);
     let ratio = cached.per_second / direct.per_second;
     report.target(
