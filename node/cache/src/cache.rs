@@ -450,6 +450,20 @@ mod tests {
     }
 
     #[test]
+    fn a_late_announcement_does_not_make_an_overtaken_fill_valid() {
+        let fixture = Fixture::new();
+        let Lookup::Fill(reservation, ()) = fixture.lookup(1, 1) else {
+            panic!("expected a fill");
+        };
+        for version in [8, 7] {
+            let row = row(1);
+            fixture.announce(vec![Invalidation { row, version }]);
+        }
+        fixture.cache.complete(reservation, value(7));
+        assert!(!fixture.read(1, 1));
+    }
+
+    #[test]
     fn a_flush_also_discards_pending_fills() {
         let fixture = Fixture::new();
         fixture.read(1, 1);

@@ -24,7 +24,7 @@ pub(crate) struct Entry {
 pub(crate) struct Pending<W> {
     /// What other reads wait for. A write has none.
     pub shared: Option<W>,
-    /// The version of the last change that was announced for the row since the request began.
+    /// The version that was announced for the row since the request began.
     pub announced: Option<u64>,
     /// The response must not be stored, whatever its version.
     pub is_cancelled: bool,
@@ -109,7 +109,9 @@ impl<W> Stripe<W> {
             self.remove(&key);
         }
         for (_, pending) in self.pending_for(&key) {
-            pending.announced = Some(version);
+            // A late poll of a split's parent can announce an older version after a newer one.
+            let earlier = pending.announced.replace(version);
+            pending.is_cancelled |= earlier.is_some_and(|earlier| earlier != version);
         }
         if !active(Mutant::KeepsQuery) {
             self.invalidate_queries(row);
