@@ -121,6 +121,14 @@ def test_only_eventual_reads_use_the_cache(tier, table):
     assert served(tier.first.batch_get_item(RequestItems={table: {"Keys": [key("a"), key("other")]}})) == "hit"
 
 
+def test_a_page_with_large_expressions_is_not_cached(tier, table):
+    def scan(length):
+        return lambda: tier.first.scan(TableName=table, FilterExpression="v = :v", ExpressionAttributeValues={":v": {"S": "x" * length}})
+
+    until_hit(scan(60_000))
+    assert served(scan(70_000)()) == "bypass"
+
+
 @pytest.mark.parametrize("writer", ["direct", "first", "second"])
 def test_every_kind_of_write_invalidates_items_and_scans(tier, table, writer):
     client, read = getattr(tier, writer), reader(tier.first, table, "a")

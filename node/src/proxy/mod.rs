@@ -38,6 +38,7 @@ use kv_access::Access;
 use kv_cache::{Cache, Settings};
 use kv_proto::cache_config::CacheConfig;
 use prometheus_client::registry::Registry;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use self::catalog::Catalog;
@@ -61,8 +62,8 @@ pub struct Proxy {
     access: Arc<Access>,
     pool: Arc<Pool>,
     catalog: Catalog,
-    cache: Cache<reads::SharedFill>,
-    fills: tokio::sync::Semaphore,
+    cache: Arc<Cache<reads::SharedFill>>,
+    fills: Arc<Semaphore>,
     write_back: Arc<WriteBack>,
     warming: Warming,
     metrics: Metrics,
@@ -104,13 +105,13 @@ impl Proxy {
             access,
             catalog: Catalog::new(config.clone(), pool.clone()),
             pool,
-            cache: Cache::new(Settings {
+            cache: Arc::new(Cache::new(Settings {
                 bytes_max: usize::try_from(config.memory_bytes).unwrap_or(usize::MAX),
                 item_ttl_us: config.item_ttl_ms.saturating_mul(1000),
                 query_ttl_us: config.query_ttl_ms.saturating_mul(1000),
                 staleness_max_us: config.max_staleness_ms.saturating_mul(1000),
-            }),
-            fills: tokio::sync::Semaphore::new(reads::FILLS_MAX),
+            })),
+            fills: Arc::new(Semaphore::new(reads::FILLS_MAX)),
             write_back: Arc::new(WriteBack::new(dirty_bytes, metrics.write_back.clone())),
             warming: Warming::default(),
             metrics,
