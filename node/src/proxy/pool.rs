@@ -21,18 +21,15 @@ use tokio::time::{sleep, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::proxy_service::wire::{
-    FRAME_BYTES_MAX, ProxyCall, ProxyCallKind, ProxyReply, ProxyReplyKind,
-};
+use crate::proxy_service::wire::{FRAME_BYTES_MAX, ProxyCall, ProxyReply, ProxyReplyKind};
 use crate::transport::Dialer;
 
 /// A node accepts 256 concurrent calls on each.
 const DATA_CONNECTIONS: usize = 3;
 /// The calls to one node share this many slots. A call takes one, and one more for each
-/// [`SLOT_BYTES`] that it sends or is likely to receive.
+/// [`SLOT_BYTES`] that it sends. The node limits the memory of its replies.
 const SLOTS: usize = DATA_CONNECTIONS * 256;
 const SLOT_BYTES: usize = 64 << 10;
-const PAGE_BYTES: usize = 1 << 20;
 /// How long a reply may arrive after the deadline. The node itself responds by then.
 const REPLY_GRACE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -121,11 +118,7 @@ impl Link {
         is_read: bool,
         deadline: Instant,
     ) -> Result<ProxyReply, Failure> {
-        let expected_bytes = match &call.kind {
-            Some(ProxyCallKind::Page(_) | ProxyCallKind::TransactRead(_)) => PAGE_BYTES,
-            _ => 0,
-        };
-        let slots = (1 + (call.encoded_len() + expected_bytes) / SLOT_BYTES).min(SLOTS);
+        let slots = (1 + call.encoded_len() / SLOT_BYTES).min(SLOTS);
         let slots = self.slots.clone().acquire_many_owned(slots as u32);
         let Ok(Ok(slots)) = timeout_at(deadline.into(), slots).await else {
             return Err(Failure::NotRun(

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kv_api::{Action, Caller, Consistency, Database, Error, RequestClass, Write};
+use kv_frontend::Reservation;
 use kv_model::value::ITEM_SIZE_MAX;
 
 use super::Backend;
@@ -29,18 +30,20 @@ pub(super) async fn run(
     mut call: ProxyCall,
     kind: ProxyCallKind,
     bytes: usize,
+    memory: &Arc<Reservation>,
     deadline: Instant,
 ) -> Result<ProxyReplyKind, Error> {
     // Another class would escape the table's limits.
     call.caller.class = RequestClass::Foreground.into();
     let (caller, database) = (&call.caller, Metered(backend.client.clone()));
-    // A transaction may read each of its items.
+    // The coordinator collects the items that fail their conditions, if the client asks for them.
     let items = match &kind {
-        ProxyCallKind::Transact(transaction) => transaction.writes.len(),
-        ProxyCallKind::TransactRead(transaction) => transaction.gets.len(),
+        ProxyCallKind::Transact(transaction) => {
+            let writes = transaction.writes.iter();
+            writes.filter(|write| write.return_on_failure).count()
+        }
         _ => 0,
     };
-    let memory = backend.limits.reserve();
     let reserved = memory.grow(2 * bytes + items * ITEM_SIZE_MAX).await;
     reserved.map_err(|error| Error::Throttled(error.to_string()))?;
     Ok(match kind {
@@ -78,7 +81,7 @@ pub(super) async fn run(
         }
         ProxyCallKind::Relay(relayed) => {
             let database: Arc<dyn Database> = Arc::new(database);
-            let response = kv_dynamo::run_relayed(&database, relayed, deadline, &memory).await;
+            let response = kv_dynamo::run_relayed(&database, relayed, deadline, memory).await;
             ProxyReplyKind::Relay(response)
         }
         ProxyCallKind::Conflicts(query) => {

@@ -3,6 +3,7 @@
 //!
 //! - [`wire`], [`results`]: the calls and their replies.
 //! - `calls`: runs the requests of a proxy's clients.
+//! - `replies`: charges replies to the node's memory until they are sent.
 //! - `catalog`: describes tables and their partitions.
 //! - `feed`: reports the changes of partitions.
 //! - `registry`: the proxies that send heartbeats, and the commands for them.
@@ -11,6 +12,7 @@ mod calls;
 mod catalog;
 mod feed;
 mod registry;
+mod replies;
 pub mod results;
 pub mod wire;
 
@@ -83,7 +85,7 @@ impl ProxyService {
         let expected = Identity::proxy(cluster_id);
         let server = ProxyServer::from_arc(self.clone()).max_decoding_message_size(FRAME_BYTES_MAX);
         let authorize = move |request| authorize(&expected, request);
-        routes.add_service(InterceptedService::new(server, authorize))
+        routes.add_service(InterceptedService::new(replies::Holding(server), authorize))
     }
 
     /// Gives the proxies time to learn that the node is stopping, and finishes their requests.
@@ -126,7 +128,11 @@ impl Proxy for ProxyService {
         let unknown = || Status::failed_precondition("the node's version lacks this call");
         let kind = call.kind.take().ok_or_else(unknown)?;
         let deadline = Instant::now() + Duration::from_millis(call.timeout_ms).min(DEADLINE_MAX);
-        let row = calls::row_of(&kind);
+        let (row, memory) = (calls::row_of(&kind), backend.limits.reserve());
+        let is_read = matches!(
+            kind,
+            ProxyCallKind::Get(_) | ProxyCallKind::Page(_) | ProxyCallKind::TransactRead(_)
+        );
         let result = match kind {
             ProxyCallKind::Catalog(query) => {
                 let changes = catalog::changes(backend, query, deadline).await;
@@ -138,19 +144,22 @@ impl Proxy for ProxyService {
             kind => {
                 let busy = |_| Status::failed_precondition("the node is stopping or busy");
                 let _permit = self.calls.try_acquire().map_err(busy)?;
-                calls::run(backend, call, kind, bytes, deadline).await
+                calls::run(backend, call, kind, bytes, &memory, deadline).await
             }
         };
+        let kind = result.unwrap_or_else(|error| ProxyReplyKind::Error(error.into()));
         let view = backend.mailboxes.view.load();
         let route = row.and_then(|row| view.route(&row));
         let leader = route.and_then(|route| route.read_delegate.leader());
         let reply = ProxyReply {
             leader: leader.map_or(0, |node| node.0),
             revision: view.revision(),
-            kind: Some(result.unwrap_or_else(|error| ProxyReplyKind::Error(error.into()))),
+            kind: Some(replies::charge(&memory, kind, is_read)),
         };
         let payload = reply.encode_to_vec().into();
-        Ok(Response::new(ProxyFrame { payload }))
+        let mut response = Response::new(ProxyFrame { payload });
+        response.extensions_mut().insert(memory);
+        Ok(response)
     }
 
     async fn heartbeat(
