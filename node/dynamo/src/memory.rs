@@ -18,6 +18,8 @@ use super::output;
 pub const REQUEST_BYTES: usize = 24 << 10;
 /// The part of a response that [`REQUEST_BYTES`] covers.
 const RESPONSE_BYTES_FREE: usize = 8 << 10;
+/// The room for the members that follow the items of a page, in bytes.
+const TAIL_BYTES: usize = 2 << 10;
 /// The largest response, in bytes. JSON can be 60 times as large as the items that it shows.
 const RESPONSE_BYTES_MAX: usize = 40 << 20;
 /// A byte exists in the body, decoded, encoded, and in the message to the leader.
@@ -264,13 +266,23 @@ impl<'r> ItemWriter<'r> {
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
     ) {
         if self.result.is_ok() {
-            self.result = self.try_write(bytes, out, write);
+            self.result = self.try_write(bytes + bytes / 2 + 512, out, write);
+        }
+    }
+
+    /// Appends finished JSON. Its size is known, so `out` need not shrink afterwards.
+    pub fn copy(&mut self, json: &[u8], out: &mut Vec<u8>) {
+        if self.result.is_ok() {
+            self.result = self.try_write(json.len() + TAIL_BYTES, out, |out| {
+                out.extend_from_slice(json);
+                Ok(())
+            });
         }
     }
 
     fn try_write(
         &self,
-        bytes: usize,
+        room: usize,
         out: &mut Vec<u8>,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
     ) -> Result<(), Error> {
@@ -278,7 +290,7 @@ impl<'r> ItemWriter<'r> {
             let more = after.saturating_sub(before.max(RESPONSE_BYTES_FREE));
             self.memory.try_grow(more)
         };
-        let needed = out.len() + bytes + bytes / 2 + 512;
+        let needed = out.len() + room;
         if needed > out.capacity() {
             let capacity = needed.max(out.capacity() + out.capacity() / 2);
             charge(out.capacity(), capacity)?;

@@ -234,7 +234,6 @@ impl PageOutput {
 
     pub(super) fn write_json(&self, context: &Context<'_>, out: &mut Vec<u8>) -> Result<(), Error> {
         let mut writer = ItemWriter::new(context.memory);
-        writer.reserve(self.items.iter().flatten(), out);
         output::object(out, |o| {
             o.number("Count", self.count);
             o.number("ScannedCount", self.scanned);
@@ -262,11 +261,9 @@ fn write_items(
     out: &mut Vec<u8>,
 ) {
     if let Some(json) = cached.and_then(CachedPage::json) {
-        return writer.write(json.len(), out, |out| {
-            out.extend_from_slice(json);
-            Ok(())
-        });
+        return writer.copy(json, out);
     }
+    writer.reserve(items, out);
     let start = out.len();
     output::array(out, items, |encoded, out| writer.item(encoded, out));
     if let Some(cached) = cached.filter(|_| !writer.has_failed()) {
