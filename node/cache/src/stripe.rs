@@ -24,7 +24,7 @@ pub(crate) struct Entry {
 pub(crate) struct Pending<W> {
     /// What other reads wait for. A write has none.
     pub shared: Option<W>,
-    /// The version that was announced for the row since the request began.
+    /// The version that was announced for the row since the request began, or 0 for several.
     pub announced: Option<u64>,
     /// The response must not be stored, whatever its version.
     pub is_cancelled: bool,
@@ -110,8 +110,8 @@ impl<W> Stripe<W> {
         }
         for (_, pending) in self.pending_for(&key) {
             // A late poll of a split's parent can announce an older version after a newer one.
-            let earlier = pending.announced.replace(version);
-            pending.is_cancelled |= earlier.is_some_and(|earlier| earlier != version);
+            let is_only = pending.announced.is_none_or(|earlier| earlier == version);
+            pending.announced = Some(if is_only { version } else { 0 });
         }
         if !active(Mutant::KeepsQuery) {
             self.invalidate_queries(row);
