@@ -53,7 +53,7 @@ class Watcher:
             try:
                 # The condition keeps a delayed write from lowering the value.
                 condition = {"ConditionExpression": "attribute_not_exists(v) OR v < :v", "ExpressionAttributeValues": {":v": {"N": str(value)}}}
-                RawClient(urls[value % len(urls)], 2).put(TABLE, "watched", value, **condition)
+                RawClient(urls[value % len(urls)], 2).call("PutItem", TableName=TABLE, Item=item("watched", value), **condition)
                 self.acked.append((time.monotonic(), value))
             except FAILURES:
                 pass
