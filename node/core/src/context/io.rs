@@ -161,7 +161,7 @@ pub enum Lane {
 /// Why the node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
-    /// The cluster has registered a later start of this node than the disk records.
+    /// The cluster knows of a later state of this node than the disk records.
     #[error("the disk is an old copy: {0}")]
     DiskRolledBack(String),
     /// The node was removed from the cluster.

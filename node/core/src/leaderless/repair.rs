@@ -10,6 +10,9 @@
 //! Invariant: `pulled` advances only after complete pulls from all members under one epoch, and
 //! only to the earliest clock that they had promised before. The replica then has every dot up to
 //! that clock. The horizon is the earliest `pulled` of all members.
+//!
+//! Invariant: no member's horizon is later than another member's durable `pulled`. A new replica
+//! keeps this true by adopting both from its sources. A member that finds it false has lost data.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -22,6 +25,7 @@ use super::gateway::Shared;
 use super::peers::{call, nodes_of};
 use super::replica::{FANOUT, LocalReplica, expires_items};
 use crate::context::Context;
+use crate::context::io::{Fatal, Output};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::leaderless::{leaf_of, leaf_start};
 use crate::meta::records::GroupRecord;
@@ -344,9 +348,21 @@ impl Round {
     }
 
     fn on_promise(&mut self, env: &mut Env, response: &ReplicaResponse) {
-        self.promises.push(response.watermarks.unwrap_or_default());
+        let (source, marks) = (self.source(env), response.watermarks.unwrap_or_default());
+        // The source may have purged tombstones that this replica lacks, so no pull can repair it.
+        if marks.horizon > env.replica.state.pulled && !self.is_filling(env.cx) {
+            let why = format!(
+                "its replica of leaderless partition {} lacks writes that it had confirmed to \
+                 node {source}",
+                self.group.id
+            );
+            let fatal = Fatal::DiskRolledBack(why);
+            env.cx.outbox.push(Output::Fatal(fatal));
+            (self.is_complete, self.is_done) = (false, true);
+            return;
+        }
+        self.promises.push(marks);
         self.busy = (env.cx.now.mono_us, 0);
-        let source = self.source(env);
         if source == env.cx.config.node || response.hashes == [env.replica.tree.root().hash] {
             return self.next_page(env);
         }
@@ -435,13 +451,11 @@ impl Round {
     fn advance(&mut self, env: &mut Env) {
         let all = |mark: fn(&Watermarks) -> u64| self.promises.iter().map(mark);
         let marks = if self.is_filling(env.cx) {
-            // The sources have purged rows up to their horizons, and have promised their clocks for
-            // all members.
-            let horizon = all(|it| it.horizon).max().unwrap_or(0);
+            // The new replica has all that its sources had, and takes over their guarantees.
             Some(Watermarks {
                 clock: all(|it| it.clock).max().unwrap_or(0),
-                pulled: horizon,
-                horizon,
+                pulled: all(|it| it.pulled).max().unwrap_or(0),
+                horizon: all(|it| it.horizon).max().unwrap_or(0),
             })
         } else {
             self.advances.then(|| Watermarks {
@@ -521,3 +535,6 @@ fn differing(replica: &LocalReplica, block: Option<u32>, theirs: &[u64]) -> Vec<
     let differs = children.filter(|(_, (own, theirs))| own != *theirs && **theirs != 0);
     differs.map(|(child, _)| child).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -19,7 +19,7 @@ pub const SIBLINGS_MAX: usize = 16;
 /// The same for the size of their items, in bytes.
 pub const SIBLING_BYTES_MAX: usize = 2 << 20;
 
-/// The name of a write: a replica, and that replica's clock.
+/// The name of a write: one start of a replica, and that replica's clock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
 pub struct Dot {
     #[prost(uint64, tag = "1")]

@@ -25,7 +25,7 @@ pub struct LocalReplicaState {
     pub start: Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub end: Bytes,
-    /// The actor of its dots: the ID of the replica that first held these rows on this node.
+    /// The ID of the replica that first held these rows on this node. It is part of each dot.
     #[prost(uint64, tag = "3")]
     pub actor: u64,
     /// With `horizon`, as in `Watermarks`.
@@ -35,7 +35,7 @@ pub struct LocalReplicaState {
     pub horizon: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct LocalReplica {
     pub state: LocalReplicaState,
     pub tree: Tree,

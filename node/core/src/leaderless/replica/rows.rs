@@ -228,7 +228,10 @@ impl Journal {
 
     fn next_dot(&mut self, cx: &Context, group: &GroupRecord, old: Option<&SiblingSet>) -> Dot {
         let replica = self.replicas.get(&group.start);
-        let actor = replica.map_or(0, |replica| replica.state.actor);
+        // A dot covers the earlier ones of its actor. Each start is a new actor, because a disk
+        // that was restored from a snapshot has forgotten some of them.
+        let id = replica.map_or(0, |replica| replica.state.actor);
+        let actor = id << 24 | cx.config.incarnation & 0xff_ffff;
         let clock = match active(Mutant::CounterRestartsAfterPurge) {
             true => old.map_or(0, |old| old.vector.latest()) + 1,
             false => self.tick(0, cx.now),
