@@ -77,6 +77,10 @@ impl Plan {
                  settings, or read without ConsistentRead."
             )));
         }
+        if consistency == Consistency::Strong {
+            // Any two majorities overlap, so no consistent read goes back behind an earlier one.
+            quorum.r = quorum.r.max(quorum.n / 2 + 1);
+        }
         quorum.sloppy_quorum |= active(Mutant::HintCountsInStrictQuorum);
         let context = options.map(|it| &it.context).filter(|it| !it.is_empty());
         let context = context.map(|it| CausalContext::decode(&it[..])).transpose();
@@ -86,6 +90,17 @@ impl Plan {
             context: context.map_err(|_| Error::Validation("The context is invalid.".into()))?,
             parsed,
         })
+    }
+
+    /// The number of replicas that must have a read's result before the client gets it, so that the
+    /// next such read finds it too. It is at most R, so R equal responses need no write. It is 0 if
+    /// R is no majority, because the read would then need more replicas than the client asked for.
+    pub fn write_back_quorum(&self) -> u32 {
+        let Replication { n, r, .. } = self.quorum;
+        match self.quorum.overlaps() && 2 * r > n {
+            true => n - r + 1,
+            false => 0,
+        }
     }
 }
 
@@ -149,5 +164,31 @@ fn accumulates(action: &UpdateAction) -> bool {
             UpdateValue::Sum(..) | UpdateValue::Difference(..) => true,
         },
         UpdateAction::Remove { .. } | UpdateAction::Delete { .. } => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::Get;
+
+    #[test]
+    fn a_consistent_read_finds_what_an_earlier_one_has_returned() {
+        let get = Operation::Get(Get {
+            consistency: Consistency::Strong as i32,
+            ..Get::default()
+        });
+        for (n, r, w) in [(3, 2, 2), (3, 1, 3), (3, 3, 1), (4, 2, 3), (5, 2, 4)] {
+            let quorum = Replication {
+                n,
+                r,
+                w,
+                sloppy_quorum: false,
+            };
+            let plan = Plan::of(&Table::default(), quorum, &get).unwrap();
+            let (reads, holders) = (plan.quorum.r, plan.write_back_quorum());
+            assert!(holders + reads > n && holders <= reads, "{quorum:?}");
+            assert!(reads <= r.max(w), "restarts keep only R and W replicas");
+        }
     }
 }

@@ -398,13 +398,7 @@ impl Pending {
             return Progress::Done;
         }
         shared.counts.read_repairs += merged.repairs.len() as u64;
-        // If R is a majority and the quorums overlap, the next read will find this version too.
-        let quorum = self.plan.quorum;
-        let needed = if quorum.overlaps() {
-            quorum.r.min(quorum.w)
-        } else {
-            0
-        };
+        let needed = self.plan.write_back_quorum();
         self.replicate(
             cx,
             shared,
