@@ -12,7 +12,7 @@ from harness.client import RawClient
 from harness.load import Load
 from harness.metrics import scrape
 from harness.netns import Namespace
-from harness.shim import node_with_source_address
+from harness.shim import node_with_source_address, node_with_wrong_clock
 from harness.wait import eventually
 from test_backups import begin, command, start, wait_for
 from test_capacity import total
@@ -253,6 +253,21 @@ def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(clus
     rides.send_signal("rides-2", signal.SIGCONT)
     settle(rides, 4)
     assert {node["id"] for node in rides.status()["nodes"]} == {1, 2, 3, 4}
+
+
+def test_a_clock_that_is_ahead_does_not_hide_later_writes(cluster, tmp_path):
+    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, "rides-3", 365 * 86400))
+    rides.start()
+    create(rides.client("rides-1"))
+    correct, ahead = Native(rides, "rides-1"), Native(rides, "rides-3")
+    _, context = ahead.get("a", r=3)
+    ahead.put("a", "earlier", w=3, context=context)
+    # A timestamp may be 500 ms ahead of the other clocks.
+    until = time.monotonic() + 1
+    eventually("the tolerated skew has passed", lambda: time.monotonic() > until)
+    correct.put("a", "later", w=3, context=context)
+    assert correct.get("a", r=3)[0] == {"earlier", "later"}
+    assert rides.client("rides-1").get_item(TableName=TABLE, Key=KEY)["Item"] == item("a", "later")
 
 
 def test_a_wiped_disk_is_refilled(cluster):

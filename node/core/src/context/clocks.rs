@@ -68,12 +68,51 @@ impl Context {
         let mut offsets: Vec<i64> = others.chain([0]).collect();
         offsets.sort_unstable();
         self.admission.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
+        let median_ms = self.own_ahead_ms() + offsets[(offsets.len() - 1) / 2];
+        self.median_ahead_ms = (offsets.len() > 1).then_some(median_ms);
+    }
+
+    /// The wall clock in ms, limited to a little more than the median of the known clocks, or
+    /// `None` if no peer was heard recently. The limit follows the monotonic clock, so it applies
+    /// from the moment of a jump.
+    pub fn confirmed_wall_ms(&self) -> Option<u64> {
+        let median_ms = (self.now.mono_us / 1000).saturating_add_signed(self.median_ahead_ms?);
+        Some(self.now.wall_ms.min(median_ms + CLOCK_AHEAD_MS))
+    }
+
+    /// How far this node's wall clock is ahead of its monotonic clock, in ms.
+    fn own_ahead_ms(&self) -> i64 {
+        self.now.wall_ms as i64 - (self.now.mono_us / 1000) as i64
     }
 
     /// How far the wall clock of each recently heard node is ahead of this node's, in ms.
     pub fn clock_offsets(&self) -> impl Iterator<Item = (NodeId, i64)> {
-        let own_ms = self.now.wall_ms as i64 - (self.now.mono_us / 1000) as i64;
+        let own_ms = self.own_ahead_ms();
         let clocks = self.clocks.iter();
         clocks.map(move |(node, clock)| (*node, clock.ahead_ms - own_ms))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reactor::fixtures::config;
+    use crate::time::Now;
+
+    #[test]
+    fn only_peers_confirm_a_jump_of_the_wall_clock() {
+        let (wall_ms, year_ms) = (1_700_000_000_000, 365 * 86_400_000);
+        let mono_us = 5_000_000;
+        let mut cx = Context::new(config(), Now { mono_us, wall_ms });
+        assert_eq!(cx.confirmed_wall_ms(), None);
+        cx.note_clock(NodeId(2), wall_ms, 0);
+        assert_eq!(cx.confirmed_wall_ms(), Some(wall_ms));
+
+        cx.now.wall_ms += year_ms;
+        assert_eq!(cx.confirmed_wall_ms(), Some(wall_ms + CLOCK_AHEAD_MS));
+        cx.compare_clocks();
+        assert_eq!(cx.confirmed_wall_ms(), Some(wall_ms + CLOCK_AHEAD_MS));
+        cx.note_clock(NodeId(2), wall_ms + year_ms, 0);
+        assert_eq!(cx.confirmed_wall_ms(), Some(wall_ms + year_ms));
     }
 }

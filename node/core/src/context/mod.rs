@@ -84,6 +84,8 @@ pub struct Context {
     pub full_disk_backoff: SpaceBackoff,
     /// The clocks of the nodes that were heard from recently.
     pub clocks: BTreeMap<NodeId, PeerClock>,
+    /// How far the median of those clocks and this node's is ahead of the monotonic clock, in ms.
+    median_ahead_ms: Option<i64>,
     pub is_shutting_down: bool,
 }
 
@@ -112,6 +114,7 @@ impl Context {
             low_space_backoff: SpaceBackoff::default(),
             full_disk_backoff: SpaceBackoff::default(),
             clocks: BTreeMap::new(),
+            median_ahead_ms: None,
             is_shutting_down: false,
             config,
         }

@@ -66,7 +66,8 @@ pub struct Shared {
 impl Shared {
     /// Returns a timestamp that is later than `after`. Only this node's clock carries over to the
     /// next one, so a wrong clock affects only the items that its node has written.
-    fn next_timestamp(&mut self, after: u64, wall_ms: u64) -> u64 {
+    fn next_timestamp(&mut self, cx: &Context, after: u64) -> u64 {
+        let wall_ms = cx.confirmed_wall_ms().unwrap_or(cx.now.wall_ms);
         self.timestamp = match self.timestamp.wall_ms() > wall_ms + 1000 {
             true => HlcTimestamp::from_wall(wall_ms),
             false => self.timestamp.successor(wall_ms),

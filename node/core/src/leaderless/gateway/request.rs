@@ -429,7 +429,7 @@ impl Pending {
             }
             _ => old.context(),
         };
-        let timestamp = shared.next_timestamp(context.timestamp, cx.now.wall_ms);
+        let timestamp = shared.next_timestamp(cx, context.timestamp);
         let response = WriteResponse {
             attributes: mutation.attributes,
             old_size: mutation.old_size,
@@ -562,7 +562,7 @@ impl Pending {
                 if self.attempts == 0
                     && let Some((write, response)) = &mut self.write
                 {
-                    write.timestamp = shared.next_timestamp(clock, cx.now.wall_ms);
+                    write.timestamp = shared.next_timestamp(cx, clock);
                     response.version = write.timestamp;
                 }
             }

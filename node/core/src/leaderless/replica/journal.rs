@@ -22,6 +22,7 @@ use crate::admission::Charge;
 use crate::context::Context;
 use crate::context::io::Output;
 use crate::ids::ReplicaId;
+use crate::meta::records::GroupRecord;
 use crate::store::{Batch, ColumnFamily, JOURNAL_BIT, KeyRange, LogWrite, Op};
 use crate::time::{Hlc, HlcTimestamp, Now};
 use crate::wire::quorum::ReplicaResponse;
@@ -47,6 +48,13 @@ pub(super) fn state_range(root: u64) -> KeyRange {
         start: state_key(root, 0, &[]),
         end: state_key(root + 1, 0, &[]),
     }
+}
+
+/// The wall clock that a partition's journal may follow, in ms. A journal's clock never goes back,
+/// so it ignores a wall clock that no peer confirms. Being behind only delays purges.
+pub(super) fn wall_ms_for(cx: &Context, group: &GroupRecord) -> Option<u64> {
+    let own = (group.members.len() == 1).then_some(cx.now.wall_ms);
+    cx.confirmed_wall_ms().or(own)
 }
 
 /// The stored state of a journal.
@@ -171,7 +179,11 @@ impl Journal {
     }
 
     /// Advances the clock past `after`, and returns it.
-    pub fn tick(&mut self, after: u64, now: Now) -> u64 {
+    pub fn tick(&mut self, cx: &Context, group: &GroupRecord, after: u64) -> u64 {
+        let now = Now {
+            wall_ms: wall_ms_for(cx, group).unwrap_or(0),
+            ..cx.now
+        };
         self.state.clock = self.hlc.tick(HlcTimestamp(after), now).0;
         self.is_dirty = true;
         self.state.clock

@@ -234,7 +234,7 @@ impl Journal {
         let actor = id << 24 | cx.config.incarnation & 0xff_ffff;
         let clock = match active(Mutant::CounterRestartsAfterPurge) {
             true => old.map_or(0, |old| old.vector.latest()) + 1,
-            false => self.tick(0, cx.now),
+            false => self.tick(cx, group, 0),
         };
         Dot { actor, clock }
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 
+use super::journal::wall_ms_for;
 use super::rows::{
     CachedRow, RowChange, SweepRules, expires_items, hint_key, row_of_hint, with_horizon,
 };
@@ -226,15 +227,11 @@ impl Replicas {
     ) -> Result<(), Failure> {
         let journal = self.journal_for(cx, group);
         let clock = journal.state.clock;
-        // A journal's clock never goes back, so it must not follow a wall clock that is ahead.
-        if cx.admission.clock_ahead && marks.clock > clock {
-            return Err(Failure::NotReady);
-        }
         let interval_ms = cx.config.tuning.leaderless.tombstone_ms / PROMISES_PER_RETENTION;
         // The wall clock may also be behind, in which case the clock follows the monotonic one.
-        let is_old = HlcTimestamp(clock).wall_ms().abs_diff(cx.now.wall_ms) >= interval_ms;
-        if marks.clock > clock || is_old && !cx.admission.clock_ahead {
-            journal.tick(marks.clock, cx.now);
+        let is_old = |wall_ms: u64| HlcTimestamp(clock).wall_ms().abs_diff(wall_ms) >= interval_ms;
+        if marks.clock > clock || wall_ms_for(cx, group).is_some_and(is_old) {
+            journal.tick(cx, group, marks.clock);
         }
         let replica = journal.replicas.get_mut(&group.start);
         let replica = replica.ok_or(Failure::NotReady)?;
@@ -525,7 +522,7 @@ fn check_issue(
     // The dot of a replica that is still being filled would cover versions that it has not seen.
     let is_member = group.replica_on(cx.config.node).is_some();
     let context = CausalContext::decode(write.context.clone()).ok();
-    let context = context.filter(|_| is_member && !space.clock_ahead && holds(group, &write.row));
+    let context = context.filter(|_| is_member && holds(group, &write.row));
     let context = context.ok_or(Failure::NotReady)?;
     let row = write.row.clone();
     Ok((row, RowChange::Issue(write, context, to.call.operation)))
