@@ -250,6 +250,7 @@ def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(clus
         return time.monotonic() > until
 
     eventually("several repair delays", has_waited, 60, every=1)
+    assert f"leaderless table {TABLE}" in rides.condition("Degraded")[2]
     rides.send_signal("rides-2", signal.SIGCONT)
     settle(rides, 4)
     assert {node["id"] for node in rides.status()["nodes"]} == {1, 2, 3, 4}

@@ -826,8 +826,8 @@ fn needs_replacement(input: &PlanInput<'_>, id: NodeId) -> bool {
 }
 
 /// Whether a node has failed permanently. That is so if it is marked failed, if the metadata leader
-/// finds it down for too long, or if it is down and either its disk is gone or its replacement was
-/// requested.
+/// finds it down for too long and other nodes have its data, or if it is down and either its disk is
+/// gone or its replacement was requested.
 fn is_lost(input: &PlanInput<'_>, id: NodeId, member: &Node) -> bool {
     let is_down =
         member.state == "Down" || (member.state == "Draining" && member.down_since_ms > 0);
@@ -838,5 +838,6 @@ fn is_lost(input: &PlanInput<'_>, id: NodeId, member: &Node) -> bool {
     };
     let is_marked_failed =
         object.is_some_and(has_no_disk) || input.operations.replace.contains(&id.0);
-    member.failed || member.overdue || (is_down && is_marked_failed)
+    let is_dispensable = member.overdue && member.only_copies_table.is_empty();
+    member.failed || is_dispensable || (is_down && is_marked_failed)
 }

@@ -263,6 +263,7 @@ fn fourth(phase: Phase, change: fn(&mut Node)) -> Vec<Step> {
     let fourth = Some(NodeId(4));
     let of_fourth = |step: &Step| match step {
         Step::Start { id, .. } | Step::Stop(id) | Step::Remove(id) => Some(*id) == fourth,
+        Step::Drain { id, lost, .. } => *lost && Some(*id) == fourth,
         _ => false,
     };
     steps.into_iter().filter(of_fourth).collect()
@@ -276,6 +277,24 @@ fn stops_an_empty_node_before_removing_it() {
     assert_eq!(fourth(Phase::Absent, |_| {}), [Step::Remove(id)]);
     let lost = |node: &mut Node| node.failed = true;
     assert_eq!(fourth(Phase::Running, lost), [Step::Remove(id)]);
+}
+
+#[test]
+fn marks_an_overdue_node_failed_only_if_others_have_its_writes() {
+    fn overdue(node: &mut Node) {
+        (node.overdue, node.down_since_ms, node.replicas) = (true, 1, 1);
+    }
+    let with_only_copies = |node: &mut Node| {
+        overdue(node);
+        node.only_copies_table = "carts".into();
+    };
+    let is_marked_failed = |change: fn(&mut Node)| {
+        let steps = fourth(Phase::Running, change);
+        let mut steps = steps.iter();
+        steps.any(|step| matches!(step, Step::Drain { lost: true, .. }))
+    };
+    assert!(is_marked_failed(overdue));
+    assert!(!is_marked_failed(with_only_copies));
 }
 
 #[test]

@@ -96,14 +96,15 @@ impl MetaState {
         self.tables.get(&table)?.leaderless.as_deref()
     }
 
-    /// Whether a node that is cut off may still be acknowledging writes. Only an administrator
-    /// may give up such a node.
-    pub fn may_hold_only_copies(&self, node: u64) -> bool {
-        self.groups.values().any(|group| {
+    /// Returns a table for which a node that is cut off may still be acknowledging writes. Only an
+    /// administrator may mark such a node failed.
+    pub fn table_with_only_copies(&self, node: u64) -> Option<&Table> {
+        let group = self.groups.values().find(|group| {
             let table = self.leaderless(group.table);
             table.is_some_and(LeaderlessTable::accepts_minority_writes)
                 && group.members.iter().any(|member| member.node == node)
-        })
+        })?;
+        self.tables.get(&group.table)
     }
 
     /// Returns the number of replicas that a partition should have.

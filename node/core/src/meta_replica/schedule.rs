@@ -294,7 +294,7 @@ impl Metadata {
                 NodeState::Down
                     if is_overdue(node)
                         && self.state.can_mark_failed(node)
-                        && !self.state.may_hold_only_copies(node.id) =>
+                        && self.state.table_with_only_copies(node.id).is_none() =>
                 {
                     NodeEvent::MarkFailed
                 }

@@ -206,6 +206,12 @@ pub fn add_group_status(
     let of = |counts: &BTreeMap<u64, u64>, node: u64| counts.get(&node).copied().unwrap_or(0);
     for node in &mut reply.nodes {
         node.failed_but_needed = node.failed && state.is_needed_for_quorum(node.id);
+        if node.overdue
+            && !node.failed
+            && let Some(table) = state.table_with_only_copies(node.id)
+        {
+            node.only_copies_table.clone_from(&table.name);
+        }
         node.replicas = of(&replicas, node.id);
         node.bytes = of(&bytes, node.id);
         if let Some(scheduler_status) = scheduler_status {

@@ -18,7 +18,31 @@ const STARTUP_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Computes the condition.
 pub fn degraded(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
-    with_resource_fault(cluster_fault(inputs, facts, before), resource_fault(inputs))
+    let fault = with_only_copies(cluster_fault(inputs, facts, before), inputs);
+    with_resource_fault(fault, resource_fault(inputs))
+}
+
+/// Adds the reason why a node is not replaced although it has been down for too long.
+fn with_only_copies(fault: ConditionUpdate, inputs: &Inputs<'_>) -> ConditionUpdate {
+    let known = inputs.observed.view().cluster.iter();
+    let mut members = known.flat_map(|known| &known.nodes);
+    let Some(member) = members.find(|member| {
+        !member.only_copies_table.is_empty() && !inputs.plan.get().lost.contains(&NodeId(member.id))
+    }) else {
+        return fault;
+    };
+    let message = format!(
+        "{} is not replaced automatically, because it may hold the only copies of writes to the \
+         leaderless table {}; bring it back, or run the `replace` command to discard those writes",
+        member.name, member.only_copies_table
+    );
+    if !fault.holds {
+        return ConditionUpdate::yes(ConditionType::Degraded, Reason::NodesDown, message);
+    }
+    ConditionUpdate {
+        message: format!("{message}; {}", fault.message),
+        ..fault
+    }
 }
 
 fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
