@@ -105,6 +105,11 @@ impl Replication {
         values.into_iter().map(tag).collect()
     }
 
+    /// Whether some requests fail while one replica is down.
+    pub fn needs_all_replicas(self) -> bool {
+        self.r.max(self.w) >= self.n
+    }
+
     /// Whether every read reaches a replica that has stored each acknowledged write.
     pub fn overlaps(self) -> bool {
         !self.sloppy_quorum && self.r + self.w > self.n

@@ -64,19 +64,21 @@ impl Budget {
     ///
     /// `may_stop` is the current Unix time in milliseconds if the spec allows unavailability. The
     /// budget then allows an eviction while the restart lock is held, and always with fewer than
-    /// three replicas.
+    /// three replicas or with a leaderless table that needs all of its replicas.
     fn of_nodes(pods: i32, known: Option<&GetClusterResponse>, may_stop: Option<u64>) -> Self {
         let can_spare = known.is_some_and(|known| {
             known.has_all_reports
                 && known.under_replicated == 0
                 && known.without_quorum == 0
                 && known.replication_factor >= 3
+                && !known.needs_all_replicas
         });
         let factor = known.map_or(0, |known| known.replication_factor);
         let is_restarting = may_stop
             .zip(known)
             .is_some_and(|(now_ms, known)| is_restart_locked(known, now_ms));
-        let is_never_spared = (1..3).contains(&factor);
+        let is_never_spared =
+            (1..3).contains(&factor) || known.is_some_and(|known| known.needs_all_replicas);
         Self {
             min_available: if can_spare || is_restarting || (is_never_spared && may_stop.is_some())
             {
@@ -84,7 +86,7 @@ impl Budget {
             } else {
                 pods
             },
-            is_tight: is_restarting || (!can_spare && factor >= 3),
+            is_tight: is_restarting || (!can_spare && !is_never_spared && factor >= 3),
         }
     }
 }
@@ -165,6 +167,7 @@ mod tests {
             // With one or two replicas, a group can never spare a member.
             (|known| known.replication_factor = 2, budget(5, false)),
             (|known| known.replication_factor = 1, budget(5, false)),
+            (|known| known.needs_all_replicas = true, budget(5, false)),
             (|known| known.replication_factor = 5, budget(4, false)),
         ] {
             assert_eq!(with(change), expected);

@@ -227,6 +227,9 @@ pub fn add_group_status(
     reply.moves_left = state
         .ring()
         .map_or(0, |ring| plan::pending_count(state, &ring));
+    let leaderless = view.leaderless.iter();
+    let mut tables = leaderless.filter_map(|group| state.leaderless(group.table));
+    reply.needs_all_replicas = tables.any(|table| table.replication.needs_all_replicas());
     reply.splits_left = state.groups.values().filter(|g| g.split.is_some()).count() as u64;
     reply.settings = Some(settings_of(
         state.cluster.replication_factor,
