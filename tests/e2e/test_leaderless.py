@@ -390,6 +390,17 @@ def test_splits_scaling_and_restarts_fail_no_request(cluster, log_result):
     assert not failed_requests(load), load.report()
 
 
+def test_a_node_is_removed_from_a_cluster_with_a_sloppy_table(cluster):
+    rides = cluster(nodes=4)
+    rides.start()
+    create(rides.client(), sloppy_quorum="true")
+    rides.client().put_item(TableName=TABLE, Item=item("a", "kept"))
+    rides.write("spec:\n  nodes: 3\n")
+    settle(rides, 3)
+    up = next(node["name"] for node in rides.status()["nodes"] if node["state"] == "Up")
+    assert Native(rides, up).get("a", r=3)[0] == {"kept"}
+
+
 def test_a_table_that_needs_all_replicas_blocks_a_restart(cluster):
     rides = cluster()
     rides.start()

@@ -109,8 +109,16 @@ impl Leaderless {
                 ..NodeReport::default()
             }
         });
-        let hints = self.replicas.hints().next().map(|_| NodeReport {
-            hint_holder: me.0,
+        // A request that began before the drain may still store a hint.
+        let is_hintless = self.replicas.hints().next().is_none() && self.replicas.in_flight() == 0;
+        let is_awaited = view
+            .node(me)
+            .is_some_and(|it| view.state.awaits_hints_of(it));
+        let hints = (is_awaited && is_hintless).then(|| NodeReport {
+            hintless_node: me.0,
+            hintless_revision: view.revision(),
+            reactor: cx.config.reactor,
+            reactors: cx.config.reactors,
             ..NodeReport::default()
         });
         for report in pages.chain(hints) {

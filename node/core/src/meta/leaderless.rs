@@ -107,6 +107,18 @@ impl MetaState {
         self.tables.get(&group.table)
     }
 
+    /// Whether a node is draining and has yet to confirm that it holds no hints.
+    pub fn awaits_hints_of(&self, node: &Node) -> bool {
+        let has_hints = |table: &Table| {
+            !table.is_deleted() && { table.leaderless.as_ref() }.is_some_and(|it| it.may_have_hints)
+        };
+        node.state() == NodeState::Draining
+            && node.incarnation > 0
+            && !node.failed
+            && !node.hints_delivered
+            && self.tables.values().any(has_hints)
+    }
+
     /// Returns the number of replicas that a partition should have.
     pub fn replication_factor_of(&self, group: &GroupRecord) -> usize {
         let table = group.is_leaderless().then(|| self.leaderless(group.table));
@@ -116,7 +128,7 @@ impl MetaState {
 
     /// Rejects the departure of `node` if `left` nodes are too few for a leaderless table.
     pub(super) fn check_leaderless_fit(&self, node: u64, left: usize) -> Result<()> {
-        let mut tables = self.tables.values();
+        let mut tables = self.tables.values().filter(|table| !table.is_deleted());
         let too_large = tables.find_map(|table| {
             let n = table.leaderless.as_ref()?.replication.n;
             (n as usize > left).then_some((&table.name, n))
@@ -228,6 +240,45 @@ impl Edit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::meta::fixtures::apply;
+    use crate::meta::wire::{Change, NodeChange, NodeEvent};
+    use crate::scheduler::fixtures::cluster;
+
+    #[test]
+    fn a_node_is_removed_only_after_it_has_delivered_the_hints_of_its_last_drain() {
+        let mut state = cluster(6);
+        state.groups.remove(&GroupId::META.0);
+        state.nodes.get_mut(&6).unwrap().incarnation = 1;
+        let sloppy = LeaderlessTable {
+            may_have_hints: true,
+            ..LeaderlessTable::default()
+        };
+        let table = Table {
+            id: 9,
+            leaderless: Some(Box::new(sloppy)),
+            ..Table::default()
+        };
+        state.tables.insert(9, table);
+        for (event, is_accepted) in [
+            (NodeEvent::Drain, true),
+            (NodeEvent::Remove, false),
+            (NodeEvent::HintsDelivered, true),
+            (NodeEvent::UndoDrain, true),
+            (NodeEvent::Drain, true),
+            (NodeEvent::Remove, false),
+            (NodeEvent::HintsDelivered, true),
+            (NodeEvent::Remove, true),
+        ] {
+            let change = NodeChange {
+                node: 6,
+                event: event as i32,
+                ..NodeChange::default()
+            };
+            let outcome = apply(&mut state, Change::NodeChange(change));
+            let was_accepted = outcome.rejection() == MetaRejection::None;
+            assert_eq!(was_accepted, is_accepted, "{event:?}: {}", outcome.message);
+        }
+    }
 
     #[test]
     fn leaves_divide_a_table() {

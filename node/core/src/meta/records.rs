@@ -182,6 +182,9 @@ pub struct Node {
     /// The node has been down for longer than the repair delay.
     #[prost(bool, tag = "14")]
     pub overdue: bool,
+    /// The node has delivered all its hints since its drain began.
+    #[prost(bool, tag = "15")]
+    pub hints_delivered: bool,
     /// The node's limit on partition replicas, as of its last start. 0 means no limit.
     #[prost(uint32, tag = "60")]
     pub replicas_max: u32,

@@ -173,6 +173,7 @@ impl Edit<'_> {
                 node.clear_downtime()
             }
             (NodeEvent::Overdue, _) if node.down_since_ms > 0 => node.overdue = true,
+            (NodeEvent::HintsDelivered, NodeState::Draining) => node.hints_delivered = true,
             (NodeEvent::Drain, NodeState::Joining | NodeState::Up | NodeState::Down) => {
                 self.state.check_can_leave(&node, change.leaves_zone)?;
                 node.set_state(NodeState::Draining);
@@ -186,6 +187,7 @@ impl Edit<'_> {
                 node.down_since_ms = node.down_since_ms.max(1);
             }
             (NodeEvent::UndoDrain, NodeState::Draining) if !node.failed => {
+                node.hints_delivered = false;
                 let down = node.down_since_ms > 0;
                 node.set_state(if down { NodeState::Down } else { NodeState::Up });
             }
@@ -227,6 +229,15 @@ impl Edit<'_> {
                 MetaRejection::FailedPrecondition,
                 format!(
                     "node {} still holds {groups} replicas: wait until its drain has finished",
+                    node.id
+                ),
+            );
+        }
+        if self.state.awaits_hints_of(node) {
+            return reject(
+                MetaRejection::FailedPrecondition,
+                format!(
+                    "node {} may hold hints of a leaderless table: keep it running until it has delivered them",
                     node.id
                 ),
             );

@@ -411,6 +411,8 @@ pub enum NodeEvent {
     /// The node has been down for so long that it is marked failed as soon as other nodes can take
     /// over.
     Overdue = 6,
+    /// The node is draining, so it takes no more hints, and it has delivered those that it had.
+    HintsDelivered = 7,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -643,9 +645,12 @@ pub struct NodeReport {
     /// The reporting reactor's replicas of leaderless tables.
     #[prost(message, repeated, tag = "31")]
     pub replicas: Vec<ReplicaReport>,
-    /// The ID of the reporting node if it holds hints. Otherwise 0.
+    /// The ID of the reporting node if it is draining and `reactor` holds no hints. Otherwise 0.
     #[prost(uint64, tag = "32")]
-    pub hint_holder: u64,
+    pub hintless_node: u64,
+    /// With `hintless_node`, the revision of that reactor's view.
+    #[prost(uint64, tag = "33")]
+    pub hintless_revision: u64,
 }
 
 /// A leader's report on its group.

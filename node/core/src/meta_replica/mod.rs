@@ -397,6 +397,11 @@ impl Metadata {
             {
                 self.registered_at.insert(start.node, now.mono_us);
             }
+            if let Some(Change::NodeChange(change)) = &request.change
+                && !rows.is_empty()
+            {
+                self.reports.forget_hints(change.node);
+            }
             for row in &rows {
                 match &row.value {
                     Some(value) => batch.put(ColumnFamily::Meta, row.key.clone(), value.clone()),

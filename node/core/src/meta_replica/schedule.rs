@@ -311,6 +311,11 @@ impl Metadata {
                 {
                     NodeEvent::Unreachable
                 }
+                NodeState::Draining
+                    if self.reports.is_hintless(node.id) && !node.hints_delivered =>
+                {
+                    NodeEvent::HintsDelivered
+                }
                 _ => continue,
             };
             changes.push(NodeChange {

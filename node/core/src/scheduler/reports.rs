@@ -1,7 +1,7 @@
 //! The latest reports that the metadata leader has received. They are kept only in memory, are lost
 //! with the leadership, and are bounded by the number of nodes and groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::request_load;
 use crate::meta::MetaState;
@@ -41,8 +41,8 @@ pub struct Reports {
     last_activity_us: u64,
     /// For each leaderless partition, the time and the size that each replica has last reported.
     replicas: BTreeMap<u64, BTreeMap<u64, (u64, u64)>>,
-    /// When each node last reported that it holds hints, in microseconds.
-    hints_at_us: BTreeMap<u64, u64>,
+    /// For each draining node, its number of reactors and those that have reported no hints.
+    hintless: BTreeMap<u64, (u32, BTreeSet<u32>)>,
 }
 
 impl Reports {
@@ -66,8 +66,15 @@ impl Reports {
                 },
             );
         }
-        if state.nodes.contains_key(&report.hint_holder) {
-            self.hints_at_us.insert(report.hint_holder, now_us);
+        // An older view may be from an earlier drain, after which the node took hints again.
+        if state.nodes.contains_key(&report.hintless_node)
+            && report.hintless_revision == state.revision()
+        {
+            let known = self.hintless.entry(report.hintless_node).or_default();
+            if known.0 != report.reactors {
+                *known = (report.reactors, BTreeSet::new());
+            }
+            known.1.insert(report.reactor);
         }
         for replica in &report.replicas {
             self.record_replica(replica, state, now_us);
@@ -127,10 +134,15 @@ impl Reports {
         self.groups.insert(group.id, (now_us, first.node, combined));
     }
 
-    /// Whether a node has recently reported hints that it has not delivered.
-    pub fn holds_hints(&self, node: u64, now_us: u64) -> bool {
-        let at_us = self.hints_at_us.get(&node);
-        at_us.is_some_and(|at_us| now_us < at_us + FRESH_US)
+    /// Whether every reactor of a draining node has reported that it holds no hints.
+    pub fn is_hintless(&self, node: u64) -> bool {
+        let known = self.hintless.get(&node);
+        known.is_some_and(|(reactors, reported)| reported.len() == *reactors as usize)
+    }
+
+    /// Forgets what a node has reported about its hints, because its state has changed.
+    pub fn forget_hints(&mut self, node: u64) {
+        self.hintless.remove(&node);
     }
 
     /// Drops the reports of groups and nodes that no longer exist.

@@ -35,8 +35,6 @@ pub enum Error {
         left: usize,
         quorum: usize,
     },
-    #[error("node {0} still holds hints for replicas that are unreachable")]
-    Hints(u64),
 }
 
 /// Describes a group in an error message.
@@ -183,9 +181,6 @@ pub fn check_no_replicas(
 ) -> Result<(), Error> {
     if state.nodes.get(&node).is_none_or(|n| n.incarnation == 0) {
         return Ok(());
-    }
-    if reports.holds_hints(node, now_us) && !state.nodes[&node].failed {
-        return Err(Error::Hints(node));
     }
     for group in state.groups.values().map(|group| group.id) {
         let (_, report) = reports.fresh(group, now_us).ok_or(Error::Unknown(group))?;

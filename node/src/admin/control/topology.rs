@@ -212,7 +212,10 @@ pub fn add_group_status(
         {
             node.only_copies_table.clone_from(&table.name);
         }
-        node.replicas = of(&replicas, node.id);
+        // The operator keeps a node running while it has replicas, so its hints count as one.
+        let record = state.nodes.get(&node.id);
+        let has_hints = record.is_some_and(|record| state.awaits_hints_of(record));
+        node.replicas = of(&replicas, node.id).max(u64::from(has_hints));
         node.bytes = of(&bytes, node.id);
         if let Some(scheduler_status) = scheduler_status {
             node.leaders = scheduler_status.leaders.get(&node.id).copied().unwrap_or(0);
