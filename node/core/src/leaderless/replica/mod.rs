@@ -23,6 +23,7 @@ use self::rows::{data_range, hint_key};
 pub use self::rows::{expires_items, is_first_member};
 use self::serve::{Job, PendingRead};
 pub use self::tree::FANOUT;
+use crate::admission::Usage;
 use crate::context::Context;
 use crate::context::io::Lane;
 use crate::ids::NodeId;
@@ -56,6 +57,8 @@ pub struct Replicas {
     /// The requests that wait for the engine.
     jobs: BTreeMap<u64, Job>,
     last_job: u64,
+    /// The memory that the running scans may return.
+    scan_memory: Usage,
     /// By read ID.
     reads: BTreeMap<u64, PendingRead>,
     /// The running flush, and the index of each journal that it makes durable.

@@ -314,8 +314,19 @@ impl Replicas {
             }
             _ => return Err(Failure::NotReady),
         };
+        // Each scan may get a thread, and the runtime counts its result only once it is complete.
+        let memory = match &operation {
+            Operation::Rows(rows) => {
+                let limit = cx.config.admission.limit_bytes(MemoryKind::Responses);
+                if self.scan_memory.bytes() >= limit / cx.config.reactors as usize {
+                    return Err(throttled(cx, Throttle::ReadMemory));
+                }
+                self.scan_memory.charge(rows.max_bytes as usize)
+            }
+            _ => Charge::default(),
+        };
         let root = group.root;
-        let job = self.add_job(to, group, response, Charge::default());
+        let job = self.add_job(to, group, response, memory);
         let read = PendingRead::Query { job, call, horizon };
         self.read(cx, root, operation, read);
         Ok(())
@@ -492,7 +503,7 @@ fn rows(scan: &ScanRows, start: Bytes, end: Bytes) -> Operation {
         end,
         reverse: scan.reverse,
         max_rows: scan.max_rows,
-        max_bytes: scan.max_bytes.min(SCAN_BYTES_MAX),
+        max_bytes: scan.max_bytes.clamp(1, SCAN_BYTES_MAX),
         ..Rows::default()
     })
 }
