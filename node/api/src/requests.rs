@@ -293,6 +293,15 @@ pub struct GetResponse {
     pub causality: Option<Box<Causality>>,
 }
 
+impl GetResponse {
+    /// The encoded items for which the read is charged: its siblings, or else its item.
+    pub fn billed_items(&self) -> impl Iterator<Item = &Bytes> {
+        let siblings = self.causality.as_ref().map_or(&[][..], |it| &it.siblings);
+        let alone = self.item.iter().filter(move |_| siblings.is_empty());
+        alone.chain(siblings.iter().filter_map(|it| it.item.as_ref()))
+    }
+}
+
 /// A request for one page of a query or scan: the items in the row range `[start, end)`, in
 /// ascending order or backwards from `end`.
 ///

@@ -54,8 +54,10 @@ fn billed_size(encoded: &[u8], unit_bytes: u64) -> u64 {
 }
 
 fn get_units(got: &GetResponse, is_strong: bool) -> f64 {
-    let item = got.item.as_deref().unwrap_or_default();
-    read_units(billed_size(item, READ_UNIT_BYTES), is_strong)
+    // The estimate for a small item is good only for that item alone.
+    let unit_bytes = got.causality.as_ref().map_or(READ_UNIT_BYTES, |_| 0);
+    let sizes = got.billed_items().map(|item| billed_size(item, unit_bytes));
+    read_units(sizes.sum(), is_strong)
 }
 
 /// The least that a write costs, even if its condition fails.

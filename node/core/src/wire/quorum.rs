@@ -198,7 +198,7 @@ pub struct ReplicaResponse {
     /// hints, it is 1 if the range has hints that cannot be read yet.
     #[prost(uint64, tag = "8")]
     pub count: u64,
-    /// The size of the replica's items, in bytes.
+    /// The size of the replica's items, or of the largest one that a write has replaced, in bytes.
     #[prost(uint64, tag = "9")]
     pub bytes: u64,
 }

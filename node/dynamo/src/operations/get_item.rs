@@ -101,7 +101,7 @@ async fn get(
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     let mut consumed = Consumed::new(report, &request.table_name, 0.0);
     if let Some(consumed) = &mut consumed {
-        let size = got.item.as_deref().map_or(0, size);
+        let size = got.billed_items().map(|item| size(item)).sum();
         consumed.units = capacity::read_units(size, consistency == Consistency::Strong);
     }
     let item = got

@@ -505,7 +505,7 @@ impl Pending {
         }
         match &mut self.phase {
             Phase::Read(responses) => responses.push((from, response)),
-            Phase::Issue => return self.on_issued(cx, shared, from, response.rows),
+            Phase::Issue => return self.on_issued(cx, shared, from, response),
             Phase::Replicate { .. } => {}
         }
         self.done.push(from);
@@ -517,8 +517,9 @@ impl Pending {
         cx: &mut Context,
         shared: &mut Shared,
         from: NodeId,
-        rows: Vec<Row>,
+        issued: ReplicaResponse,
     ) -> Progress {
+        let rows = issued.rows;
         let set = rows
             .first()
             .and_then(|it| SiblingSet::from_record(&it.value));
@@ -530,6 +531,8 @@ impl Pending {
             || active(Mutant::ReplyCoversUnseen);
         let response = Response::Write(WriteResponse {
             causality: (self.plan.is_causal && is_alone).then(|| results::causality(&set, false)),
+            // A write with a context has read nothing.
+            old_size: response.old_size.max(issued.bytes),
             ..response.clone()
         });
         self.issuer = Some(from);

@@ -163,6 +163,9 @@ impl Journal {
                 let is_new = !set.siblings.iter().any(|it| it.request == request);
                 if is_new {
                     self.check_timestamp(cx, &write, response)?;
+                    let replaced =
+                        { set.siblings.iter() }.filter(|it| context.vector.covers(it.dot));
+                    response.bytes = replaced.map(|it| it.size).max().unwrap_or(0);
                     let sibling = Sibling {
                         dot: self.next_dot(cx, group, old.as_ref()),
                         timestamp: write.timestamp,
