@@ -290,9 +290,7 @@ async fn end_load(host: &dyn Host, job: &mut Job, tasks: &[Task]) -> Result<Next
     if is_import {
         host.finish_transfer(job, tasks).await?;
     }
-    // A leaderless table ignores late loaders by itself, and one replica's count may be incomplete.
-    let has_log = |table: &&JobTable| host.view().state.leaderless(table.target).is_none();
-    for table in job.tables.iter().filter(has_log) {
+    for table in &job.tables {
         let (items, _) = Survey::end_load(host, table.target).await?.size();
         // The files of an import may have a key more than once.
         if items != table.totals.items && !is_import {

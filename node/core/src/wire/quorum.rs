@@ -76,7 +76,7 @@ pub enum ReplicaCall {
     /// Expires items and purges tombstones in the first rows of a range.
     #[prost(message, tag = "20")]
     Sweep(ScanRows),
-    /// Returns the number of items and their size.
+    /// Returns the number of items, their size, and the root of the tree.
     #[prost(bool, tag = "21")]
     Count(bool),
 }

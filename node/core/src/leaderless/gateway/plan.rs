@@ -56,6 +56,11 @@ impl Plan {
                 quorum.r = quorum.n - replicas + 1;
                 (None, Consistency::Eventual)
             }
+            // These replicas include one of each majority to which a loader has written.
+            Operation::Archive(request) if request.end_load => {
+                quorum.r = quorum.n - quorum.n / 2;
+                (None, Consistency::Eventual)
+            }
             Operation::Rows(_) | Operation::Archive(_) => {
                 quorum.r = 1;
                 (None, Consistency::Eventual)

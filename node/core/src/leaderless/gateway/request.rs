@@ -12,10 +12,9 @@ use super::Shared;
 use super::plan::Plan;
 use super::results::{self, Merged};
 use crate::admission::{Charge, MemoryKind, Throttle};
-use crate::api::counts::Count;
 use crate::api::{
     Action, ArchiveRequest, Error, Operation, Response, ReturnValues, Row, RowSource, Rows,
-    RowsResponse, WriteResponse,
+    WriteResponse,
 };
 use crate::context::Context;
 use crate::context::io::{Output, Request};
@@ -201,7 +200,9 @@ impl Pending {
             Operation::Rows(rows) if rows.source() == RowSource::Data => {
                 scan(&rows.start, &rows.end, false, rows.max_rows, rows.max_bytes)
             }
-            Operation::Rows(_) => Some(ReplicaCall::Count(true)),
+            Operation::Rows(_) | Operation::Archive(ArchiveRequest { end_load: true, .. }) => {
+                Some(ReplicaCall::Count(true))
+            }
             _ => None,
         }
     }
@@ -378,18 +379,15 @@ impl Pending {
             }
             Operation::Get(_) => Response::Get(results::get_response(&item(), self.plan.is_causal)),
             Operation::Rows(rows) if rows.source() == RowSource::ChangeLog => {
-                let counts = responses.iter().map(|(_, it)| (it.count, it.bytes));
-                let (items, bytes) = counts.max().unwrap_or_default();
-                let mut state = state();
-                state.counts.push(Count {
-                    index: 0,
-                    items: items as i64,
-                    bytes: bytes as i64,
-                });
-                Response::Rows(RowsResponse {
-                    log: Some(state),
-                    ..RowsResponse::default()
-                })
+                Response::Rows(results::count_response(&responses, state()))
+            }
+            // Together the replicas have every loaded item, so each has all once they are equal.
+            Operation::Archive(_) if results::have_equal_trees(&responses) => {
+                Response::Rows(results::count_response(&responses, state()))
+            }
+            Operation::Archive(_) => {
+                let message = "the replicas of a restored partition are still being repaired";
+                return self.fail(cx, Error::Unavailable(message.into()));
             }
             _ => Response::Rows(results::rows_response(&merged, state())),
         };

@@ -9,6 +9,7 @@ use kv_model::encoding::record::Record;
 use prost::Message as _;
 
 use crate::api::change_log::Consumer;
+use crate::api::counts::Count;
 use crate::api::leaderless::{Causality, ItemVersion};
 use crate::api::{ChangeLogState, Entry, Error, GetResponse, Row, RowsResponse};
 use crate::ids::{NodeId, RequestId};
@@ -113,6 +114,30 @@ pub(super) fn rows_response(merged: &Merged, state: ChangeLogState) -> RowsRespo
         rows: merged.rows.iter().map(row).collect(),
         last: merged.last.clone(),
         log: Some(state),
+    }
+}
+
+/// Whether the responses to a count come from replicas with the same rows.
+pub(super) fn have_equal_trees(responses: &[(NodeId, ReplicaResponse)]) -> bool {
+    let mut pairs = responses.windows(2);
+    pairs.all(|pair| pair[0].1.hashes == pair[1].1.hashes)
+}
+
+/// Adds the greatest of the replicas' counts to a partition's state.
+pub(super) fn count_response(
+    responses: &[(NodeId, ReplicaResponse)],
+    mut state: ChangeLogState,
+) -> RowsResponse {
+    let counts = responses.iter().map(|(_, it)| (it.count, it.bytes));
+    let (items, bytes) = counts.max().unwrap_or_default();
+    state.counts.push(Count {
+        index: 0,
+        items: items as i64,
+        bytes: bytes as i64,
+    });
+    RowsResponse {
+        log: Some(state),
+        ..RowsResponse::default()
     }
 }
 

@@ -160,6 +160,7 @@ impl Replicas {
         let changes = match call {
             ReplicaCall::Count(_) => {
                 (response.count, response.bytes) = (root.items, root.bytes);
+                response.hashes.push(root.hash);
                 respond(cx, to, response);
                 return Ok(());
             }
