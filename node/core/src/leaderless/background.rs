@@ -152,7 +152,7 @@ impl Background {
     }
 
     fn tick_handoffs(&mut self, cx: &mut Context, shared: &Shared, replicas: &Replicas) {
-        self.handoffs.retain(|_, handoff| !handoff.is_over(cx));
+        self.handoffs.retain(|_, handoff| handoff.tick(cx));
         let roots: BTreeSet<u64> = replicas.hints().map(|(root, _)| root).collect();
         if roots.is_empty() {
             return self.handed_off.clear();

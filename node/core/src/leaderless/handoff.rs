@@ -9,9 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::gateway::Shared;
-use super::peers::{call, nodes_of};
-use super::repair::scan;
+use super::peers::{call_on, nodes_of};
+use super::repair::{PAUSE_MAX_US, PAUSE_MIN_US, background_pause_us, scan};
 use crate::context::Context;
+use crate::context::io::Lane;
 use crate::ids::{NodeId, RequestId};
 use crate::meta::records::GroupRecord;
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaResponse, RowList};
@@ -25,6 +26,8 @@ enum Stage {
     /// The members are merging these hints.
     Deliver(RowList),
     Delete,
+    /// Waits, to stay within the share of background work.
+    Pause,
 }
 
 /// One pass over the hints of a partition.
@@ -39,7 +42,10 @@ pub struct Handoff {
     awaited: Vec<NodeId>,
     /// The start of the next page, or `None` after the last one.
     next: Option<Bytes>,
+    /// The end of the step or of the pause, in monotonic µs.
     until_us: u64,
+    /// The start of the work since the last pause, in monotonic µs.
+    busy_from_us: u64,
 }
 
 /// The replicas of a partition that are likely to respond.
@@ -62,13 +68,19 @@ impl Handoff {
             step: 0,
             awaited: Vec::new(),
             until_us: 0,
+            busy_from_us: cx.now.mono_us,
         };
         handoff.next_page(cx);
         handoff
     }
 
-    pub fn is_over(&self, cx: &Context) -> bool {
-        cx.now.mono_us >= self.until_us
+    /// Ends a pause that is over. Returns whether the handoff is still running.
+    pub fn tick(&mut self, cx: &mut Context) -> bool {
+        if matches!(self.stage, Stage::Pause) && cx.now.mono_us >= self.until_us {
+            (self.stage, self.busy_from_us) = (Stage::Scan, cx.now.mono_us);
+            self.next_page(cx);
+        }
+        cx.now.mono_us < self.until_us
     }
 
     fn ask(&mut self, cx: &mut Context, stage: Stage, nodes: Vec<NodeId>, request: &ReplicaCall) {
@@ -79,7 +91,7 @@ impl Handoff {
             step: self.step,
         };
         for node in &nodes {
-            call(cx, *node, &self.group, id, request.clone());
+            call_on(cx, Lane::Bulk, *node, &self.group, id, request.clone());
         }
         self.awaited = nodes;
     }
@@ -89,6 +101,12 @@ impl Handoff {
             self.until_us = 0;
             return;
         };
+        let pause_us = background_pause_us(cx, cx.now.mono_us - self.busy_from_us);
+        if pause_us >= PAUSE_MIN_US {
+            (self.stage, self.next) = (Stage::Pause, Some(start));
+            self.until_us = cx.now.mono_us + pause_us.min(PAUSE_MAX_US);
+            return;
+        }
         let request = ReplicaCall::ScanHints(scan(cx, start, self.group.end.clone()));
         self.ask(cx, Stage::Scan, vec![cx.config.node], &request);
     }
@@ -119,7 +137,7 @@ impl Handoff {
                 let request = ReplicaCall::DeleteHints(rows);
                 self.ask(cx, Stage::Delete, vec![cx.config.node], &request);
             }
-            Stage::Scan | Stage::Deliver(_) | Stage::Delete => self.next_page(cx),
+            Stage::Scan | Stage::Deliver(_) | Stage::Delete | Stage::Pause => self.next_page(cx),
         }
     }
 }

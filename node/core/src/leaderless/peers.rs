@@ -11,6 +11,18 @@ use crate::wire::{PeerMessage, Target};
 
 /// Sends a request to a node, which may be this one.
 pub fn call(cx: &mut Context, to: NodeId, group: &GroupRecord, id: CallId, kind: ReplicaCall) {
+    call_on(cx, Lane::Small, to, group, id, kind);
+}
+
+/// Like [`call`], on a given connection.
+pub fn call_on(
+    cx: &mut Context,
+    lane: Lane,
+    to: NodeId,
+    group: &GroupRecord,
+    id: CallId,
+    kind: ReplicaCall,
+) {
     let is_numbered = matches!(kind, ReplicaCall::Issue(_)) && to != cx.config.node;
     let request = ReplicaRequest {
         call: id,
@@ -24,12 +36,7 @@ pub fn call(cx: &mut Context, to: NodeId, group: &GroupRecord, id: CallId, kind:
         kind: Some(kind),
     };
     let target = Target::Group(GroupId(group.root));
-    cx.send(
-        to,
-        target,
-        Lane::Small,
-        PeerMessage::ReplicaRequest(request),
-    );
+    cx.send(to, target, lane, PeerMessage::ReplicaRequest(request));
 }
 
 pub fn nodes_of(members: &[Member]) -> impl Iterator<Item = NodeId> + Clone {

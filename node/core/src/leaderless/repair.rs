@@ -44,9 +44,9 @@ const PAGE_ROWS: u32 = 512;
 /// If more leaves of a block differ, all rows between them are compared in one pass.
 const SEPARATE_LEAVES_MAX: usize = 16;
 /// The longest pause between two pages, in µs.
-const PAUSE_MAX_US: u64 = 5_000_000;
+pub(super) const PAUSE_MAX_US: u64 = 5_000_000;
 /// Shorter pauses are added up, because they end only at a tick.
-const PAUSE_MIN_US: u64 = 100_000;
+pub(super) const PAUSE_MIN_US: u64 = 100_000;
 /// Tombstones are looked for this often per period of their retention.
 const SWEEPS_PER_RETENTION: u64 = 5;
 
@@ -211,13 +211,12 @@ impl Round {
     /// part of the bandwidth, in µs.
     fn pause_us(&self, cx: &Context) -> u64 {
         let (busy_us, bytes) = (cx.now.mono_us.saturating_sub(self.busy.0), self.busy.1);
-        let share = u64::from(cx.background.share_percent().clamp(1, 100));
         let settings = cx.view.state.cluster.settings.as_ref();
         let limited = settings.filter(|it| it.move_bytes_per_second > 0 && self.is_filling(cx));
         let sending_us = limited.map_or(0, |it| {
             bytes * 1_000_000 * u64::from(it.moves_per_node.max(2)) / it.move_bytes_per_second
         });
-        (busy_us * 100 / share).max(sending_us) - busy_us
+        background_pause_us(cx, busy_us).max(sending_us.saturating_sub(busy_us))
     }
 
     fn send(&mut self, env: &mut Env) {
@@ -509,6 +508,12 @@ impl Round {
         let (me, rows) = (env.cx.config.node, scan(env.cx, span.start, span.end));
         self.ask(env, Stage::Sweep, me, ReplicaCall::Sweep(rows));
     }
+}
+
+/// The pause after `busy_us` of work that keeps it within the share of background work, in µs.
+pub(super) fn background_pause_us(cx: &Context, busy_us: u64) -> u64 {
+    let share = u64::from(cx.background.share_percent().clamp(1, 100));
+    busy_us * 100 / share - busy_us
 }
 
 /// A request for one page of background work.
