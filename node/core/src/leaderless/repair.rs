@@ -14,7 +14,7 @@
 //! Invariant: no member's horizon is later than another member's durable `pulled`. A new replica
 //! keeps this true by adopting both from its sources. A member that finds it false has lost data.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -41,8 +41,13 @@ const BACK_OFF_US: u64 = 100_000;
 const ATTEMPTS_MAX: u32 = 4;
 /// The maximum number of rows in a page.
 const PAGE_ROWS: u32 = 512;
-/// If more leaves of a block differ, all rows between them are compared in one pass.
+/// If more leaves of a block differ, the small gaps between them are compared in the same pass.
 const SEPARATE_LEAVES_MAX: usize = 16;
+/// The hashes of large leaves are compared up to this often before their rows are, because a write
+/// in flight also makes a leaf differ.
+const SAMPLES_MAX: u32 = 3;
+/// The least time between two such comparisons, in µs.
+const SAMPLE_INTERVAL_US: u64 = 50_000;
 /// The longest pause between two pages, in µs.
 pub(super) const PAUSE_MAX_US: u64 = 5_000_000;
 /// Shorter pauses are added up, because they end only at a tick.
@@ -102,6 +107,9 @@ pub struct Round {
     sources: Vec<NodeId>,
     promises: Vec<Watermarks>,
     blocks: Vec<u32>,
+    /// By block, the leaves that have differed in each of the `samples` comparisons so far.
+    suspects: BTreeMap<u32, Vec<u32>>,
+    samples: u32,
     /// The ranges of rows that may differ. `page_end` is within the first.
     spans: VecDeque<Range<Bytes>>,
     page_end: Bytes,
@@ -170,6 +178,8 @@ impl Round {
             sources,
             promises: Vec::new(),
             blocks: Vec::new(),
+            suspects: BTreeMap::new(),
+            samples: 0,
             spans: VecDeque::new(),
             page_end: Bytes::new(),
             known: Vec::new(),
@@ -194,9 +204,13 @@ impl Round {
         self.sources.last().copied().unwrap_or(env.cx.config.node)
     }
 
-    fn ask(&mut self, env: &mut Env, stage: Stage, to: NodeId, request: ReplicaCall) {
+    fn prepare(&mut self, stage: Stage, to: NodeId, request: ReplicaCall) {
         (self.stage, self.request) = (stage, (to, request));
         (self.step, self.attempts) = (self.step + 1, 0);
+    }
+
+    fn ask(&mut self, env: &mut Env, stage: Stage, to: NodeId, request: ReplicaCall) {
+        self.prepare(stage, to, request);
         let pauses = matches!(stage, Stage::Own | Stage::Fetch | Stage::Sweep);
         match self.pause_us(env.cx) {
             pause_us if pauses && pause_us >= PAUSE_MIN_US => {
@@ -278,13 +292,11 @@ impl Round {
             Stage::Promise => self.on_promise(env, &response),
             Stage::Blocks => {
                 self.blocks = differing(env.replica, None, &response.hashes);
+                self.samples = 1;
                 self.next_page(env);
             }
             Stage::Leaves(block) => {
-                self.add_spans(
-                    block,
-                    &differing(env.replica, Some(block), &response.hashes),
-                );
+                self.on_leaves(env, block, &response.hashes);
                 self.next_page(env);
             }
             Stage::Own => self.on_own_page(env, response),
@@ -339,6 +351,7 @@ impl Round {
 
     fn next_source(&mut self, env: &mut Env) {
         self.blocks.clear();
+        self.suspects.clear();
         self.spans.clear();
         match self.sources.last() {
             Some(node) => self.ask(env, Stage::Promise, *node, ReplicaCall::Promise(true)),
@@ -369,13 +382,50 @@ impl Round {
         self.ask(env, Stage::Blocks, source, root);
     }
 
-    fn add_spans(&mut self, block: u32, leaves: &[u32]) {
+    /// A leaf that is equal once after the promise has every dot up to that promise.
+    fn on_leaves(&mut self, env: &Env, block: u32, hashes: &[u64]) {
+        let children = differing(env.replica, Some(block), hashes).into_iter();
+        let mut leaves: Vec<u32> = children.map(|child| block * FANOUT + child).collect();
+        if let Some(before) = self.suspects.remove(&block) {
+            leaves.retain(|leaf| before.contains(leaf));
+        }
+        if !leaves.is_empty() {
+            self.suspects.insert(block, leaves);
+        }
+    }
+
+    /// Compares the suspected leaves again if that is cheaper than reading them, or reads them.
+    fn end_sample(&mut self, env: &mut Env) {
+        let leaves = self.suspects.values().flatten();
+        let sizes = leaves.map(|leaf| env.replica.tree.stored_bytes(*leaf..leaf + 1));
+        let is_large = sizes.sum::<u64>() > env.cx.config.tuning.leaderless.page_bytes;
+        if is_large && self.samples < SAMPLES_MAX {
+            self.samples += 1;
+            self.blocks = self.suspects.keys().copied().collect();
+        }
+        if let Some(block) = self.blocks.pop() {
+            let leaves = ReplicaCall::Hashes(TreeNode { block: Some(block) });
+            self.prepare(Stage::Leaves(block), self.source(env), leaves);
+            self.until_us = env.cx.now.mono_us + SAMPLE_INTERVAL_US;
+            self.busy = (self.until_us, 0);
+            return;
+        }
+        for leaves in std::mem::take(&mut self.suspects).into_values() {
+            self.add_spans(env, &leaves);
+        }
+        self.next_page(env);
+    }
+
+    /// Adds the rows of some leaves of one block to those that are compared.
+    fn add_spans(&mut self, env: &Env, leaves: &[u32]) {
+        let page_bytes = env.cx.config.tuning.leaderless.page_bytes;
+        let bridges = |gap: Range<u32>| {
+            leaves.len() > SEPARATE_LEAVES_MAX && env.replica.tree.stored_bytes(gap) <= page_bytes
+        };
         let mut runs: Vec<Range<u32>> = Vec::new();
-        for leaf in leaves.iter().map(|leaf| block * FANOUT + leaf) {
+        for &leaf in leaves {
             match runs.last_mut() {
-                Some(run) if run.end == leaf || leaves.len() > SEPARATE_LEAVES_MAX => {
-                    run.end = leaf + 1;
-                }
+                Some(run) if run.end == leaf || bridges(run.end..leaf) => run.end = leaf + 1,
                 _ => runs.push(leaf..leaf + 1),
             }
         }
@@ -395,6 +445,8 @@ impl Round {
         } else if let Some(block) = self.blocks.pop() {
             let leaves = ReplicaCall::Hashes(TreeNode { block: Some(block) });
             self.ask(env, Stage::Leaves(block), self.source(env), leaves);
+        } else if !self.suspects.is_empty() {
+            self.end_sample(env);
         } else {
             self.sources.pop();
             self.next_source(env);

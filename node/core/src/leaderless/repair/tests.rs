@@ -1,6 +1,7 @@
 //! Tests of one round on node 1, with scripted responses.
 
 use super::*;
+use crate::leaderless::replica::TreeLeaf;
 use crate::meta::View;
 use crate::meta::records::Member;
 use crate::meta::state::{table_end, table_start};
@@ -107,4 +108,27 @@ fn a_new_replica_adopts_all_watermarks_of_its_source() {
     harness.respond(Stage::Promise, vec![0], Some(SOURCE));
     assert!(!harness.has_stopped());
     assert_eq!(harness.round.request.1, ReplicaCall::Advance(SOURCE));
+}
+
+#[test]
+fn a_large_leaf_is_read_only_if_it_differs_in_every_sample() {
+    let mut replica = LocalReplica::default();
+    for number in [3, 5] {
+        let leaf = TreeLeaf {
+            hash: 1,
+            bytes: 64 << 20,
+            ..TreeLeaf::default()
+        };
+        replica.tree.replace(number, TreeLeaf::default(), leaf);
+    }
+    let mut harness = Harness::start(replica, &[1, 2], &[]);
+    harness.respond(Stage::Promise, vec![0], None);
+    harness.respond(Stage::Promise, vec![9], None);
+    harness.respond(Stage::Blocks, vec![9], None);
+    for third_leaf in [2, 1, 4] {
+        harness.respond(Stage::Leaves(0), vec![0, 0, 0, third_leaf, 0, 8], None);
+    }
+    let round = &harness.round;
+    assert_eq!(round.stage, Stage::Own);
+    assert_eq!(round.spans, [rows_of(&round.group, 5..6)]);
 }

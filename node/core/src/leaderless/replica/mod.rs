@@ -23,6 +23,8 @@ use self::rows::{data_range, hint_key};
 pub use self::rows::{expires_items, is_first_member};
 use self::serve::{Job, PendingRead};
 pub use self::tree::FANOUT;
+#[cfg(test)]
+pub use self::tree::TreeLeaf;
 use crate::admission::Usage;
 use crate::context::Context;
 use crate::context::io::Lane;

@@ -112,6 +112,12 @@ impl Tree {
         hashes
     }
 
+    /// The estimated size of the rows in some leaves, in bytes.
+    pub fn stored_bytes(&self, leaves: std::ops::Range<u32>) -> u64 {
+        let leaves = self.leaves.range(leaves);
+        leaves.map(|(_, leaf)| leaf.stored_bytes()).sum()
+    }
+
     /// Returns the first run of adjacent leaves with deleted rows, from the leaf `from` on.
     pub fn next_with_deleted(&self, from: u32) -> Option<std::ops::Range<u32>> {
         let leaves = self.leaves.range(from..);
