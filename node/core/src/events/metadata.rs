@@ -192,12 +192,12 @@ impl MetadataEvents {
     }
 
     fn compare_groups(&mut self, state: &MetaState, old: &GroupRecord, new: &GroupRecord) {
-        if let Some(split) = &old.split
-            && new.range_version > old.range_version
+        if new.range_version > old.range_version
+            && let Some(child) = split_child(state, old, new)
         {
             let reason = self.splits.remove(&old.id).unwrap_or(Reason::Unknown);
             self.pending.push(Event {
-                new_partition: Some(GroupId(split.child)),
+                new_partition: Some(GroupId(child)),
                 ..partition_event(Kind::PartitionSplit, reason, state, new)
             });
         }
@@ -222,6 +222,15 @@ impl MetadataEvents {
             self.pending.push(event.with_node(state, node));
         }
     }
+}
+
+/// Returns the partition that a split of `old` has created. A leaderless split is never pending.
+fn split_child(state: &MetaState, old: &GroupRecord, new: &GroupRecord) -> Option<u64> {
+    if !new.is_leaderless() {
+        return old.split.as_ref().map(|split| split.child);
+    }
+    let child = state.groups_of(new.table).find(|it| it.start == new.end)?;
+    Some(child.id)
 }
 
 fn partition_event(kind: Kind, reason: Reason, state: &MetaState, group: &GroupRecord) -> Event {

@@ -36,6 +36,9 @@ pub enum Kind {
     CapacityExceeded,
     CapacityScaled,
     RaftWarning,
+    RepairStalled,
+    RepairResumed,
+    HintsDelivered,
 }
 
 /// Why it happened. [`Kind::reasons`] lists the reasons that each kind can have.
@@ -76,7 +79,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 31] = [
+    pub const ALL: [Kind; 34] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -108,6 +111,9 @@ impl Kind {
         Kind::CapacityExceeded,
         Kind::CapacityScaled,
         Kind::RaftWarning,
+        Kind::RepairStalled,
+        Kind::RepairResumed,
+        Kind::HintsDelivered,
     ];
 
     /// The value of the `event` field and label.
@@ -144,6 +150,9 @@ impl Kind {
             Kind::CapacityExceeded => "capacity_exceeded",
             Kind::CapacityScaled => "capacity_scaled",
             Kind::RaftWarning => "raft_warning",
+            Kind::RepairStalled => "repair_stalled",
+            Kind::RepairResumed => "repair_resumed",
+            Kind::HintsDelivered => "hints_delivered",
         }
     }
 
@@ -181,6 +190,9 @@ impl Kind {
             Kind::CapacityExceeded => "a table or index started to exceed its capacity",
             Kind::CapacityScaled => "auto scaling changed the provisioned units",
             Kind::RaftWarning => "Raft reported a problem",
+            Kind::RepairStalled => "a leaderless replica cannot compare its items with another",
+            Kind::RepairResumed => "a leaderless replica has caught up with the others",
+            Kind::HintsDelivered => "a node delivered its hints for a partition",
         }
     }
 
@@ -198,6 +210,7 @@ impl Kind {
                 | Kind::ThrottlingStarted
                 | Kind::CapacityExceeded
                 | Kind::RaftWarning
+                | Kind::RepairStalled
         )
     }
 
@@ -257,8 +270,9 @@ impl Kind {
             Kind::ThrottlingStarted | Kind::ThrottlingEnded => {
                 Throttle::ALL.map(Reason::Throttled).to_vec()
             }
-            Kind::RegionUp => vec![Reason::Reachable],
-            Kind::RegionDown => vec![Reason::Unreachable],
+            Kind::HintsDelivered => vec![Reason::Completed],
+            Kind::RegionUp | Kind::RepairResumed => vec![Reason::Reachable],
+            Kind::RegionDown | Kind::RepairStalled => vec![Reason::Unreachable],
             Kind::RegionSuspended => vec![Reason::Size, Reason::LowDiskSpace],
             Kind::RegionRemoved => vec![Reason::Unreachable, Reason::Size],
             Kind::TableReplicaAdded => vec![Reason::Requested, Reason::Completed],

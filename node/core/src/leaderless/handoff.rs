@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::gateway::Shared;
-use super::peers::{call_on, nodes_of};
+use super::peers::{call_on, event, nodes_of};
 use super::repair::{PAUSE_MAX_US, PAUSE_MIN_US, background_pause_us, scan};
 use crate::context::Context;
 use crate::context::io::Lane;
+use crate::events::{Event, Kind, Reason};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::records::GroupRecord;
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaResponse, RowList};
@@ -46,6 +47,8 @@ pub struct Handoff {
     until_us: u64,
     /// The start of the work since the last pause, in monotonic µs.
     busy_from_us: u64,
+    /// The number of hints that all members have merged.
+    delivered: usize,
 }
 
 /// The replicas of a partition that are likely to respond.
@@ -69,6 +72,7 @@ impl Handoff {
             awaited: Vec::new(),
             until_us: 0,
             busy_from_us: cx.now.mono_us,
+            delivered: 0,
         };
         handoff.next_page(cx);
         handoff
@@ -98,6 +102,12 @@ impl Handoff {
 
     fn next_page(&mut self, cx: &mut Context) {
         let Some(start) = self.next.take().filter(|it| *it < self.group.end) else {
+            if self.delivered > 0 {
+                let (kind, me) = (Kind::HintsDelivered, cx.config.node);
+                let event = event(cx, kind, Reason::Completed, &self.group, me);
+                let detail = Some(format!("items: {}", self.delivered));
+                cx.emit(Event { detail, ..event });
+            }
             self.until_us = 0;
             return;
         };
@@ -134,6 +144,7 @@ impl Handoff {
                 self.ask(cx, Stage::Deliver(rows), self.receivers.clone(), &request);
             }
             Stage::Deliver(rows) if has_all => {
+                self.delivered += rows.rows.len();
                 let request = ReplicaCall::DeleteHints(rows);
                 self.ask(cx, Stage::Delete, vec![cx.config.node], &request);
             }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::Context;
 use crate::context::io::Lane;
+use crate::events::{Event, Kind, Reason};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::records::{GroupRecord, Member, NodeState};
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaRequest};
@@ -37,6 +38,14 @@ pub fn call_on(
     };
     let target = Target::Group(GroupId(group.root));
     cx.send(to, target, lane, PeerMessage::ReplicaRequest(request));
+}
+
+/// Returns an event about a partition and a node.
+pub fn event(cx: &Context, kind: Kind, reason: Reason, group: &GroupRecord, node: NodeId) -> Event {
+    let state = &cx.view.state;
+    Event::new(kind, reason)
+        .with_partition(state, group.group(), group.table)
+        .with_node(state, node.0)
 }
 
 pub fn nodes_of(members: &[Member]) -> impl Iterator<Item = NodeId> + Clone {

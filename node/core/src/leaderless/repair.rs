@@ -22,10 +22,11 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::gateway::Shared;
-use super::peers::{call, nodes_of};
+use super::peers::{call, event, nodes_of};
 use super::replica::{FANOUT, LocalReplica, expires_items};
 use crate::context::Context;
 use crate::context::io::{Fatal, Output};
+use crate::events::{Kind, Reason};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::leaderless::{leaf_of, leaf_start};
 use crate::meta::records::GroupRecord;
@@ -55,6 +56,10 @@ pub(super) const PAUSE_MIN_US: u64 = 100_000;
 /// Tombstones are looked for this often per period of their retention.
 const SWEEPS_PER_RETENTION: u64 = 5;
 
+/// A repair is reported as stalled after this many incomplete rounds in a row. One is normal while
+/// the nodes learn of a change.
+const STALLED_ROUNDS: u32 = 2;
+
 /// The request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -82,6 +87,8 @@ pub struct Memory {
     sweep_from: Option<Bytes>,
     /// When the last sweep reached the end of the partition, in monotonic µs.
     swept_at_us: Option<u64>,
+    /// The number of rounds in a row in which a source has failed.
+    failed_rounds: u32,
 }
 
 #[derive(Debug)]
@@ -92,6 +99,8 @@ pub struct Round {
     /// Whether every pull so far has succeeded.
     pub is_complete: bool,
     pub is_done: bool,
+    /// The last source from which a pull has failed.
+    failed_source: Option<NodeId>,
     /// Whether the round may advance `pulled` and the horizon.
     advances: bool,
     stage: Stage,
@@ -167,6 +176,7 @@ impl Round {
             id,
             is_complete: !sources.is_empty(),
             is_done: false,
+            failed_source: None,
             advances,
             stage: Stage::Hints,
             request: (me, ReplicaCall::Promise(true)),
@@ -267,7 +277,7 @@ impl Round {
             Stage::Sweep => self.is_done = true,
             _ => {
                 self.is_complete = false;
-                self.sources.pop();
+                self.failed_source = self.sources.pop();
                 self.next_source(env);
             }
         }
@@ -499,7 +509,25 @@ impl Round {
         self.next_page(env);
     }
 
+    /// Emits an event if the pulls have begun to fail, or have succeeded again.
+    fn report_pulls(&mut self, cx: &mut Context) {
+        let before = self.memory.failed_rounds;
+        self.memory.failed_rounds = self.failed_source.map_or(0, |_| before.saturating_add(1));
+        let (kind, reason, node) = match self.failed_source {
+            Some(node) if self.memory.failed_rounds == STALLED_ROUNDS => {
+                (Kind::RepairStalled, Reason::Unreachable, node)
+            }
+            None if before >= STALLED_ROUNDS => {
+                (Kind::RepairResumed, Reason::Reachable, cx.config.node)
+            }
+            _ => return,
+        };
+        let event = event(cx, kind, reason, &self.group, node);
+        cx.emit(event);
+    }
+
     fn advance(&mut self, env: &mut Env) {
+        self.report_pulls(env.cx);
         let all = |mark: fn(&Watermarks) -> u64| self.promises.iter().map(mark);
         let marks = if self.is_filling(env.cx) {
             // The new replica has all that its sources had, and takes over their guarantees.
