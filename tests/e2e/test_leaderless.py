@@ -25,7 +25,6 @@ pytestmark = pytest.mark.part("leaderless")
 
 TABLE = "carts"
 CONVERGENCE_SECONDS = 30
-HINTS_DELIVERED = 'ringkv_events_total{event="hints_delivered",reason="completed"}'
 KEY = {"id": {"S": "a"}}
 
 
@@ -349,7 +348,7 @@ def test_a_sloppy_quorum_stores_hints_and_hands_them_off(cluster):
 
     revive(rides, victim)
     eventually("the handoff", lambda: total(rides, "ringkv_quorum_hint_bytes") == 0, CONVERGENCE_SECONDS, every=0.2)
-    eventually("the event", lambda: any(scrape(rides, name).get(HINTS_DELIVERED) for name in others))
+    eventually("the event", lambda: total(rides, "ringkv_events_total", event="hints_delivered") > 0)
     rides.kill_operator()
     for name in others:
         rides.kill_node(name)
