@@ -70,13 +70,20 @@ impl Context {
         self.admission.clock_ahead = offsets[offsets.len() / 2] < -(CLOCK_AHEAD_MS as i64);
         let median_ms = self.own_ahead_ms() + offsets[(offsets.len() - 1) / 2];
         self.median_ahead_ms = (offsets.len() > 1).then_some(median_ms);
+        if self.config.reactor == 0 {
+            self.config
+                .admission
+                .set_median_clock_ms(self.median_ahead_ms);
+        }
     }
 
     /// The wall clock in ms, limited to a little more than the median of the known clocks, or
     /// `None` if no peer was heard recently. The limit follows the monotonic clock, so it applies
     /// from the moment of a jump.
     pub fn confirmed_wall_ms(&self) -> Option<u64> {
-        let median_ms = (self.now.mono_us / 1000).saturating_add_signed(self.median_ahead_ms?);
+        let of_node = || self.config.admission.median_clock_ms();
+        let ahead_ms = self.median_ahead_ms.or_else(of_node)?;
+        let median_ms = (self.now.mono_us / 1000).saturating_add_signed(ahead_ms);
         Some(self.now.wall_ms.min(median_ms + CLOCK_AHEAD_MS))
     }
 
@@ -107,6 +114,14 @@ mod tests {
         assert_eq!(cx.confirmed_wall_ms(), None);
         cx.note_clock(NodeId(2), wall_ms, 0);
         assert_eq!(cx.confirmed_wall_ms(), Some(wall_ms));
+
+        let mut other = Context::new(config(), cx.now);
+        other.config.admission = cx.config.admission.clone();
+        assert_eq!(
+            other.confirmed_wall_ms(),
+            Some(wall_ms),
+            "it has heard no peer itself"
+        );
 
         cx.now.wall_ms += year_ms;
         assert_eq!(cx.confirmed_wall_ms(), Some(wall_ms + CLOCK_AHEAD_MS));
