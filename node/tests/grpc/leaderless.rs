@@ -104,6 +104,35 @@ async fn the_sibling_limit_rejects_a_write_and_drops_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn capacity_includes_siblings_and_replaced_versions() {
+    let server = &mut start().await;
+    let stale = get(server).await.context;
+    for _ in 0..2 {
+        let written = put(server, put_request(&"x".repeat(8000), &stale)).await;
+        written.expect("put");
+    }
+    let read = GetRequest {
+        table: "carts".into(),
+        key: Some(key("k")),
+        return_consumed: true,
+        ..Default::default()
+    };
+    let got = server.kv.get(read).await.expect("got").into_inner();
+    // 16 KB cost half a unit per 4 KB.
+    assert_eq!(got.consumed.expect("it was requested").units, 2.0);
+    let delete = DeleteRequest {
+        table: "carts".into(),
+        key: Some(key("k")),
+        context: got.context,
+        return_consumed: true,
+        ..Default::default()
+    };
+    let deleted = server.kv.delete(delete).await.expect("deleted");
+    let consumed = deleted.into_inner().consumed;
+    assert_eq!(consumed.expect("it was requested").units, 8.0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejects_what_the_table_cannot_honor() {
     let server = &mut start().await;
     let plain = || put_request("v", &Bytes::new());
