@@ -826,8 +826,8 @@ fn needs_replacement(input: &PlanInput<'_>, id: NodeId) -> bool {
 }
 
 /// Whether a node has failed permanently. That is so if it is marked failed, if the metadata leader
-/// finds it down for too long and other nodes have its data, or if it is down and either its disk is
-/// gone or its replacement was requested.
+/// finds it down for too long and other nodes have its data, or if it is down and either its disk
+/// is gone or its replacement was requested.
 fn is_lost(input: &PlanInput<'_>, id: NodeId, member: &Node) -> bool {
     let is_down =
         member.state == "Down" || (member.state == "Draining" && member.down_since_ms > 0);
