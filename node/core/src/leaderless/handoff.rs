@@ -9,9 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::gateway::Shared;
-use super::peers::{call, nodes_of};
-use super::repair::scan;
+use super::peers::{call_on, event, nodes_of};
+use super::repair::{PAUSE_MAX_US, PAUSE_MIN_US, background_pause_us, scan};
 use crate::context::Context;
+use crate::context::io::Lane;
+use crate::events::{Event, Kind, Reason};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::records::GroupRecord;
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaResponse, RowList};
@@ -25,6 +27,8 @@ enum Stage {
     /// The members are merging these hints.
     Deliver(RowList),
     Delete,
+    /// Waits, to stay within the share of background work.
+    Pause,
 }
 
 /// One pass over the hints of a partition.
@@ -39,7 +43,12 @@ pub struct Handoff {
     awaited: Vec<NodeId>,
     /// The start of the next page, or `None` after the last one.
     next: Option<Bytes>,
+    /// The end of the step or of the pause, in monotonic µs.
     until_us: u64,
+    /// The start of the work since the last pause, in monotonic µs.
+    busy_from_us: u64,
+    /// The number of hints that all members have merged.
+    delivered: usize,
 }
 
 /// The replicas of a partition that are likely to respond.
@@ -62,13 +71,20 @@ impl Handoff {
             step: 0,
             awaited: Vec::new(),
             until_us: 0,
+            busy_from_us: cx.now.mono_us,
+            delivered: 0,
         };
         handoff.next_page(cx);
         handoff
     }
 
-    pub fn is_over(&self, cx: &Context) -> bool {
-        cx.now.mono_us >= self.until_us
+    /// Ends a pause that is over. Returns whether the handoff is still running.
+    pub fn tick(&mut self, cx: &mut Context) -> bool {
+        if matches!(self.stage, Stage::Pause) && cx.now.mono_us >= self.until_us {
+            (self.stage, self.busy_from_us) = (Stage::Scan, cx.now.mono_us);
+            self.next_page(cx);
+        }
+        cx.now.mono_us < self.until_us
     }
 
     fn ask(&mut self, cx: &mut Context, stage: Stage, nodes: Vec<NodeId>, request: &ReplicaCall) {
@@ -79,16 +95,28 @@ impl Handoff {
             step: self.step,
         };
         for node in &nodes {
-            call(cx, *node, &self.group, id, request.clone());
+            call_on(cx, Lane::Bulk, *node, &self.group, id, request.clone());
         }
         self.awaited = nodes;
     }
 
     fn next_page(&mut self, cx: &mut Context) {
         let Some(start) = self.next.take().filter(|it| *it < self.group.end) else {
+            if self.delivered > 0 {
+                let (kind, me) = (Kind::HintsDelivered, cx.config.node);
+                let event = event(cx, kind, Reason::Completed, &self.group, me);
+                let detail = Some(format!("items: {}", self.delivered));
+                cx.emit(Event { detail, ..event });
+            }
             self.until_us = 0;
             return;
         };
+        let pause_us = background_pause_us(cx, cx.now.mono_us - self.busy_from_us);
+        if pause_us >= PAUSE_MIN_US {
+            (self.stage, self.next) = (Stage::Pause, Some(start));
+            self.until_us = cx.now.mono_us + pause_us.min(PAUSE_MAX_US);
+            return;
+        }
         let request = ReplicaCall::ScanHints(scan(cx, start, self.group.end.clone()));
         self.ask(cx, Stage::Scan, vec![cx.config.node], &request);
     }
@@ -116,10 +144,11 @@ impl Handoff {
                 self.ask(cx, Stage::Deliver(rows), self.receivers.clone(), &request);
             }
             Stage::Deliver(rows) if has_all => {
+                self.delivered += rows.rows.len();
                 let request = ReplicaCall::DeleteHints(rows);
                 self.ask(cx, Stage::Delete, vec![cx.config.node], &request);
             }
-            Stage::Scan | Stage::Deliver(_) | Stage::Delete => self.next_page(cx),
+            Stage::Scan | Stage::Deliver(_) | Stage::Delete | Stage::Pause => self.next_page(cx),
         }
     }
 }

@@ -294,7 +294,7 @@ impl Metadata {
                 NodeState::Down
                     if is_overdue(node)
                         && self.state.can_mark_failed(node)
-                        && !self.state.may_hold_only_copies(node.id) =>
+                        && self.state.table_with_only_copies(node.id).is_none() =>
                 {
                     NodeEvent::MarkFailed
                 }
@@ -310,6 +310,11 @@ impl Metadata {
                     if node.overdue && !is_late(node) && !node.failed =>
                 {
                     NodeEvent::Unreachable
+                }
+                NodeState::Draining
+                    if self.reports.is_hintless(node.id) && !node.hints_delivered =>
+                {
+                    NodeEvent::HintsDelivered
                 }
                 _ => continue,
             };

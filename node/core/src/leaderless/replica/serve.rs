@@ -10,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 
+use super::journal::wall_ms_for;
 use super::rows::{
     CachedRow, RowChange, SweepRules, expires_items, hint_key, row_of_hint, with_horizon,
 };
@@ -159,6 +160,7 @@ impl Replicas {
         let changes = match call {
             ReplicaCall::Count(_) => {
                 (response.count, response.bytes) = (root.items, root.bytes);
+                response.hashes.push(root.hash);
                 respond(cx, to, response);
                 return Ok(());
             }
@@ -226,15 +228,11 @@ impl Replicas {
     ) -> Result<(), Failure> {
         let journal = self.journal_for(cx, group);
         let clock = journal.state.clock;
-        // A journal's clock never goes back, so it must not follow a wall clock that is ahead.
-        if cx.admission.clock_ahead && marks.clock > clock {
-            return Err(Failure::NotReady);
-        }
         let interval_ms = cx.config.tuning.leaderless.tombstone_ms / PROMISES_PER_RETENTION;
         // The wall clock may also be behind, in which case the clock follows the monotonic one.
-        let is_old = HlcTimestamp(clock).wall_ms().abs_diff(cx.now.wall_ms) >= interval_ms;
-        if marks.clock > clock || is_old && !cx.admission.clock_ahead {
-            journal.tick(marks.clock, cx.now);
+        let is_old = |wall_ms: u64| HlcTimestamp(clock).wall_ms().abs_diff(wall_ms) >= interval_ms;
+        if marks.clock > clock || wall_ms_for(cx, group).is_some_and(is_old) {
+            journal.tick(cx, group, marks.clock);
         }
         let replica = journal.replicas.get_mut(&group.start);
         let replica = replica.ok_or(Failure::NotReady)?;
@@ -317,8 +315,19 @@ impl Replicas {
             }
             _ => return Err(Failure::NotReady),
         };
+        // Each scan may get a thread, and the runtime counts its result only once it is complete.
+        let memory = match &operation {
+            Operation::Rows(rows) => {
+                let limit = cx.config.admission.limit_bytes(MemoryKind::Responses);
+                if self.scan_memory.bytes() >= limit / cx.config.reactors as usize {
+                    return Err(throttled(cx, Throttle::ReadMemory));
+                }
+                self.scan_memory.charge(rows.max_bytes as usize)
+            }
+            _ => Charge::default(),
+        };
         let root = group.root;
-        let job = self.add_job(to, group, response, Charge::default());
+        let job = self.add_job(to, group, response, memory);
         let read = PendingRead::Query { job, call, horizon };
         self.read(cx, root, operation, read);
         Ok(())
@@ -495,7 +504,7 @@ fn rows(scan: &ScanRows, start: Bytes, end: Bytes) -> Operation {
         end,
         reverse: scan.reverse,
         max_rows: scan.max_rows,
-        max_bytes: scan.max_bytes.min(SCAN_BYTES_MAX),
+        max_bytes: scan.max_bytes.clamp(1, SCAN_BYTES_MAX),
         ..Rows::default()
     })
 }
@@ -525,7 +534,7 @@ fn check_issue(
     // The dot of a replica that is still being filled would cover versions that it has not seen.
     let is_member = group.replica_on(cx.config.node).is_some();
     let context = CausalContext::decode(write.context.clone()).ok();
-    let context = context.filter(|_| is_member && !space.clock_ahead && holds(group, &write.row));
+    let context = context.filter(|_| is_member && holds(group, &write.row));
     let context = context.ok_or(Failure::NotReady)?;
     let row = write.row.clone();
     Ok((row, RowChange::Issue(write, context, to.call.operation)))
