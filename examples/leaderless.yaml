@@ -9,4 +9,4 @@ spec:
   clusterName: rides
   keys:
     partition: {name: customer, type: String}
-  replication: {mode: Leaderless, "n": 3, r: 1, w: 1}
+  replication: {mode: Leaderless, factor: 3, readQuorum: 1, writeQuorum: 1}

@@ -151,14 +151,14 @@ def test_kvtable_without_cluster_is_deleted_immediately(rides):
 
 def test_leaderless_table_gets_its_settings_as_tags_and_follows_changes(rides):
     client = rides.client()
-    table = KvTable(rides, "carts", replication={"mode": "Leaderless", "n": 1}).apply()
+    table = KvTable(rides, "carts", replication={"mode": "Leaderless", "factor": 1}).apply()
     table.wait_ready()
 
     def tags():
         return {tag["Key"]: tag["Value"] for tag in client.list_tags_of_resource(ResourceArn=table.status()["tableArn"])["Tags"]}
 
     assert tags().items() >= {"ringkv:replication": "leaderless", "ringkv:n": "1", "ringkv:sloppy-quorum": "false"}.items()
-    KvTable(rides, "carts", replication={"mode": "Leaderless", "n": 1, "sloppyQuorum": True}).apply()
+    KvTable(rides, "carts", replication={"mode": "Leaderless", "factor": 1, "sloppyQuorum": True}).apply()
     eventually("the sloppy quorum", lambda: tags()["ringkv:sloppy-quorum"] == "true", 60, every=0.5)
     client.put_item(TableName="carts", Item={"id": {"S": "a"}})
     assert client.get_item(TableName="carts", Key={"id": {"S": "a"}})["Item"] == {"id": {"S": "a"}}

@@ -17,6 +17,7 @@ use super::Pod;
     kind = "KvCache",
     plural = "kvcaches",
     namespaced,
+    shortname = "kvca",
     category = "ringkv",
     status = "KvCacheStatus",
     derive = "PartialEq",

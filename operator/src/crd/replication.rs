@@ -18,15 +18,20 @@ pub struct TableReplication {
     /// `Raft` for a strongly consistent table, or `Leaderless` for one that can stay writable on
     /// both sides of a network partition. Required and immutable.
     pub mode: ReplicationMode,
-    /// Number of replicas of a leaderless table, from 1 to 5. The cluster needs at least as many
-    /// nodes. Immutable. Default: 3.
+    /// Number of replicas of a leaderless table (N), from 1 to 5. The cluster needs at least as
+    /// many nodes. Immutable. Default: 3.
+    // The field cannot be called `n`, which kubectl reads as the YAML 1.1 value `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "factor")]
     pub n: Option<i32>,
-    /// Number of replicas that must respond to a read, from 1 to `n`. Default: a majority of `n`.
+    /// Number of replicas that must respond to a read (R), from 1 to `factor`. Default: a
+    /// majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "readQuorum")]
     pub r: Option<i32>,
-    /// Number of nodes that must store a write, from 1 to `n`. Default: a majority of `n`.
+    /// Number of nodes that must store a write (W), from 1 to `factor`. Default: a majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "writeQuorum")]
     pub w: Option<i32>,
     /// Whether other nodes may store a write in place of unreachable replicas. Reads may then miss
     /// it until those replicas return. Default: false.

@@ -108,8 +108,8 @@ pub struct KvTableSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
 
-    /// Replication of the table within the cluster. Its `mode` and `n` are immutable. Default:
-    /// `Raft` for a new table; an adopted table keeps its setting.
+    /// Replication of the table within the cluster. Its `mode` and `factor` are immutable.
+    /// Default: `Raft` for a new table; an adopted table keeps its setting.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<TableReplication>,
 

@@ -152,8 +152,8 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
     Rule {
         field: "replication",
         cel: "!has(self.replication) || self.replication.mode == 'Leaderless' || \
-              !(has(self.replication.n) || has(self.replication.r) || has(self.replication.w) || has(self.replication.sloppyQuorum))",
-        message: "n, r, w and sloppyQuorum require mode Leaderless",
+              !(has(self.replication.factor) || has(self.replication.readQuorum) || has(self.replication.writeQuorum) || has(self.replication.sloppyQuorum))",
+        message: "factor, readQuorum, writeQuorum and sloppyQuorum require mode Leaderless",
         got: None,
         check: Check::Spec(|spec| {
             let replication = spec.replication.unwrap_or_default();
@@ -163,10 +163,10 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
     Rule {
         field: "replication",
         cel: "!has(self.replication) || \
-              ((!has(self.replication.n) || (self.replication.n >= 1 && self.replication.n <= 5)) && \
-              (!has(self.replication.r) || (self.replication.r >= 1 && self.replication.r <= (has(self.replication.n) ? self.replication.n : 3))) && \
-              (!has(self.replication.w) || (self.replication.w >= 1 && self.replication.w <= (has(self.replication.n) ? self.replication.n : 3))))",
-        message: "n must be between 1 and 5, and r and w between 1 and n",
+              ((!has(self.replication.factor) || (self.replication.factor >= 1 && self.replication.factor <= 5)) && \
+              (!has(self.replication.readQuorum) || (self.replication.readQuorum >= 1 && self.replication.readQuorum <= (has(self.replication.factor) ? self.replication.factor : 3))) && \
+              (!has(self.replication.writeQuorum) || (self.replication.writeQuorum >= 1 && self.replication.writeQuorum <= (has(self.replication.factor) ? self.replication.factor : 3))))",
+        message: "factor must be between 1 and 5, and each quorum between 1 and factor",
         got: None,
         check: Check::Spec(|spec| {
             let replication = spec.replication.unwrap_or_default();
@@ -218,8 +218,8 @@ pub const RULES: &[Rule<KvTableSpec>] = &[
         field: "replication",
         cel: "!has(self.replication) || !has(oldSelf.replication) || \
               (self.replication.mode == oldSelf.replication.mode && \
-              (has(self.replication.n) ? self.replication.n : 3) == (has(oldSelf.replication.n) ? oldSelf.replication.n : 3))",
-        message: "mode and n are immutable; create a new KvTable and copy the data",
+              (has(self.replication.factor) ? self.replication.factor : 3) == (has(oldSelf.replication.factor) ? oldSelf.replication.factor : 3))",
+        message: "mode and factor are immutable; create a new KvTable and copy the data",
         got: None,
         check: Check::Change(|new, old| {
             let both = new.replication.zip(old.replication);
