@@ -12,7 +12,7 @@ from harness.client import RawClient
 from harness.load import Load
 from harness.metrics import scrape
 from harness.netns import Namespace
-from harness.shim import node_with_source_address
+from harness.shim import node_with_source_address, node_with_wrong_clock
 from harness.wait import eventually
 from test_backups import begin, command, start, wait_for
 from test_capacity import total
@@ -250,9 +250,25 @@ def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(clus
         return time.monotonic() > until
 
     eventually("several repair delays", has_waited, 60, every=1)
+    assert f"leaderless table {TABLE}" in rides.condition("Degraded")[2]
     rides.send_signal("rides-2", signal.SIGCONT)
     settle(rides, 4)
     assert {node["id"] for node in rides.status()["nodes"]} == {1, 2, 3, 4}
+
+
+def test_a_clock_that_is_ahead_does_not_hide_later_writes(cluster, tmp_path):
+    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, "rides-3", 365 * 86400))
+    rides.start()
+    create(rides.client("rides-1"))
+    correct, ahead = Native(rides, "rides-1"), Native(rides, "rides-3")
+    _, context = ahead.get("a", r=3)
+    ahead.put("a", "earlier", w=3, context=context)
+    # A timestamp may be 500 ms ahead of the other clocks.
+    until = time.monotonic() + 1
+    eventually("the tolerated skew has passed", lambda: time.monotonic() > until)
+    correct.put("a", "later", w=3, context=context)
+    assert correct.get("a", r=3)[0] == {"earlier", "later"}
+    assert rides.client("rides-1").get_item(TableName=TABLE, Key=KEY)["Item"] == item("a", "later")
 
 
 def test_a_wiped_disk_is_refilled(cluster):
@@ -332,6 +348,7 @@ def test_a_sloppy_quorum_stores_hints_and_hands_them_off(cluster):
 
     revive(rides, victim)
     eventually("the handoff", lambda: total(rides, "ringkv_quorum_hint_bytes") == 0, CONVERGENCE_SECONDS, every=0.2)
+    eventually("the event", lambda: total(rides, "ringkv_events_total", event="hints_delivered") > 0)
     rides.kill_operator()
     for name in others:
         rides.kill_node(name)
@@ -372,6 +389,17 @@ def test_splits_scaling_and_restarts_fail_no_request(cluster, log_result):
     load.verify()
     log_result(load.report())
     assert not failed_requests(load), load.report()
+
+
+def test_a_node_is_removed_from_a_cluster_with_a_sloppy_table(cluster):
+    rides = cluster(nodes=4)
+    rides.start()
+    create(rides.client(), sloppy_quorum="true")
+    rides.client().put_item(TableName=TABLE, Item=item("a", "kept"))
+    rides.write("spec:\n  nodes: 3\n")
+    settle(rides, 3)
+    up = next(node["name"] for node in rides.status()["nodes"] if node["state"] == "Up")
+    assert Native(rides, up).get("a", r=3)[0] == {"kept"}
 
 
 def test_a_table_that_needs_all_replicas_blocks_a_restart(cluster):

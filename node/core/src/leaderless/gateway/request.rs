@@ -12,10 +12,9 @@ use super::Shared;
 use super::plan::Plan;
 use super::results::{self, Merged};
 use crate::admission::{Charge, MemoryKind, Throttle};
-use crate::api::counts::Count;
 use crate::api::{
     Action, ArchiveRequest, Error, Operation, Response, ReturnValues, Row, RowSource, Rows,
-    RowsResponse, WriteResponse,
+    WriteResponse,
 };
 use crate::context::Context;
 use crate::context::io::{Output, Request};
@@ -201,7 +200,9 @@ impl Pending {
             Operation::Rows(rows) if rows.source() == RowSource::Data => {
                 scan(&rows.start, &rows.end, false, rows.max_rows, rows.max_bytes)
             }
-            Operation::Rows(_) => Some(ReplicaCall::Count(true)),
+            Operation::Rows(_) | Operation::Archive(ArchiveRequest { end_load: true, .. }) => {
+                Some(ReplicaCall::Count(true))
+            }
             _ => None,
         }
     }
@@ -378,18 +379,15 @@ impl Pending {
             }
             Operation::Get(_) => Response::Get(results::get_response(&item(), self.plan.is_causal)),
             Operation::Rows(rows) if rows.source() == RowSource::ChangeLog => {
-                let counts = responses.iter().map(|(_, it)| (it.count, it.bytes));
-                let (items, bytes) = counts.max().unwrap_or_default();
-                let mut state = state();
-                state.counts.push(Count {
-                    index: 0,
-                    items: items as i64,
-                    bytes: bytes as i64,
-                });
-                Response::Rows(RowsResponse {
-                    log: Some(state),
-                    ..RowsResponse::default()
-                })
+                Response::Rows(results::count_response(&responses, state()))
+            }
+            // Together the replicas have every loaded item, so each has all once they are equal.
+            Operation::Archive(_) if results::have_equal_trees(&responses) => {
+                Response::Rows(results::count_response(&responses, state()))
+            }
+            Operation::Archive(_) => {
+                let message = "the replicas of a restored partition are still being repaired";
+                return self.fail(cx, Error::Unavailable(message.into()));
             }
             _ => Response::Rows(results::rows_response(&merged, state())),
         };
@@ -398,13 +396,7 @@ impl Pending {
             return Progress::Done;
         }
         shared.counts.read_repairs += merged.repairs.len() as u64;
-        // If R is a majority and the quorums overlap, the next read will find this version too.
-        let quorum = self.plan.quorum;
-        let needed = if quorum.overlaps() {
-            quorum.r.min(quorum.w)
-        } else {
-            0
-        };
+        let needed = self.plan.write_back_quorum();
         self.replicate(
             cx,
             shared,
@@ -435,7 +427,7 @@ impl Pending {
             }
             _ => old.context(),
         };
-        let timestamp = shared.next_timestamp(context.timestamp, cx.now.wall_ms);
+        let timestamp = shared.next_timestamp(cx, context.timestamp);
         let response = WriteResponse {
             attributes: mutation.attributes,
             old_size: mutation.old_size,
@@ -511,7 +503,7 @@ impl Pending {
         }
         match &mut self.phase {
             Phase::Read(responses) => responses.push((from, response)),
-            Phase::Issue => return self.on_issued(cx, shared, from, response.rows),
+            Phase::Issue => return self.on_issued(cx, shared, from, response),
             Phase::Replicate { .. } => {}
         }
         self.done.push(from);
@@ -523,8 +515,9 @@ impl Pending {
         cx: &mut Context,
         shared: &mut Shared,
         from: NodeId,
-        rows: Vec<Row>,
+        issued: ReplicaResponse,
     ) -> Progress {
+        let rows = issued.rows;
         let set = rows
             .first()
             .and_then(|it| SiblingSet::from_record(&it.value));
@@ -536,6 +529,8 @@ impl Pending {
             || active(Mutant::ReplyCoversUnseen);
         let response = Response::Write(WriteResponse {
             causality: (self.plan.is_causal && is_alone).then(|| results::causality(&set, false)),
+            // A write with a context has read nothing.
+            old_size: response.old_size.max(issued.bytes),
             ..response.clone()
         });
         self.issuer = Some(from);
@@ -568,7 +563,7 @@ impl Pending {
                 if self.attempts == 0
                     && let Some((write, response)) = &mut self.write
                 {
-                    write.timestamp = shared.next_timestamp(clock, cx.now.wall_ms);
+                    write.timestamp = shared.next_timestamp(cx, clock);
                     response.version = write.timestamp;
                 }
             }
