@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use kube::core::cel::Validator;
+use std::sync::LazyLock;
+
+use kube::core::cel::{CompiledSchema, Validator, compile_schema};
 use kv_operator::crd::definitions;
 use kv_operator::crd::pipeline::{IMMUTABLE, KvPipeline, RULES};
 use kv_pipeline_spec::rules as shared;
@@ -32,13 +34,17 @@ fn object(sink: &str, changes: &Value) -> KvPipeline {
     KvPipeline::new("feed", serde_json::from_value(spec).expect("a spec"))
 }
 
-fn by_cel(new: &KvPipeline, old: Option<&KvPipeline>) -> Errors {
+static SCHEMA: LazyLock<CompiledSchema> = LazyLock::new(|| {
     let mut all = definitions().into_iter().map(|one| json!(one.crd));
     let crd = all
         .find(|crd| crd["spec"]["names"]["kind"] == "KvPipeline")
         .expect("a CRD");
-    let schema = &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
-    let result = Validator::new().validate(schema, &json!(new), old.map(|old| json!(old)).as_ref());
+    compile_schema(&crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"])
+});
+
+fn by_cel(new: &KvPipeline, old: Option<&KvPipeline>) -> Errors {
+    let old = old.map(|old| json!(old));
+    let result = Validator::new().validate_compiled(&SCHEMA, &json!(new), old.as_ref());
     let errors = result
         .err()
         .into_iter()

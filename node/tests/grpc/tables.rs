@@ -26,7 +26,11 @@ pub async fn control_table(
     let request = request(account, operation, body);
     let reply = server.control.control_table(request).await;
     let reply = reply.expect("a response");
-    let body = serde_json::from_slice(&reply.body).expect("JSON");
+    // Some operations, such as `TagResource`, respond with an empty body.
+    let body = match &*reply.body {
+        [] => Value::Null,
+        body => serde_json::from_slice(body).expect("JSON"),
+    };
     (reply.status, body)
 }
 

@@ -1,9 +1,11 @@
 //! Evaluates each validation rule in two ways: as CEL, like an API server, and with its Rust check.
 //! Both must produce the same errors.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
 
-use kube::core::cel::Validator;
+use kube::core::cel::{CompiledSchema, Validator, compile_schema};
 use kube::{CustomResourceExt, Resource};
 use kv_operator::crd::definitions;
 use kv_operator::crd::rules::{Rule, Violation};
@@ -36,6 +38,16 @@ where
         serde_json::to_value(schema.expect("schema")).expect("JSON")
     }
 
+    /// Compiling the rules of a kind takes about a second, so all cases share the result.
+    fn compiled() -> Arc<CompiledSchema> {
+        static KINDS: Mutex<BTreeMap<String, Arc<CompiledSchema>>> = Mutex::new(BTreeMap::new());
+        let mut kinds = KINDS
+            .lock()
+            .expect("no other test panicked while compiling");
+        let entry = kinds.entry(K::kind(&()).into_owned());
+        Arc::clone(entry.or_insert_with(|| Arc::new(compile_schema(&Self::schema()))))
+    }
+
     fn object(&self, name: &str, spec: &S) -> Value {
         serde_json::to_value((self.make)(name, spec.clone())).expect("JSON")
     }
@@ -43,8 +55,11 @@ where
     /// Returns the errors that an API server reports for an object with this name.
     pub fn by_cel_named(&self, name: &str, new: &S, old: Option<&S>) -> Errors {
         let old = old.map(|old| self.object(name, old));
-        let result =
-            Validator::new().validate(&Self::schema(), &self.object(name, new), old.as_ref());
+        let result = Validator::new().validate_compiled(
+            &Self::compiled(),
+            &self.object(name, new),
+            old.as_ref(),
+        );
         let errors = result
             .err()
             .into_iter()
