@@ -44,7 +44,7 @@ pub(crate) use self::tables::{create as create_table_of, table_of};
 use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
-use crate::runtime::reads::InlineReader;
+use crate::runtime::reads::{InlineReader, short_query};
 use kv_api::Database;
 use kv_api::backups::Backups;
 use kv_api::global_tables::GlobalTables;
@@ -320,6 +320,22 @@ impl Client {
         None
     }
 
+    /// Reads a page from the local engine. Returns `None` if a reactor must handle the request.
+    fn page_from(&self, store: &dyn Store, page: &Page) -> Option<PageResponse> {
+        let paged = match short_query(store.cached(), page) {
+            Err(read::Error::Store(store::Error::NotCached)) => {
+                block_in_place(|| read::page(&self.mailboxes.page_memory.reader(store, page), page))
+            }
+            paged => paged,
+        };
+        match paged {
+            Ok(paged) => Some(paged),
+            Err(read::Error::Store(error)) => self.fail_read(error),
+            // The reactor produces the error message.
+            Err(read::Error::Request(_)) => None,
+        }
+    }
+
     /// Reads one page from one partition.
     async fn read_partition_page(
         &self,
@@ -337,16 +353,7 @@ impl Client {
             let strong = page.consistency() == Consistency::Strong;
             let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
             let _memory = memory.ok_or_else(|| self.throttled(Throttle::ReadMemory))?;
-            let local = block_in_place(|| {
-                self.read_local(route, strong, |store| {
-                    match read::page(&self.mailboxes.page_memory.reader(store, &page), &page) {
-                        Ok(paged) => Some(paged),
-                        Err(read::Error::Store(error)) => self.fail_read(error),
-                        // Fall back to the reactor, which produces the error message.
-                        Err(read::Error::Request(_)) => None,
-                    }
-                })
-            });
+            let local = self.read_local(route, strong, |store| self.page_from(store, &page));
             if let Some(paged) = local {
                 route
                     .read_delegate

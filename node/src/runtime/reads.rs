@@ -6,6 +6,7 @@
 //!   the page cache takes no longer than waking another thread.
 //! - Once the thread has used its time budget, the read fails with `NotCached`. The caller repeats
 //!   it on a blocking thread, concurrently with other reads.
+//! - A page is read inline only if it is a short query of cached items ([`short_query`]).
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,10 +14,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use kv_core::api::{Operation, Page, Response};
+use kv_core::api::{Operation, Page, PageResponse, Response};
 use kv_core::partition::{ReadResult, StoredEntry};
 use kv_core::read;
-use kv_core::store::{ColumnFamily, KeyRange, Reader, Result, Store, Visitor};
+use kv_core::store::{ColumnFamily, Error, KeyRange, Reader, Result, Store, Visitor};
+use kv_model::encoding::key::have_same_token;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout_at;
@@ -25,6 +27,10 @@ use tokio::time::timeout_at;
 /// below the election timeout.
 const BUDGET_WINDOW: Duration = Duration::from_millis(100);
 const READ_BUDGET: Duration = Duration::from_millis(50);
+/// A short query reads at most this many bytes, which takes about a millisecond at worst.
+const SHORT_QUERY_BYTES_MAX: usize = 256 << 10;
+/// Visiting a row takes about as long as copying this many bytes.
+const ROW_COST_BYTES: usize = 512;
 
 thread_local! {
     /// The start of this thread's current window, and the time that it has spent reading since.
@@ -32,7 +38,7 @@ thread_local! {
 }
 
 /// A reader for threads that must not block on the disk for long. It returns
-/// [`NotCached`](kv_core::store::Error::NotCached) once the thread has used its time budget.
+/// [`NotCached`](Error::NotCached) once the thread has used its time budget.
 pub struct InlineReader<'s> {
     all: &'s dyn Reader,
     cached: &'s dyn Reader,
@@ -65,6 +71,44 @@ impl Reader for InlineReader<'_> {
     /// Scans only cached data, because a scan may touch many blocks.
     fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
         self.cached.scan(range, reverse, visit)
+    }
+}
+
+/// Reads the page of a query from `cached` on the calling thread. For a short query, a switch of
+/// threads is a large part of the cost.
+///
+/// # Errors
+/// Returns [`Error::NotCached`] if the page must be read on a thread that may block. Other errors
+/// are those of [`read::page`].
+pub fn short_query(cached: &dyn Reader, page: &Page) -> Result<PageResponse, read::Error> {
+    // Expressions and fetches take time that the size of the rows does not bound. A count does not
+    // wait in the `RenderQueue`, so nothing would limit how many of them are runnable.
+    let only_copies =
+        page.filter.is_none() && page.projection.is_none() && !page.fetch && !page.count_only;
+    match only_copies && have_same_token(&page.start, &page.end) {
+        true => read::page(&ShortScans(cached), page),
+        false => Err(Error::NotCached.into()),
+    }
+}
+
+/// A reader whose scans fail with [`Error::NotCached`] beyond [`SHORT_QUERY_BYTES_MAX`].
+struct ShortScans<'a>(&'a dyn Reader);
+
+impl Reader for ShortScans<'_> {
+    fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
+        self.0.get(column_family, key)
+    }
+
+    fn scan(&self, range: &KeyRange, reverse: bool, visit: &mut Visitor<'_>) -> Result<()> {
+        let mut bytes = 0;
+        self.0.scan(range, reverse, &mut |key, row| {
+            bytes += ROW_COST_BYTES + key.len() + row.len();
+            bytes <= SHORT_QUERY_BYTES_MAX && visit(key, row)
+        })?;
+        match bytes <= SHORT_QUERY_BYTES_MAX {
+            true => Ok(()),
+            false => Err(Error::NotCached),
+        }
     }
 }
 
@@ -198,7 +242,12 @@ pub fn execute(reader: &dyn Reader, operation: &Operation, raw: bool) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use kv_core::store::Error;
+    use kv_core::store::Batch;
+    use kv_core::store::memory::MemoryStore;
+    use kv_model::encoding::item;
+    use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token, tuple};
+    use kv_model::encoding::record::Record;
+    use kv_model::value::Item;
 
     use super::*;
 
@@ -226,6 +275,47 @@ mod tests {
         fn scan(&self, _: &KeyRange, _: bool, _: &mut Visitor<'_>) -> Result<()> {
             Err(Error::NotCached)
         }
+    }
+
+    #[test]
+    fn only_short_cached_queries_are_read_inline() {
+        let partition = partition_key(&[Part::S("k")]);
+        let row = |n: usize| {
+            let sort = tuple(&[Part::S(&format!("{n:04}"))]);
+            Bytes::from(row_key(1, token(&partition), &partition, ITEM_INDEX, &sort))
+        };
+        let mut record = Vec::new();
+        Record::new(1, &item::encode(&Item::new())).encode_into(&mut record);
+        let (store, mut batch) = (MemoryStore::default(), Batch::default());
+        for n in 0..1000 {
+            batch.put(ColumnFamily::Data, row(n), record.clone());
+        }
+        store.write(&batch).unwrap();
+        let query = |end: Bytes| Page {
+            table: 1,
+            start: row(0),
+            end,
+            max_bytes: 1 << 20,
+            ..Page::default()
+        };
+        let short = query(row(100));
+        assert_eq!(short_query(&store, &short).unwrap().items.len(), 100);
+        let must_block = |cached: &dyn Reader, page: &Page| {
+            let read = short_query(cached, page);
+            matches!(read, Err(read::Error::Store(Error::NotCached)))
+        };
+        assert!(must_block(&EmptyCache, &short));
+        assert!(must_block(&store, &query(row(1000))), "too many rows");
+        let scan = Page {
+            limit: 1,
+            ..query(Bytes::new())
+        };
+        assert!(must_block(&store, &scan));
+        let filtered = Page {
+            filter: Some(Default::default()),
+            ..short
+        };
+        assert!(must_block(&store, &filtered));
     }
 
     #[test]

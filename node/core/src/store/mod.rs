@@ -172,7 +172,8 @@ pub struct Space {
 /// 32 KiB.
 pub trait Store: Reader + Send + Sync + fmt::Debug {
     /// Returns a reader that never waits for the disk. It returns [`Error::NotCached`] for data
-    /// that is not in memory, even in the middle of a scan.
+    /// that is not in memory, even in the middle of a scan. It may do so too if a scan has to skip
+    /// many deleted rows.
     fn cached(&self) -> &dyn Reader;
 
     /// Applies a batch atomically. Later reads see it, but it is guaranteed durable only once a

@@ -217,6 +217,12 @@ fn chunk<'a>(reader: &mut Reader<'a>) -> Result<(&'a [u8], bool), Error> {
 /// The length of the table id and token that precede the partition key in a row key, in bytes.
 const TOKEN_END: usize = 24;
 
+/// Returns whether two keys have the same table and token, as the bounds of a query do.
+pub fn have_same_token(a: &[u8], b: &[u8]) -> bool {
+    a.get(..TOKEN_END)
+        .is_some_and(|prefix| b.starts_with(prefix))
+}
+
 /// Returns the first row of the item collection that contains `row`. An incomplete row key lies
 /// between collections and is returned unchanged.
 pub fn collection_start(row: &[u8]) -> &[u8] {

@@ -13,6 +13,10 @@ use self_cell::self_cell;
 use super::row_cache::RowCache;
 use super::{Db, family, store_error};
 
+/// A scan that must not block fails after skipping this many consecutive deleted or overwritten
+/// rows. Its visitor does not see them, and so cannot limit their cost.
+pub(super) const SKIPPED_ROWS_MAX: u64 = 1000;
+
 /// Calls `visit` for each key-value pair of `iterator`, until it returns false.
 pub fn visit<D: DBAccess>(
     mut iterator: DBRawIteratorWithThreadMode<'_, D>,
@@ -96,6 +100,9 @@ impl Reader for LiveReader {
             return Ok(());
         };
         options.set_read_tier(self.tier);
+        if self.tier == ReadTier::BlockCache {
+            options.set_max_skippable_internal_keys(SKIPPED_ROWS_MAX);
+        }
         let family = family(&self.db, range.column_family);
         visit(
             self.db.raw_iterator_cf_opt(family, options),

@@ -486,3 +486,18 @@ fn cached_reader_does_not_read_from_disk() {
     assert!(get("cold").unwrap().is_some());
     scan().unwrap();
 }
+
+#[test]
+fn cached_reader_does_not_skip_many_deleted_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let mut batch = Batch::default();
+    for n in 0..2 * super::read::SKIPPED_ROWS_MAX {
+        batch.delete(ColumnFamily::Data, format!("{n:04}"));
+    }
+    store.write(&batch).unwrap();
+    let all = everything(ColumnFamily::Data);
+    let scanned = store.cached().scan(&all, false, &mut |_, _| true);
+    assert!(matches!(scanned, Err(Error::NotCached)));
+    store.scan(&all, false, &mut |_, _| true).unwrap();
+}
