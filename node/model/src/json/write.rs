@@ -121,7 +121,7 @@ fn write_escape(byte: u8, out: &mut Vec<u8>) {
 pub(crate) fn write_utf8(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Utf8Error> {
     // The bytes of non-ASCII characters are negative as `i8`.
     let plain = |byte: u8| (byte as i8 >= 0x20) & (byte != b'"') & (byte != b'\\');
-    if !bytes.chunks(BLOCK).all(|block| all(block, plain)) {
+    if !all(bytes, plain) {
         write_string(std::str::from_utf8(bytes)?, out);
         return Ok(());
     }
