@@ -25,9 +25,9 @@ const LIMIT_RESERVED: u64 = 448 << 20;
 /// other processes.
 const MACHINE_DIVISOR: u64 = 16;
 /// The row cache gets an additional sixteenth of the block cache's size. It is capped so that
-/// clearing it does not noticeably delay requests.
+/// growing the map of a stripe does not noticeably delay requests.
 const ROW_CACHE_DIVISOR: usize = 16;
-const ROW_CACHE_BYTES_MAX: usize = 8 << 20;
+const ROW_CACHE_BYTES_MAX: usize = 256 << 20;
 /// The maximum number of open SST files.
 const TABLES_MAX: usize = 512;
 /// SST files get a quarter of the process's open file limit. The rest is for connections and the

@@ -1,6 +1,6 @@
 //! A cache for frequently read item rows, in front of the engine.
 //!
-//! Finding a row in the engine's files takes a tenth of the time of a `GetItem`, even if all blocks
+//! Finding a row in the engine's files takes a fifth of the time of a `GetItem`, even if all blocks
 //! are cached. RocksDB's own row cache is incompatible with range deletes.
 //!
 //! ```text
@@ -22,12 +22,13 @@ use smallvec::SmallVec;
 
 /// The number of stripes. Each has its own lock and version.
 const STRIPES: usize = 64;
-/// One in this many misses is admitted. A hot row is soon cached, and a workload without hot rows
-/// spends little on insertion and eviction.
+/// A full stripe admits one in this many misses. A hot row is soon cached, and a workload without
+/// hot rows spends little on insertion and eviction.
 const ADMIT_ONE_IN: u32 = 8;
-/// A row is cached only if this many rows of its size fit in a stripe. For larger rows, the lookup
-/// is a small part of the cost of a read.
+/// A row is cached only if this many rows of its size fit in a stripe.
 const ROWS_PER_STRIPE_MIN: usize = 8;
+/// For larger rows, the lookup is a small part of the cost of a read.
+const ROW_BYTES_MAX: usize = 16 << 10;
 /// The approximate overhead per row of the LRU list and the map.
 const ROW_OVERHEAD_BYTES: usize = 160;
 
@@ -35,11 +36,15 @@ const ROW_OVERHEAD_BYTES: usize = 160;
 pub struct RowCache {
     stripes: Vec<Mutex<Stripe>>,
     stripe_bytes: usize,
+    row_bytes_max: usize,
     hasher: DefaultHasher,
 }
 
 struct Stripe {
-    rows: LruCache<Box<[u8]>, Bytes>,
+    /// Each row with the generation in which it was inserted.
+    rows: LruCache<Box<[u8]>, (u64, Bytes)>,
+    /// Rows of earlier generations are invalid. They count toward `bytes` until they are removed.
+    generation: u64,
     bytes: usize,
     misses: u32,
     /// The number of writes in progress.
@@ -61,6 +66,7 @@ impl RowCache {
     pub fn new(bytes: usize) -> RowCache {
         let stripe = || Stripe {
             rows: LruCache::unbounded(),
+            generation: 0,
             bytes: 0,
             misses: 0,
             writers: 0,
@@ -69,6 +75,7 @@ impl RowCache {
         RowCache {
             stripes: (0..STRIPES).map(|_| Mutex::new(stripe())).collect(),
             stripe_bytes: bytes / STRIPES,
+            row_bytes_max: (bytes / STRIPES / ROWS_PER_STRIPE_MIN).min(ROW_BYTES_MAX),
             hasher: DefaultHasher::default(),
         }
     }
@@ -86,15 +93,16 @@ impl RowCache {
         let stripe = self.stripe(key);
         let version = {
             let mut stripe = stripe.lock();
-            if let Some(value) = stripe.rows.get(key) {
-                return Ok(Some(value.clone()));
+            if let Some(value) = stripe.get(key) {
+                return Ok(Some(value));
             }
             stripe.misses = (stripe.misses + 1) % ADMIT_ONE_IN;
-            (stripe.misses == 0 && stripe.writers == 0).then_some(stripe.version)
+            let has_room = stripe.bytes + self.row_bytes_max <= self.stripe_bytes;
+            ((has_room || stripe.misses == 0) && stripe.writers == 0).then_some(stripe.version)
         };
         let found = read()?;
         if let (Some(version), Some(value)) = (version, &found)
-            && weight(key, value) <= self.stripe_bytes / ROWS_PER_STRIPE_MIN
+            && weight(key, value) <= self.row_bytes_max
         {
             let mut stripe = stripe.lock();
             if stripe.version == version {
@@ -138,27 +146,36 @@ impl RowCache {
 }
 
 impl Stripe {
+    fn get(&mut self, key: &[u8]) -> Option<Bytes> {
+        let (generation, value) = self.rows.get(key)?;
+        if *generation == self.generation {
+            return Some(value.clone());
+        }
+        self.invalidate(key);
+        None
+    }
+
     fn insert(&mut self, key: &[u8], value: Bytes, bytes_max: usize) {
         // Another reader may have inserted the row first.
         self.invalidate(key);
         self.bytes += weight(key, &value);
-        self.rows.put(key.into(), value);
+        self.rows.put(key.into(), (self.generation, value));
         while self.bytes > bytes_max
-            && let Some((key, value)) = self.rows.pop_lru()
+            && let Some((key, (_, value))) = self.rows.pop_lru()
         {
             self.bytes -= weight(&key, &value);
         }
     }
 
     fn invalidate(&mut self, key: &[u8]) {
-        if let Some(value) = self.rows.pop(key) {
+        if let Some((_, value)) = self.rows.pop(key) {
             self.bytes -= weight(key, &value);
         }
     }
 
+    /// Invalidates all rows in constant time. Freeing them would delay the reactor that writes.
     fn clear(&mut self) {
-        self.rows.clear();
-        self.bytes = 0;
+        self.generation += 1;
     }
 }
 
@@ -253,6 +270,17 @@ mod tests {
             drop(cache.begin_write(&batch));
         }
         assert!(is_cached(&cache, KEY));
+    }
+
+    #[test]
+    fn first_read_is_cached_while_there_is_room() {
+        let cache = RowCache::new(BYTES);
+        for value in ["old", "new"].map(Bytes::from) {
+            drop(cache.begin_bulk_write());
+            cache.get(KEY, || Ok(Some(value.clone()))).unwrap();
+            let cached = cache.get(KEY, || Err(Error::NotCached));
+            assert_eq!(cached.unwrap(), Some(value));
+        }
     }
 
     #[test]

@@ -17,7 +17,8 @@ use crate::load::{Measured, drive, fill, median};
 use crate::process::{Server, free_port};
 use crate::report::{Report, SERVER_CPU, THROUGHPUT};
 
-/// With values of 1 KB, the memtables and the row cache hold only some of these keys.
+/// With values of 1 KB, the memtables hold only some of these keys. So does the row cache, on a
+/// machine with less than 32 GiB.
 const KEYS: u64 = 100_000;
 
 /// The servers of one system.

@@ -1,8 +1,9 @@
 //! Compares the server CPU time of a strong `GetItem` of 1 KB on `kv-node dev` with that of a bare
 //! hyper handler that returns a constant of the same size.
 //!
-//! The target applies to signed requests for more items than the memtables and the row cache hold.
-//! Two cheaper cases show what the engine's files and the signature cost.
+//! The target applies to signed requests for more items than the memtables hold. The row cache
+//! grows with the machine's memory, and holds all of them from about 32 GiB. Two cheaper cases show
+//! what the engine's files and the signature cost.
 
 use std::net::SocketAddr;
 
@@ -15,7 +16,7 @@ use crate::load::median;
 use crate::report::{Report, SERVER_CPU};
 
 const KEYS: u64 = 100_000;
-/// The row cache holds this many items.
+/// Even the smallest row cache holds this many items.
 const HOT_KEYS: u64 = 1000;
 const BYTES: usize = 1000;
 /// The maximum CPU time, as a multiple of the constant handler's.
@@ -47,7 +48,10 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     for ((name, ..), measured) in sides.iter().zip(&medians) {
         report.side(name, measured);
     }
-    report.note("Without an access key, a node does not verify signatures.");
+    report.note(
+        "Without an access key, a node does not verify signatures. The row cache holds about 3,000 \
+         of these items per GiB of the machine's memory. The other reads go to the engine.",
+    );
     let (ours, theirs) = (medians[0].server_us, medians[1].server_us);
     report.target(
         "GetItem 1 KB: server CPU, times the constant handler's (at most 2)",
