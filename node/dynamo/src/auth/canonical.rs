@@ -16,7 +16,9 @@ pub(super) fn request(parts: &Parts, digest: [u8; 32], signed_headers: &str) -> 
     query(parts.uri.query().unwrap_or_default(), &mut out);
     out.push('\n');
     for name in signed_headers.split(';') {
-        out.push_str(&name.to_ascii_lowercase());
+        let start = out.len();
+        out.push_str(name);
+        out[start..].make_ascii_lowercase();
         out.push(':');
         header(parts, name, &mut out);
         out.push('\n');
@@ -24,8 +26,17 @@ pub(super) fn request(parts: &Parts, digest: [u8; 32], signed_headers: &str) -> 
     out.push('\n');
     out.push_str(signed_headers);
     out.push('\n');
-    out.push_str(&hex::encode(digest));
+    push_hex(digest, &mut out);
     out
+}
+
+/// Appends a SHA-256 digest in hexadecimal. `hex::encode` would allocate, and append one character
+/// at a time.
+pub(super) fn push_hex(digest: [u8; 32], out: &mut String) {
+    let mut digits = [0_u8; 64];
+    // Neither call can fail: the buffer has the right length, and the digits are ASCII.
+    let _ = hex::encode_to_slice(digest, &mut digits);
+    out.push_str(std::str::from_utf8(&digits).unwrap_or_default());
 }
 
 /// Appends the canonical path. Segments are percent-encoded a second time, as all AWS services but

@@ -167,12 +167,7 @@ impl Verifier {
         key: &Arc<Key>,
     ) -> Result<(), Error> {
         let canonical = canonical::request(parts, digest, &parameters.signed_headers);
-        let to_sign = format!(
-            "{ALGORITHM}\n{date}\n{}/{}/{SERVICE}/{TERMINATOR}\n{}",
-            scope.date,
-            scope.region,
-            hex::encode(Sha256::digest(canonical.as_bytes())),
-        );
+        let to_sign = string_to_sign(date, scope, &canonical);
         let expected = hmac(&self.signing_key(scope, key), to_sign.as_bytes());
         let mut given = [0; 32];
         let is_hex = hex::decode_to_slice(parameters.signature.as_bytes(), &mut given).is_ok();
@@ -206,6 +201,16 @@ impl Verifier {
         signing_keys.insert(scope.clone(), (access_key.clone(), key));
         key
     }
+}
+
+/// Returns the text whose HMAC is the signature of the canonical request `request`.
+fn string_to_sign(date: &str, scope: &Scope, request: &str) -> String {
+    let (day, region) = (scope.date.as_str(), scope.region.as_str());
+    let mut out = String::with_capacity(256);
+    out.extend([ALGORITHM, "\n", date, "\n"]);
+    out.extend([day, "/", region, "/", SERVICE, "/", TERMINATOR, "\n"]);
+    canonical::push_hex(Sha256::digest(request.as_bytes()).into(), &mut out);
+    out
 }
 
 /// Rejects a request on a plaintext connection if TLS is required.
