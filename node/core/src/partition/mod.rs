@@ -199,7 +199,7 @@ pub struct Partition {
 /// Encodes a row's record: a header with the HLC timestamp, followed by the item.
 pub(crate) fn encode_record(timestamp: HlcTimestamp, item: &[u8]) -> Bytes {
     let record = record::Record::new(timestamp.0, item);
-    let mut out = Vec::with_capacity(item.len() + 16);
+    let mut out = Vec::new();
     record.encode_into(&mut out);
     out.into()
 }
