@@ -23,6 +23,7 @@ use tokio::net::TcpListener;
 use super::local::Local;
 use crate::Setup;
 use crate::clients::http::{Link, create_table_of};
+use crate::clients::signature::{ACCESS_KEY, SECRET_KEY};
 use crate::load::{Connection, OpenLoop, drive, percentile};
 use crate::process::{Server, free_port, peak_resident_bytes};
 use crate::report::Report;
@@ -39,9 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let cluster = Local::start(setup).await?;
-    let nodes = cluster.nodes()?;
-    let servers: Vec<SocketAddr> = nodes.iter().map(|node| node.address).collect();
-    let pids: Vec<u32> = nodes.iter().map(|node| node.pid).collect();
+    let (servers, pids) = cluster.servers()?;
     deliver(setup, report, &servers, &pids).await?;
 
     let (writes, _) = aggregate(setup, report, &servers, 1_000_000, 100).await?;
@@ -78,10 +77,13 @@ impl Worker {
         let dir = setup.dir("pipeline")?;
         let manifest = json!({"apiVersion": "ringkv.dev/v1alpha1", "kind": "KvPipeline", "metadata": {"name": name}, "spec": spec});
         std::fs::write(dir.join("pipeline.yaml"), manifest.to_string())?;
+        std::fs::write(dir.join("AWS_ACCESS_KEY_ID"), ACCESS_KEY)?;
+        std::fs::write(dir.join("AWS_SECRET_ACCESS_KEY"), SECRET_KEY)?;
         let (events, metrics) = (free_port()?, free_port()?);
         let arguments = [
             "run".to_owned(),
-            "--no-credentials".to_owned(),
+            "--region=us-east-1".to_owned(),
+            format!("--credentials={}", dir.display()),
             format!("--file={}", dir.join("pipeline.yaml").display()),
             format!("--endpoint=http://{}", servers[0]),
             format!("--listen={events}"),
