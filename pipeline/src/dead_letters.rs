@@ -63,8 +63,8 @@ impl Letter {
         items
     }
 
-    /// Stores the letter, unless it is stored already or has been redriven.
-    pub async fn store(&self, context: &Context) {
+    /// Stores the letter. Returns `false` if it is stored already or has been redriven.
+    pub async fn store(&self, context: &Context) -> bool {
         let (client, table) = (&context.client, &context.tables.dead_letters);
         let (items, head, mut is_new) = (self.items(), key(&self.id, 0), false);
         // Nothing would delete the further chunks of a letter that has been redriven.
@@ -75,7 +75,7 @@ impl Letter {
                 .await
                 .is_some()
         {
-            return;
+            return false;
         }
         for chunk in items.iter().rev() {
             is_new = context
@@ -87,6 +87,7 @@ impl Letter {
             context.metrics.dead_letters.inc();
             tracing::debug!(id = self.id, reason = self.reason, "stored a dead letter");
         }
+        is_new
     }
 
     /// Reads the letter whose chunk 0 is `head`. Returns `None` for any other item.

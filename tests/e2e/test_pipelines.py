@@ -166,6 +166,20 @@ def test_rejected_records_become_dead_letters_and_are_redriven(dev, tmp_path):
     assert client.scan(TableName="pipeline.feed.dead-letters")["Count"] == 0
 
 
+def test_each_restart_passes_a_hundred_more_rejected_records(node, tmp_path, seed):
+    webhook, changes = Webhook(), Changes(node.url, TABLE, seed)
+    webhook.respond = lambda *_: (422, {})
+    changes.write(230)
+    pipeline = Pipeline(tmp_path, [node.url], source=SOURCE, sink={"webhook": {"url": webhook.url}})
+    for count in (100, 200):
+        worker = pipeline.start()
+        eventually("the worker gives up", lambda: "100 records in a row" in worker.status()["message"], 60, every=0.1)
+        assert len(pipeline.dead_letters(node.client())) == count
+        assert worker.terminate() == 0
+    pipeline.start()
+    eventually("all records are dead letters", lambda: len(pipeline.dead_letters(node.client())) == 230, 60, every=0.2)
+
+
 def test_start_pause_resume_and_reset(node, tmp_path):
     client, webhook = node.client(), Webhook()
     pipeline = Pipeline(tmp_path, [node.url], source=SOURCE | {"start": "Latest"}, sink={"webhook": {"url": webhook.url}})

@@ -55,7 +55,9 @@ impl Flush<'_> {
     /// the checkpoint may move to `end`.
     pub async fn run(&self, batch: Batch) -> Vec<Sequence> {
         let context = self.context;
-        let store = |letter: Letter| async move { letter.store(context).await };
+        let store = |letter: Letter| async move {
+            letter.store(context).await;
+        };
         let Batch {
             groups, letters, ..
         } = batch;

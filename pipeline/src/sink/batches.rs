@@ -136,30 +136,28 @@ async fn deliver_page(context: &Context, sink: &impl BatchSink, records: Vec<Rec
             .push(record);
     }
     let deliver_lane = |(lane, records): (usize, Vec<Record>)| async move {
-        let letters = deliver(&context.problems, &context.rejections, sink, lane, &records).await;
-        context
-            .metrics
-            .delivered
-            .inc_by((records.len() - letters.len()) as u64);
-        for letter in letters {
-            letter.store(context).await;
-        }
+        let (problems, rejections) = (&context.problems, &context.rejections);
+        let store = move |letter: Letter| async move { letter.store(context).await };
+        let accepted = deliver(problems, rejections, sink, lane, &records, store).await;
+        context.metrics.delivered.inc_by(accepted as u64);
     };
     futures::stream::iter(lanes)
         .for_each_concurrent(LANES_MAX, deliver_lane)
         .await;
 }
 
-/// Delivers records in order, and returns those that the sink has rejected.
-async fn deliver(
+/// Delivers records in order, and returns the number that the sink has accepted. `store` stores a
+/// dead letter, and returns whether it is new.
+async fn deliver<F: Future<Output = bool>>(
     problems: &Problems,
     rejections: &AtomicUsize,
     sink: &impl BatchSink,
     lane: usize,
     mut rest: &[Record],
-) -> Vec<Letter> {
+    mut store: impl FnMut(Letter) -> F,
+) -> usize {
     let limits = sink.limits();
-    let (mut letters, mut backoff) = (Vec::new(), problems.backoff());
+    let (mut delivered, mut backoff) = (rest.len(), problems.backoff());
     let (mut size, mut attempts) = (limits.records, 0);
     while !rest.is_empty() {
         let count = fitting(&rest[..size.min(rest.len())], limits.bytes);
@@ -173,13 +171,18 @@ async fn deliver(
                 continue;
             }
             Err(Failure::Rejected(_)) if rejections.load(Ordering::Relaxed) >= REJECTIONS_MAX => {
-                let message = format!("it has rejected {REJECTIONS_MAX} records in a row");
+                let message = format!(
+                    "it has rejected {REJECTIONS_MAX} records in a row; see the dead letters"
+                );
                 backoff.wait(Failure::Unavailable(message).into()).await;
                 continue;
             }
             Err(Failure::Rejected(reason)) => {
-                rejections.fetch_add(1, Ordering::Relaxed);
-                letters.push(Letter::of(&rest[0], reason));
+                // A restarted worker repeats its page, and must get further than before.
+                if store(Letter::of(&rest[0], reason)).await {
+                    rejections.fetch_add(1, Ordering::Relaxed);
+                }
+                delivered -= 1;
                 1
             }
             Err(failure @ Failure::Partial(accepted)) => {
@@ -192,7 +195,9 @@ async fn deliver(
                     backoff.wait(failure.into()).await;
                     continue;
                 }
-                letters.push(Letter::of(&rest[0], format!("{failure} {attempts} times")));
+                let reason = format!("{failure} {attempts} times");
+                store(Letter::of(&rest[0], reason)).await;
+                delivered -= 1;
                 1
             }
             Err(failure @ Failure::Unavailable(_)) => {
@@ -203,7 +208,7 @@ async fn deliver(
         (rest, size, attempts) = (&rest[done..], (size * 2).min(limits.records), 0);
         backoff.reset();
     }
-    letters
+    delivered
 }
 
 /// Returns how many of the first records fit into `bytes`, but at least 1.
@@ -254,18 +259,16 @@ mod tests {
     ) -> (Vec<u128>, Vec<String>) {
         let records: Vec<Record> = (0..20).map(|n| fixture(n, "a", "")).collect();
         let sink = Scripted(Mutex::new((decide, Vec::new())));
-        let letters = deliver(
-            &Problems::default(),
-            &AtomicUsize::new(0),
-            &sink,
-            0,
-            &records,
-        )
-        .await;
-        (
-            sink.0.into_inner().1,
-            letters.into_iter().map(|letter| letter.id).collect(),
-        )
+        let (problems, rejections) = (Problems::default(), AtomicUsize::new(0));
+        let mut letters = Vec::new();
+        let store = |letter: Letter| {
+            letters.push(letter.id);
+            std::future::ready(true)
+        };
+        let count = deliver(&problems, &rejections, &sink, 0, &records, store).await;
+        let accepted = sink.0.into_inner().1;
+        assert_eq!(count, accepted.len());
+        (accepted, letters)
     }
 
     #[tokio::test]
@@ -293,8 +296,9 @@ mod tests {
         };
         let sink = Scripted(Mutex::new((decide, Vec::new())));
         let rejections = AtomicUsize::new(REJECTIONS_MAX - 1);
-        let letters = deliver(&Problems::default(), &rejections, &sink, 0, &records).await;
-        assert_eq!((letters.len(), sink.0.into_inner().1), (1, vec![2]));
+        let store = |_: Letter| std::future::ready(true);
+        let count = deliver(&Problems::default(), &rejections, &sink, 0, &records, store).await;
+        assert_eq!((count, sink.0.into_inner().1), (1, vec![2]));
         assert_eq!(rejections.into_inner(), 0);
     }
 
