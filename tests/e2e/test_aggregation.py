@@ -223,6 +223,25 @@ def test_buckets_that_exceed_an_item_are_divided(dev, tmp_path):
     assert [item["rides"]["N"] for item in scan(node.client(), TARGET)] == ["1"] * 1200
 
 
+def test_values_that_an_index_cannot_hold_are_counted(dev, tmp_path):
+    node = dev()
+    client = node.client()
+    keys = [{"AttributeName": "zone", "KeyType": "HASH"}, {"AttributeName": "city", "KeyType": "RANGE"}]
+    client.create_table(
+        TableName=TARGET,
+        AttributeDefinitions=[{"AttributeName": name, "AttributeType": "S"} for name in ("id", "zone", "city")],
+        KeySchema=[{"AttributeName": "id", "KeyType": "HASH"}],
+        GlobalSecondaryIndexes=[{"IndexName": "by-zone", "KeySchema": keys, "Projection": {"ProjectionType": "ALL"}}],
+        BillingMode="PAY_PER_REQUEST",
+    )
+    aggregate = {"groupBy": ["city", "zone"], "values": {"rides": "count"}}
+    worker = Pipeline(tmp_path, [node.url], source={"http": {}}, aggregate=aggregate, sink={"table": TARGET}).start()
+    worker.wait_for_state("Running")
+    assert worker.post([{"city": "x" * size, "zone": 1} for size in (0, 1024, 1025)])[0] == 200
+    eventually("each event has a total", lambda: len(scan(client, TARGET)) == 3, every=0.2)
+    assert [len(item["city"]["S"]) for item in scan(client, TARGET) if "city" in item] == [1024]
+
+
 def test_another_pipeline_does_not_add_to_the_totals(dev, tmp_path):
     node = dev()
     client = node.client()

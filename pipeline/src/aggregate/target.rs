@@ -15,6 +15,9 @@ const EXACT: &str = "_exact";
 /// other shards, and would count them again.
 const OWNER: &str = "_pipeline";
 
+/// The limit of an index's sort key.
+const INDEX_KEY_BYTES_MAX: usize = 1024;
+
 /// Returns the key of a group's item.
 pub fn key(Group(id, window): &Group) -> Item {
     let mut key = item([("id", string(id))]);
@@ -41,13 +44,12 @@ pub fn add(
         }
         sum.merge(&stored, &aggregation.values);
     }
-    item.extend(
-        aggregation
-            .group_by
-            .iter()
-            .cloned()
-            .zip(group.parts().into_iter().map(string)),
-    );
+    for (name, part) in aggregation.group_by.iter().zip(group.parts()) {
+        // An index on this attribute would reject the item, and one event would stop the shard.
+        if (1..=INDEX_KEY_BYTES_MAX).contains(&part.len()) {
+            item.insert(name.clone(), string(part));
+        }
+    }
     let results = sum.results(&aggregation.values);
     item.extend(results.map(|(name, result)| (name.clone(), AttributeValue::N(result))));
     item.insert(EXACT.into(), string(serde_json::to_string(&sum)?));
