@@ -111,6 +111,15 @@ fn every_rule_rejects_the_same_specs_in_cel_and_in_rust() {
         ),
         ("webhook", json!({"filter": "fare > 10"})),
         ("webhook", json!({"filter": "(fare > :min"})),
+        ("webhook", json!({"filter": "attribute_exists(status)"})),
+        (
+            "webhook",
+            json!({"filter": "#a = #b", "filterNames": {"#a": "a"}}),
+        ),
+        (
+            "webhook",
+            json!({"filter": "#ab = b", "filterNames": {"#a": "a", "#ab": "ab"}}),
+        ),
         (
             "webhook",
             json!({"filterNames": {"s": "a"}, "filterValues": {"v": {"boolean": true}}}),

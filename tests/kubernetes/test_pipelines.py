@@ -24,6 +24,8 @@ INVALID = [
     (WEBHOOK | {"source": {"http": {}}}, "requires spec.aggregate"),
     (WEBHOOK | {"filter": "fare > 10"}, "must be a condition expression"),
     (WEBHOOK | {"filter": "fare > :min"}, "must use exactly the :values"),
+    (WEBHOOK | {"filter": "fare > :min", "filterValues": {":max": {"number": "1"}}}, "must use exactly the :values"),
+    (WEBHOOK | {"filter": "attribute_exists(status)"}, "is a reserved word"),
     (WEBHOOK | {"sink": {"kafka": {"brokers": ["kafka"], "topic": "a"}}}, "must list brokers as host:port"),
     (WEBHOOK | {"pod": {"volumes": [{"name": "a", "hostPath": {"path": "/"}}]}}, "must not use hostPath"),
     (TOTALS | {"aggregate": {"values": {"middle": "median(fare)"}}}, "must be count, sum"),
@@ -46,6 +48,8 @@ def test_invalid_specs_are_rejected_with_what_to_change(api_server, namespace):
 
 def test_the_examples_are_valid_and_their_totals_cannot_be_redefined(api_server, namespace):
     api_server.apply(*EXAMPLES.values(), namespace=namespace)
+    selection = {"filter": "size(#status) > :size", "filterNames": {"#status": "status"}, "filterValues": {":size": {"number": "1"}}}
+    api_server.apply(manifest("KvPipeline", WEBHOOK | selection), namespace=namespace)
     assert api_server.find("kvpipeline", "city-totals", namespace)["status"]["observedGeneration"] == -1
     api_server.kubectl("scale", "kvpipeline/city-totals", "--replicas=2", "-n", namespace)
     aggregate = TOTALS["aggregate"] | {"groupBy": ["driver"]}
@@ -95,9 +99,9 @@ def test_the_operator_runs_a_pipeline(kind, operator, cluster, namespace, ringkv
     wait_for_rides(20)
     assert json.loads(ringkv_output("pipeline", "status", "city-totals", "--json"))["deadLetters"] == 0
 
-    # Only the operator can tell that `status` is a reserved word. The workers keep the old spec.
-    pipeline.apply(filter="attribute_exists(status)")
-    assert "reserved keyword" in pipeline.wait("Stalled", "InvalidSpec")
+    # Only the operator parses the filter. The workers keep the old spec.
+    pipeline.apply(filter="((attribute_exists(fare)))")
+    assert "redundant parentheses" in pipeline.wait("Stalled", "InvalidSpec")
     post("third")
     wait_for_rides(30)
     pipeline.apply(filter=None, replicas=1)

@@ -3,6 +3,9 @@
 //! Each rule is data, from which both a CEL expression for the API server and a check in Rust are
 //! derived. `operator/tests/pipeline_rules.rs` verifies that the two agree.
 
+use std::collections::BTreeSet;
+
+use kv_model::expression::RESERVED_WORDS;
 use regex_lite::Regex;
 use serde_json::Value;
 
@@ -43,6 +46,10 @@ enum Check {
     OneOf(&'static [&'static str]),
     /// The value at this other path is present.
     Requires(&'static str),
+    /// The expression uses no reserved word as an attribute name.
+    Unreserved,
+    /// The placeholders with this prefix in the expression are the keys of this field of the spec.
+    Placeholders(char, &'static str),
     /// A CEL expression and its equivalent. The function gets the value and the whole spec.
     Custom(&'static str, fn(&Value, &Value) -> bool),
 }
@@ -150,14 +157,19 @@ pub const RULES: &[Rule] = &[
     ),
     rule(
         "filter",
-        Check::Custom(
-            "self.filter.contains(':') == has(self.filterValues) && self.filter.contains('#') == has(self.filterNames)",
-            |filter, spec| {
-                text(filter).contains(':') == spec.get("filterValues").is_some()
-                    && text(filter).contains('#') == spec.get("filterNames").is_some()
-            },
-        ),
-        "must use exactly the :values of spec.filterValues and the #names of spec.filterNames",
+        Check::Unreserved,
+        "must use a #name of spec.filterNames for an attribute whose name is a reserved word in \
+        DynamoDB, such as status",
+    ),
+    rule(
+        "filter",
+        Check::Placeholders('#', "filterNames"),
+        "must use exactly the #names of spec.filterNames",
+    ),
+    rule(
+        "filter",
+        Check::Placeholders(':', "filterValues"),
+        "must use exactly the :values of spec.filterValues",
     ),
     rule(
         "filterNames",
@@ -393,6 +405,22 @@ pub(crate) fn is_match(pattern: &str, text: &str) -> bool {
     Regex::new(&format!("^({pattern})$")).is_ok_and(|regex| regex.is_match(text))
 }
 
+/// Returns the pattern of an expression that has a reserved word where it is neither an operator, a
+/// function nor part of a placeholder.
+fn reserved_pattern() -> String {
+    let is_name = |word: &&str| !["AND", "BETWEEN", "IN", "NOT", "OR"].contains(word);
+    let words: Vec<&str> = RESERVED_WORDS.split(' ').filter(is_name).collect();
+    format!(r"(?is:(.*[^#:\w])?({})\b\s*([^\s(].*)?)", words.join("|"))
+}
+
+/// Returns the placeholders of an expression that start with `prefix`.
+fn placeholders(expression: &str, prefix: char) -> BTreeSet<String> {
+    let is_end = |one: char| !one.is_ascii_alphanumeric() && one != '_';
+    let rests = expression.split(prefix).skip(1);
+    let names = rests.filter_map(|rest| rest.split(is_end).next());
+    names.map(|name| format!("{prefix}{name}")).collect()
+}
+
 /// Returns whether a Secret can have this name.
 pub fn is_secret_name(name: &str) -> bool {
     is_match(SECRET, name)
@@ -436,6 +464,14 @@ impl Rule {
                 format!("{} == 1", ones.collect::<Vec<_>>().join(" + "))
             }
             Check::Requires(other) => is_present("self", other),
+            Check::Unreserved => format!("!{at}.{}", matches(&reserved_pattern())),
+            Check::Placeholders(prefix, field) => {
+                let used = format!("{at}.findAll('{prefix}[a-zA-Z0-9_]*')");
+                format!(
+                    "has(self.{field}) ? ({used}.all(one, one in self.{field}) && \
+                    self.{field}.all(key, key in {used})) : !{at}.contains('{prefix}')"
+                )
+            }
             Check::Custom(cel, _) => cel.to_owned(),
         };
         format!("!{} || ({test})", is_present("self", self.path))
@@ -462,6 +498,12 @@ impl Rule {
                     == 1
             }
             Check::Requires(other) => lookup(spec, other).is_some(),
+            Check::Unreserved => !is_match(&reserved_pattern(), text(value)),
+            Check::Placeholders(prefix, field) => {
+                let keys = spec[field].as_object().into_iter().flatten();
+                let keys: BTreeSet<String> = keys.map(|(key, _)| key.clone()).collect();
+                keys == placeholders(text(value), prefix)
+            }
             Check::Custom(_, holds) => holds(value, spec),
         }
     }
@@ -493,6 +535,26 @@ mod tests {
             "notes >= :v AND android < :v\n",
         ] {
             assert!(is_match(grammar!(condition), filter), "{filter}");
+        }
+    }
+
+    #[test]
+    fn only_attribute_names_count_as_reserved_words() {
+        for (filter, is_reserved) in [
+            ("status = :v", true),
+            ("attribute_exists(a.Name)", true),
+            ("a = :v AND\nsize IN (:v)", true),
+            ("a < total", true),
+            (
+                "NOT #status IN (:status) or size (names_) BETWEEN :a AND :b",
+                false,
+            ),
+        ] {
+            assert_eq!(
+                is_match(&reserved_pattern(), filter),
+                is_reserved,
+                "{filter}"
+            );
         }
     }
 

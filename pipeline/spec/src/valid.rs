@@ -309,10 +309,11 @@ mod tests {
         };
         assert!(matches(11) && !matches(10));
         for (filter, error) in [
-            ("filter: 'attribute_exists(status)'", "reserved keyword"),
+            ("filter: 'attribute_exists(status)'", "reserved word"),
+            ("filter: '((a = b))'", "redundant parentheses"),
             (
                 "filter: 'a > :b', filterValues: {':c': {number: '1'}}",
-                ":b",
+                "exactly the :values",
             ),
             (
                 "filter: 'a > :b', filterValues: {':b': {number: x}}",

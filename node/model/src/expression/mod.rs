@@ -60,6 +60,7 @@ pub use key_condition::{
 pub use path::{Path, Step, check_scalar_keys};
 pub use placeholders::Placeholders;
 pub use projection::{Projection, parse_projection};
+pub use reserved::WORDS as RESERVED_WORDS;
 pub use update::{Action, Update, UpdateOperand, UpdateValue, parse_update};
 pub use work::{TooExpensive, Work};
 

@@ -6,8 +6,8 @@
 /// Number of reserved words.
 const COUNT: usize = 573;
 
-/// The reserved words, sorted and in upper case.
-const WORDS: &str = "\
+/// The reserved words, sorted, in upper case and separated by spaces.
+pub const WORDS: &str = "\
     ABORT ABSOLUTE ACTION ADD AFTER AGENT AGGREGATE ALL ALLOCATE ALTER ANALYZE AND ANY ARCHIVE ARE \
     ARRAY AS ASC ASCII ASENSITIVE ASSERTION ASYMMETRIC AT ATOMIC ATTACH ATTRIBUTE AUTH \
     AUTHORIZATION AUTHORIZE AUTO AVG BACK BACKUP BASE BATCH BEFORE BEGIN BETWEEN BIGINT BINARY BIT \
