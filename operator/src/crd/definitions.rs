@@ -215,6 +215,10 @@ fn forbid_null(schema: &mut JSONSchemaProps) {
         .flat_map(|properties| properties.values_mut())
     {
         property.nullable = None;
+        // The client-side validation of Helm and kubectl rejects a CRD with null in an enum.
+        if let Some(values) = &mut property.enum_ {
+            values.retain(|value| !value.0.is_null());
+        }
         forbid_null(property);
     }
     if let Some(JSONSchemaPropsOrArray::Schema(item)) = &mut schema.items {
@@ -392,6 +396,8 @@ mod tests {
                     !path.starts_with(".spec") || property.nullable.is_none(),
                     "{path} may be null"
                 );
+                let mut values = property.enum_.iter().flatten();
+                assert!(values.all(|value| !value.0.is_null()), "{path} lists null");
                 walk(&path, property);
             }
         }
