@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::Context;
 use crate::context::io::Lane;
+use crate::events::{Event, Kind, Reason};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::records::{GroupRecord, Member, NodeState};
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaRequest};
@@ -11,6 +12,18 @@ use crate::wire::{PeerMessage, Target};
 
 /// Sends a request to a node, which may be this one.
 pub fn call(cx: &mut Context, to: NodeId, group: &GroupRecord, id: CallId, kind: ReplicaCall) {
+    call_on(cx, Lane::Small, to, group, id, kind);
+}
+
+/// Like [`call`], on a given connection.
+pub fn call_on(
+    cx: &mut Context,
+    lane: Lane,
+    to: NodeId,
+    group: &GroupRecord,
+    id: CallId,
+    kind: ReplicaCall,
+) {
     let is_numbered = matches!(kind, ReplicaCall::Issue(_)) && to != cx.config.node;
     let request = ReplicaRequest {
         call: id,
@@ -24,12 +37,15 @@ pub fn call(cx: &mut Context, to: NodeId, group: &GroupRecord, id: CallId, kind:
         kind: Some(kind),
     };
     let target = Target::Group(GroupId(group.root));
-    cx.send(
-        to,
-        target,
-        Lane::Small,
-        PeerMessage::ReplicaRequest(request),
-    );
+    cx.send(to, target, lane, PeerMessage::ReplicaRequest(request));
+}
+
+/// Returns an event about a partition and a node.
+pub fn event(cx: &Context, kind: Kind, reason: Reason, group: &GroupRecord, node: NodeId) -> Event {
+    let state = &cx.view.state;
+    Event::new(kind, reason)
+        .with_partition(state, group.group(), group.table)
+        .with_node(state, node.0)
 }
 
 pub fn nodes_of(members: &[Member]) -> impl Iterator<Item = NodeId> + Clone {

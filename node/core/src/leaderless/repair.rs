@@ -10,8 +10,11 @@
 //! Invariant: `pulled` advances only after complete pulls from all members under one epoch, and
 //! only to the earliest clock that they had promised before. The replica then has every dot up to
 //! that clock. The horizon is the earliest `pulled` of all members.
+//!
+//! Invariant: no member's horizon is later than another member's durable `pulled`. A new replica
+//! keeps this true by adopting both from its sources. A member that finds it false has lost data.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,9 +22,11 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::gateway::Shared;
-use super::peers::{call, nodes_of};
+use super::peers::{call, event, nodes_of};
 use super::replica::{FANOUT, LocalReplica, expires_items};
 use crate::context::Context;
+use crate::context::io::{Fatal, Output};
+use crate::events::{Kind, Reason};
 use crate::ids::{NodeId, RequestId};
 use crate::meta::leaderless::{leaf_of, leaf_start};
 use crate::meta::records::GroupRecord;
@@ -37,14 +42,23 @@ const BACK_OFF_US: u64 = 100_000;
 const ATTEMPTS_MAX: u32 = 4;
 /// The maximum number of rows in a page.
 const PAGE_ROWS: u32 = 512;
-/// If more leaves of a block differ, all rows between them are compared in one pass.
+/// If more leaves of a block differ, the small gaps between them are compared in the same pass.
 const SEPARATE_LEAVES_MAX: usize = 16;
+/// The hashes of large leaves are compared up to this often before their rows are, because a write
+/// in flight also makes a leaf differ.
+const SAMPLES_MAX: u32 = 3;
+/// The least time between two such comparisons, in µs.
+const SAMPLE_INTERVAL_US: u64 = 50_000;
 /// The longest pause between two pages, in µs.
-const PAUSE_MAX_US: u64 = 5_000_000;
+pub(super) const PAUSE_MAX_US: u64 = 5_000_000;
 /// Shorter pauses are added up, because they end only at a tick.
-const PAUSE_MIN_US: u64 = 100_000;
+pub(super) const PAUSE_MIN_US: u64 = 100_000;
 /// Tombstones are looked for this often per period of their retention.
 const SWEEPS_PER_RETENTION: u64 = 5;
+
+/// A repair is reported as stalled after this many incomplete rounds in a row. One is normal while
+/// the nodes learn of a change.
+const STALLED_ROUNDS: u32 = 2;
 
 /// The request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +87,8 @@ pub struct Memory {
     sweep_from: Option<Bytes>,
     /// When the last sweep reached the end of the partition, in monotonic µs.
     swept_at_us: Option<u64>,
+    /// The number of rounds in a row in which a source has failed.
+    failed_rounds: u32,
 }
 
 #[derive(Debug)]
@@ -83,6 +99,8 @@ pub struct Round {
     /// Whether every pull so far has succeeded.
     pub is_complete: bool,
     pub is_done: bool,
+    /// The last source from which a pull has failed.
+    failed_source: Option<NodeId>,
     /// Whether the round may advance `pulled` and the horizon.
     advances: bool,
     stage: Stage,
@@ -98,6 +116,9 @@ pub struct Round {
     sources: Vec<NodeId>,
     promises: Vec<Watermarks>,
     blocks: Vec<u32>,
+    /// By block, the leaves that have differed in each of the `samples` comparisons so far.
+    suspects: BTreeMap<u32, Vec<u32>>,
+    samples: u32,
     /// The ranges of rows that may differ. `page_end` is within the first.
     spans: VecDeque<Range<Bytes>>,
     page_end: Bytes,
@@ -155,6 +176,7 @@ impl Round {
             id,
             is_complete: !sources.is_empty(),
             is_done: false,
+            failed_source: None,
             advances,
             stage: Stage::Hints,
             request: (me, ReplicaCall::Promise(true)),
@@ -166,6 +188,8 @@ impl Round {
             sources,
             promises: Vec::new(),
             blocks: Vec::new(),
+            suspects: BTreeMap::new(),
+            samples: 0,
             spans: VecDeque::new(),
             page_end: Bytes::new(),
             known: Vec::new(),
@@ -190,9 +214,13 @@ impl Round {
         self.sources.last().copied().unwrap_or(env.cx.config.node)
     }
 
-    fn ask(&mut self, env: &mut Env, stage: Stage, to: NodeId, request: ReplicaCall) {
+    fn prepare(&mut self, stage: Stage, to: NodeId, request: ReplicaCall) {
         (self.stage, self.request) = (stage, (to, request));
         (self.step, self.attempts) = (self.step + 1, 0);
+    }
+
+    fn ask(&mut self, env: &mut Env, stage: Stage, to: NodeId, request: ReplicaCall) {
+        self.prepare(stage, to, request);
         let pauses = matches!(stage, Stage::Own | Stage::Fetch | Stage::Sweep);
         match self.pause_us(env.cx) {
             pause_us if pauses && pause_us >= PAUSE_MIN_US => {
@@ -207,13 +235,12 @@ impl Round {
     /// part of the bandwidth, in µs.
     fn pause_us(&self, cx: &Context) -> u64 {
         let (busy_us, bytes) = (cx.now.mono_us.saturating_sub(self.busy.0), self.busy.1);
-        let share = u64::from(cx.background.share_percent().clamp(1, 100));
         let settings = cx.view.state.cluster.settings.as_ref();
         let limited = settings.filter(|it| it.move_bytes_per_second > 0 && self.is_filling(cx));
         let sending_us = limited.map_or(0, |it| {
             bytes * 1_000_000 * u64::from(it.moves_per_node.max(2)) / it.move_bytes_per_second
         });
-        (busy_us * 100 / share).max(sending_us) - busy_us
+        background_pause_us(cx, busy_us).max(sending_us.saturating_sub(busy_us))
     }
 
     fn send(&mut self, env: &mut Env) {
@@ -250,7 +277,7 @@ impl Round {
             Stage::Sweep => self.is_done = true,
             _ => {
                 self.is_complete = false;
-                self.sources.pop();
+                self.failed_source = self.sources.pop();
                 self.next_source(env);
             }
         }
@@ -275,13 +302,11 @@ impl Round {
             Stage::Promise => self.on_promise(env, &response),
             Stage::Blocks => {
                 self.blocks = differing(env.replica, None, &response.hashes);
+                self.samples = 1;
                 self.next_page(env);
             }
             Stage::Leaves(block) => {
-                self.add_spans(
-                    block,
-                    &differing(env.replica, Some(block), &response.hashes),
-                );
+                self.on_leaves(env, block, &response.hashes);
                 self.next_page(env);
             }
             Stage::Own => self.on_own_page(env, response),
@@ -336,6 +361,7 @@ impl Round {
 
     fn next_source(&mut self, env: &mut Env) {
         self.blocks.clear();
+        self.suspects.clear();
         self.spans.clear();
         match self.sources.last() {
             Some(node) => self.ask(env, Stage::Promise, *node, ReplicaCall::Promise(true)),
@@ -344,9 +370,21 @@ impl Round {
     }
 
     fn on_promise(&mut self, env: &mut Env, response: &ReplicaResponse) {
-        self.promises.push(response.watermarks.unwrap_or_default());
+        let (source, marks) = (self.source(env), response.watermarks.unwrap_or_default());
+        // The source may have purged tombstones that this replica lacks, so no pull can repair it.
+        if marks.horizon > env.replica.state.pulled && !self.is_filling(env.cx) {
+            let why = format!(
+                "its replica of leaderless partition {} lacks writes that it had confirmed to \
+                 node {source}",
+                self.group.id
+            );
+            let fatal = Fatal::DiskRolledBack(why);
+            env.cx.outbox.push(Output::Fatal(fatal));
+            (self.is_complete, self.is_done) = (false, true);
+            return;
+        }
+        self.promises.push(marks);
         self.busy = (env.cx.now.mono_us, 0);
-        let source = self.source(env);
         if source == env.cx.config.node || response.hashes == [env.replica.tree.root().hash] {
             return self.next_page(env);
         }
@@ -354,13 +392,50 @@ impl Round {
         self.ask(env, Stage::Blocks, source, root);
     }
 
-    fn add_spans(&mut self, block: u32, leaves: &[u32]) {
+    /// A leaf that is equal once after the promise has every dot up to that promise.
+    fn on_leaves(&mut self, env: &Env, block: u32, hashes: &[u64]) {
+        let children = differing(env.replica, Some(block), hashes).into_iter();
+        let mut leaves: Vec<u32> = children.map(|child| block * FANOUT + child).collect();
+        if let Some(before) = self.suspects.remove(&block) {
+            leaves.retain(|leaf| before.contains(leaf));
+        }
+        if !leaves.is_empty() {
+            self.suspects.insert(block, leaves);
+        }
+    }
+
+    /// Compares the suspected leaves again if that is cheaper than reading them, or reads them.
+    fn end_sample(&mut self, env: &mut Env) {
+        let leaves = self.suspects.values().flatten();
+        let sizes = leaves.map(|leaf| env.replica.tree.stored_bytes(*leaf..leaf + 1));
+        let is_large = sizes.sum::<u64>() > env.cx.config.tuning.leaderless.page_bytes;
+        if is_large && self.samples < SAMPLES_MAX {
+            self.samples += 1;
+            self.blocks = self.suspects.keys().copied().collect();
+        }
+        if let Some(block) = self.blocks.pop() {
+            let leaves = ReplicaCall::Hashes(TreeNode { block: Some(block) });
+            self.prepare(Stage::Leaves(block), self.source(env), leaves);
+            self.until_us = env.cx.now.mono_us + SAMPLE_INTERVAL_US;
+            self.busy = (self.until_us, 0);
+            return;
+        }
+        for leaves in std::mem::take(&mut self.suspects).into_values() {
+            self.add_spans(env, &leaves);
+        }
+        self.next_page(env);
+    }
+
+    /// Adds the rows of some leaves of one block to those that are compared.
+    fn add_spans(&mut self, env: &Env, leaves: &[u32]) {
+        let page_bytes = env.cx.config.tuning.leaderless.page_bytes;
+        let bridges = |gap: Range<u32>| {
+            leaves.len() > SEPARATE_LEAVES_MAX && env.replica.tree.stored_bytes(gap) <= page_bytes
+        };
         let mut runs: Vec<Range<u32>> = Vec::new();
-        for leaf in leaves.iter().map(|leaf| block * FANOUT + leaf) {
+        for &leaf in leaves {
             match runs.last_mut() {
-                Some(run) if run.end == leaf || leaves.len() > SEPARATE_LEAVES_MAX => {
-                    run.end = leaf + 1;
-                }
+                Some(run) if run.end == leaf || bridges(run.end..leaf) => run.end = leaf + 1,
                 _ => runs.push(leaf..leaf + 1),
             }
         }
@@ -380,6 +455,8 @@ impl Round {
         } else if let Some(block) = self.blocks.pop() {
             let leaves = ReplicaCall::Hashes(TreeNode { block: Some(block) });
             self.ask(env, Stage::Leaves(block), self.source(env), leaves);
+        } else if !self.suspects.is_empty() {
+            self.end_sample(env);
         } else {
             self.sources.pop();
             self.next_source(env);
@@ -432,16 +509,32 @@ impl Round {
         self.next_page(env);
     }
 
+    /// Emits an event if the pulls have begun to fail, or have succeeded again.
+    fn report_pulls(&mut self, cx: &mut Context) {
+        let before = self.memory.failed_rounds;
+        self.memory.failed_rounds = self.failed_source.map_or(0, |_| before.saturating_add(1));
+        let (kind, reason, node) = match self.failed_source {
+            Some(node) if self.memory.failed_rounds == STALLED_ROUNDS => {
+                (Kind::RepairStalled, Reason::Unreachable, node)
+            }
+            None if before >= STALLED_ROUNDS => {
+                (Kind::RepairResumed, Reason::Reachable, cx.config.node)
+            }
+            _ => return,
+        };
+        let event = event(cx, kind, reason, &self.group, node);
+        cx.emit(event);
+    }
+
     fn advance(&mut self, env: &mut Env) {
+        self.report_pulls(env.cx);
         let all = |mark: fn(&Watermarks) -> u64| self.promises.iter().map(mark);
         let marks = if self.is_filling(env.cx) {
-            // The sources have purged rows up to their horizons, and have promised their clocks for
-            // all members.
-            let horizon = all(|it| it.horizon).max().unwrap_or(0);
+            // The new replica has all that its sources had, and takes over their guarantees.
             Some(Watermarks {
                 clock: all(|it| it.clock).max().unwrap_or(0),
-                pulled: horizon,
-                horizon,
+                pulled: all(|it| it.pulled).max().unwrap_or(0),
+                horizon: all(|it| it.horizon).max().unwrap_or(0),
             })
         } else {
             self.advances.then(|| Watermarks {
@@ -497,6 +590,12 @@ impl Round {
     }
 }
 
+/// The pause after `busy_us` of work that keeps it within the share of background work, in µs.
+pub(super) fn background_pause_us(cx: &Context, busy_us: u64) -> u64 {
+    let share = u64::from(cx.background.share_percent().clamp(1, 100));
+    busy_us * 100 / share - busy_us
+}
+
 /// A request for one page of background work.
 pub(super) fn scan(cx: &Context, start: Bytes, end: Bytes) -> ScanRows {
     ScanRows {
@@ -521,3 +620,6 @@ fn differing(replica: &LocalReplica, block: Option<u32>, theirs: &[u64]) -> Vec<
     let differs = children.filter(|(_, (own, theirs))| own != *theirs && **theirs != 0);
     differs.map(|(child, _)| child).collect()
 }
+
+#[cfg(test)]
+mod tests;

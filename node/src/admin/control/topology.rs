@@ -206,7 +206,16 @@ pub fn add_group_status(
     let of = |counts: &BTreeMap<u64, u64>, node: u64| counts.get(&node).copied().unwrap_or(0);
     for node in &mut reply.nodes {
         node.failed_but_needed = node.failed && state.is_needed_for_quorum(node.id);
-        node.replicas = of(&replicas, node.id);
+        if node.overdue
+            && !node.failed
+            && let Some(table) = state.table_with_only_copies(node.id)
+        {
+            node.only_copies_table.clone_from(&table.name);
+        }
+        // The operator keeps a node running while it has replicas, so its hints count as one.
+        let record = state.nodes.get(&node.id);
+        let has_hints = record.is_some_and(|record| state.awaits_hints_of(record));
+        node.replicas = of(&replicas, node.id).max(u64::from(has_hints));
         node.bytes = of(&bytes, node.id);
         if let Some(scheduler_status) = scheduler_status {
             node.leaders = scheduler_status.leaders.get(&node.id).copied().unwrap_or(0);
@@ -221,6 +230,9 @@ pub fn add_group_status(
     reply.moves_left = state
         .ring()
         .map_or(0, |ring| plan::pending_count(state, &ring));
+    let leaderless = view.leaderless.iter();
+    let mut tables = leaderless.filter_map(|group| state.leaderless(group.table));
+    reply.needs_all_replicas = tables.any(|table| table.replication.needs_all_replicas());
     reply.splits_left = state.groups.values().filter(|g| g.split.is_some()).count() as u64;
     reply.settings = Some(settings_of(
         state.cluster.replication_factor,

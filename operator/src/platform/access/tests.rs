@@ -165,6 +165,34 @@ fn an_unusable_secret_neither_blocks_a_revocation_nor_leaves_the_cluster_open() 
 }
 
 #[test]
+fn a_cluster_that_cannot_be_reconciled_only_loses_keys() {
+    let mut cluster = Cluster::new("{nodes: 1, clientTls: {}}");
+    let names = ["kept", "leaked", "deleted"];
+    cluster.keys = names.map(|name| key(name, "role: Admin")).into();
+    let before = cluster.store(0);
+    let (stored, grace_period) = (cluster.stored.expect("stored"), Duration::ZERO);
+    assert_eq!(revoke(&stored, cluster.keys, grace_period, 1), None);
+
+    let keys = vec![
+        key("kept", "role: ReadOnly, rotatedAt: a"),
+        key("leaked", "role: Admin, rotatedAt: a, gracePeriod: 0s"),
+        key("new", "role: Admin"),
+    ];
+    let files = revoke(&stored, keys, grace_period, 2).expect("a change");
+    let after: Config = serde_json::from_str(&files.config).expect("JSON");
+    assert_eq!(
+        (&after.tls, &after.users[0]),
+        (&before.tls, &before.users[0])
+    );
+    assert_eq!(
+        (after.users.len(), after.users[1].role),
+        (3, Role::ReadOnly)
+    );
+    assert_eq!(ids(&after, "kept"), ids(&before, "kept"));
+    assert!(!ids(&after, "leaked").contains(&ids(&before, "leaked")[0]));
+}
+
+#[test]
 fn a_lost_ledger_is_rebuilt_from_the_secrets_and_ids_stay_unique() {
     let mut cluster = Cluster::new("nodes: 1");
     cluster.keys = ["a", "b"].map(|name| key(name, "role: Admin")).into();
@@ -206,6 +234,15 @@ fn clients_get_a_new_ca_a_grace_period_before_the_nodes_use_it() {
     assert_eq!(bundle(&cluster), Some(new_ca));
     cluster.policy.tls.as_mut().expect("TLS").dns_names.clear();
     assert_ne!(cluster.store(86_501).tls, Some(second));
+}
+
+#[test]
+fn the_client_certificate_never_has_the_name_of_the_nodes() {
+    let mut cluster = Cluster::new("{nodes: 1, clientTls: {}}");
+    let before = cluster.store(0);
+    let names = &mut cluster.policy.tls.as_mut().expect("TLS").dns_names;
+    names.push(kv_proto::identity::TLS_SERVER_NAME.to_owned());
+    assert_eq!(cluster.store(1), before);
 }
 
 #[test]

@@ -163,6 +163,9 @@ impl Journal {
                 let is_new = !set.siblings.iter().any(|it| it.request == request);
                 if is_new {
                     self.check_timestamp(cx, &write, response)?;
+                    let replaced =
+                        { set.siblings.iter() }.filter(|it| context.vector.covers(it.dot));
+                    response.bytes = replaced.map(|it| it.size).max().unwrap_or(0);
                     let sibling = Sibling {
                         dot: self.next_dot(cx, group, old.as_ref()),
                         timestamp: write.timestamp,
@@ -228,10 +231,13 @@ impl Journal {
 
     fn next_dot(&mut self, cx: &Context, group: &GroupRecord, old: Option<&SiblingSet>) -> Dot {
         let replica = self.replicas.get(&group.start);
-        let actor = replica.map_or(0, |replica| replica.state.actor);
+        // A dot covers the earlier ones of its actor. Each start is a new actor, because a disk
+        // that was restored from a snapshot has forgotten some of them.
+        let id = replica.map_or(0, |replica| replica.state.actor);
+        let actor = id << 24 | cx.config.incarnation & 0xff_ffff;
         let clock = match active(Mutant::CounterRestartsAfterPurge) {
             true => old.map_or(0, |old| old.vector.latest()) + 1,
-            false => self.tick(0, cx.now),
+            false => self.tick(cx, group, 0),
         };
         Dot { actor, clock }
     }
