@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    AdvanceJob, BackupCommand, Job, JobKind, JobState, JobTable, Phase, Source,
-    TASKS_PER_TABLE_MAX, Task, Totals,
+    AdvanceJob, BackupCommand, Job, JobKind, JobState, Phase, Source, TASKS_PER_TABLE_MAX, Task,
+    Totals,
 };
 use kv_core::meta::records::TableState;
 use prost::Message as _;

@@ -80,7 +80,10 @@ impl Reader for InlineReader<'_> {
 /// # Errors
 /// Returns [`Error::NotCached`] if the page must be read on a thread that may block. Other errors
 /// are those of [`read::page`].
-pub fn short_query(cached: &dyn Reader, page: &Page) -> Result<PageResponse, read::Error> {
+pub fn short_query(
+    cached: &dyn Reader,
+    page: &Page,
+) -> std::result::Result<PageResponse, read::Error> {
     // Expressions and fetches take time that the size of the rows does not bound. A count does not
     // wait in the `RenderQueue`, so nothing would limit how many of them are runnable.
     let only_copies =

@@ -68,13 +68,15 @@ pub(super) struct Decision {
 
 /// Plans the next step.
 pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
-    let is_formed = input.inventory.identity.as_ref();
-    let is_formed = is_formed.is_some_and(|identity| identity.is_formed);
-    let Some(trust) = input.inventory.trust.as_ref().filter(|_| is_formed) else {
+    let Some(trust) = input.inventory.trust.as_ref() else {
         return;
     };
     if let Some(UserProvidedCa::Rejected(why)) = &trust.offered {
         plan.ca_rejected = Some(why.clone());
+    }
+    let identity = input.inventory.identity.as_ref();
+    if !identity.is_some_and(|identity| identity.is_formed) {
+        return;
     }
     let now = i64::try_from(input.now_ms / 1_000).unwrap_or(i64::MAX);
     let Decision {
