@@ -10,6 +10,8 @@ spec:
     - ringkv
     kind: KvCache
     plural: kvcaches
+    shortNames:
+    - kvca
     singular: kvcache
   scope: Namespaced
   versions:
@@ -916,6 +918,9 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   envFrom:
                     description: 'ConfigMaps and Secrets whose entries become environment variables of the main container. Secrets need the label `ringkv.dev/allow-use: "true"`. Default: none.'
                     items:
@@ -968,6 +973,9 @@ spec:
                       type: object
                     maxItems: 20
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   labels:
                     additionalProperties:
                       maxLength: 512
@@ -1268,6 +1276,9 @@ spec:
                             type: object
                           maxItems: 64
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
                         envFrom:
                           description: 'ConfigMaps and Secrets whose entries become environment variables. Secrets need the opt-in label. Default: none.'
                           items:
@@ -1453,6 +1464,9 @@ spec:
                             type: object
                           maxItems: 64
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          x-kubernetes-list-type: map
                         readinessProbe:
                           description: 'Probe that must succeed for the pod to receive requests. Default: none.'
                           properties:
@@ -1878,6 +1892,9 @@ spec:
                             type: object
                           maxItems: 20
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
                       required:
                       - image
                       - name
@@ -2004,6 +2021,10 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - topologyKey
+                    - whenUnsatisfiable
+                    x-kubernetes-list-type: map
                   volumeMounts:
                     description: 'Volumes of `volumes` that the main container mounts, at most 20. Default: none.'
                     items:
@@ -2030,6 +2051,9 @@ spec:
                       type: object
                     maxItems: 20
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
                   volumes:
                     description: 'Additional volumes of each pod, at most 20. Default: none.'
                     items:
@@ -2378,6 +2402,9 @@ spec:
             - fieldPath: .pod.labels
               message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
               rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.pod.labels.all(key, self.pod.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .pod.labels
+              message: must not have keys that start with ringkv.dev/, which the operator sets
+              rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, !key.startsWith(''ringkv.dev/'')))'
             - fieldPath: .pod.annotations
               message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
               rule: '!has(self.pod) || !has(self.pod.annotations) || (self.pod.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'

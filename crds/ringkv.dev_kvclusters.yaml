@@ -353,7 +353,7 @@ spec:
                     x-kubernetes-int-or-string: true
                 type: object
               paused:
-                description: 'Whether the operator leaves the cluster and its tables unchanged, and only reports the status. The nodes keep serving, but failed nodes are not replaced, volumes do not grow and certificates are not renewed. Backups and restores continue. Default: false.'
+                description: 'Whether the operator leaves the cluster and its tables unchanged, and only reports the status. The nodes keep serving, but failed nodes are not replaced, volumes do not grow and the nodes'' certificates are not renewed. Backups, restores, and changes of access keys and of client TLS continue. Default: false.'
                 type: boolean
               pod:
                 description: Additions to the pod template of the nodes. Kubernetes only.
@@ -1208,6 +1208,9 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   envFrom:
                     description: 'ConfigMaps and Secrets whose entries become environment variables of the main container. Secrets need the label `ringkv.dev/allow-use: "true"`. Default: none.'
                     items:
@@ -1260,6 +1263,9 @@ spec:
                       type: object
                     maxItems: 20
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   labels:
                     additionalProperties:
                       maxLength: 512
@@ -1560,6 +1566,9 @@ spec:
                             type: object
                           maxItems: 64
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
                         envFrom:
                           description: 'ConfigMaps and Secrets whose entries become environment variables. Secrets need the opt-in label. Default: none.'
                           items:
@@ -1745,6 +1754,9 @@ spec:
                             type: object
                           maxItems: 64
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          x-kubernetes-list-type: map
                         readinessProbe:
                           description: 'Probe that must succeed for the pod to receive requests. Default: none.'
                           properties:
@@ -2170,6 +2182,9 @@ spec:
                             type: object
                           maxItems: 20
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
                       required:
                       - image
                       - name
@@ -2296,6 +2311,10 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - topologyKey
+                    - whenUnsatisfiable
+                    x-kubernetes-list-type: map
                   volumeMounts:
                     description: 'Volumes of `volumes` that the main container mounts, at most 20. Default: none.'
                     items:
@@ -2322,6 +2341,9 @@ spec:
                       type: object
                     maxItems: 20
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
                   volumes:
                     description: 'Additional volumes of each pod, at most 20. Default: none.'
                     items:
@@ -3089,6 +3111,9 @@ spec:
             - fieldPath: .pod.labels
               message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
               rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.pod.labels.all(key, self.pod.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .pod.labels
+              message: must not have keys that start with ringkv.dev/, which the operator sets
+              rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, !key.startsWith(''ringkv.dev/'')))'
             - fieldPath: .pod.annotations
               message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
               rule: '!has(self.pod) || !has(self.pod.annotations) || (self.pod.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'

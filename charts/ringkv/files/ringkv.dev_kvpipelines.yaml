@@ -998,6 +998,9 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   envFrom:
                     description: 'ConfigMaps and Secrets whose entries become environment variables of the main container. Secrets need the label `ringkv.dev/allow-use: "true"`. Default: none.'
                     items:
@@ -1050,6 +1053,9 @@ spec:
                       type: object
                     maxItems: 20
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                   labels:
                     additionalProperties:
                       maxLength: 512
@@ -1350,6 +1356,9 @@ spec:
                             type: object
                           maxItems: 64
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
                         envFrom:
                           description: 'ConfigMaps and Secrets whose entries become environment variables. Secrets need the opt-in label. Default: none.'
                           items:
@@ -1535,6 +1544,9 @@ spec:
                             type: object
                           maxItems: 64
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          x-kubernetes-list-type: map
                         readinessProbe:
                           description: 'Probe that must succeed for the pod to receive requests. Default: none.'
                           properties:
@@ -1960,6 +1972,9 @@ spec:
                             type: object
                           maxItems: 20
                           type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
                       required:
                       - image
                       - name
@@ -2086,6 +2101,10 @@ spec:
                       type: object
                     maxItems: 64
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - topologyKey
+                    - whenUnsatisfiable
+                    x-kubernetes-list-type: map
                   volumeMounts:
                     description: 'Volumes of `volumes` that the main container mounts, at most 20. Default: none.'
                     items:
@@ -2112,6 +2131,9 @@ spec:
                       type: object
                     maxItems: 20
                     type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
                   volumes:
                     description: 'Additional volumes of each pod, at most 20. Default: none.'
                     items:
@@ -2400,7 +2422,6 @@ spec:
                         - PLAIN
                         - SCRAM-SHA-256
                         - SCRAM-SHA-512
-                        - null
                         type: string
                       secretName:
                         description: 'Name of a Secret with the entries `username` and `password` for SASL, `ca.crt` for a private CA, and `tls.crt` and `tls.key` for a client certificate. Default: none.'
@@ -2486,7 +2507,6 @@ spec:
                     enum:
                     - Oldest
                     - Latest
-                    - null
                     type: string
                   table:
                     description: Name of the table whose stream is read. The stream must be enabled. Immutable.
@@ -2514,9 +2534,6 @@ spec:
             - fieldPath: .sink
               message: objectStore.url must start with s3://, because a pod's files are lost with it
               rule: '!has(self.sink.objectStore) || self.sink.objectStore.url.startsWith(''s3://'')'
-            - fieldPath: .pod.labels
-              message: must not have keys that start with ringkv.dev/, which the operator sets
-              rule: '!has(self.pod) || !has(self.pod.labels) || self.pod.labels.all(key, !key.startsWith(''ringkv.dev/''))'
             - fieldPath: .pod.volumes
               message: must not have names that start with ringkv-, as those that the operator adds do
               rule: '!has(self.pod) || !has(self.pod.volumes) || self.pod.volumes.all(one, !one.name.startsWith(''ringkv-''))'
@@ -2526,6 +2543,9 @@ spec:
             - fieldPath: .pod.labels
               message: 'must be valid labels: a value has at most 63 letters, digits, ''-'', ''_'' or ''.'', and starts and ends with a letter or digit; a key is such a name, with an optional prefix such as example.com/'
               rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')) && self.pod.labels.all(key, self.pod.labels[key].matches(''^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$'')))'
+            - fieldPath: .pod.labels
+              message: must not have keys that start with ringkv.dev/, which the operator sets
+              rule: '!has(self.pod) || !has(self.pod.labels) || (self.pod.labels.all(key, !key.startsWith(''ringkv.dev/'')))'
             - fieldPath: .pod.annotations
               message: 'must have valid keys: at most 63 letters, digits, ''-'', ''_'' or ''.'' that start and end with a letter or digit, with an optional prefix such as example.com/'
               rule: '!has(self.pod) || !has(self.pod.annotations) || (self.pod.annotations.all(key, key.matches(''^([^/]{1,253}/)?[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'') && key.matches(''^([a-z0-9]([-a-z0-9]*[a-z0-9])?([.][a-z0-9]([-a-z0-9]*[a-z0-9])?)*/)?[^/]*$'')))'
@@ -2587,8 +2607,14 @@ spec:
               message: must have balanced parentheses
               rule: '!(has(self.filter)) || (size(self.filter.split(''('')) == size(self.filter.split('')'')))'
             - fieldPath: .filter
-              message: 'must use exactly the :values of spec.filterValues and the #names of spec.filterNames'
-              rule: '!(has(self.filter)) || (self.filter.contains('':'') == has(self.filterValues) && self.filter.contains(''#'') == has(self.filterNames))'
+              message: 'must use a #name of spec.filterNames for an attribute whose name is a reserved word in DynamoDB, such as status'
+              rule: '!(has(self.filter)) || (!self.filter.matches(''^((?is:(.*[^#:\\w])?(ABORT|ABSOLUTE|ACTION|ADD|AFTER|AGENT|AGGREGATE|ALL|ALLOCATE|ALTER|ANALYZE|ANY|ARCHIVE|ARE|ARRAY|AS|ASC|ASCII|ASENSITIVE|ASSERTION|ASYMMETRIC|AT|ATOMIC|ATTACH|ATTRIBUTE|AUTH|AUTHORIZATION|AUTHORIZE|AUTO|AVG|BACK|BACKUP|BASE|BATCH|BEFORE|BEGIN|BIGINT|BINARY|BIT|BLOB|BLOCK|BOOLEAN|BOTH|BREADTH|BUCKET|BULK|BY|BYTE|CALL|CALLED|CALLING|CAPACITY|CASCADE|CASCADED|CASE|CAST|CATALOG|CHAR|CHARACTER|CHECK|CLASS|CLOB|CLOSE|CLUSTER|CLUSTERED|CLUSTERING|CLUSTERS|COALESCE|COLLATE|COLLATION|COLLECTION|COLUMN|COLUMNS|COMBINE|COMMENT|COMMIT|COMPACT|COMPILE|COMPRESS|CONDITION|CONFLICT|CONNECT|CONNECTION|CONSISTENCY|CONSISTENT|CONSTRAINT|CONSTRAINTS|CONSTRUCTOR|CONSUMED|CONTINUE|CONVERT|COPY|CORRESPONDING|COUNT|COUNTER|CREATE|CROSS|CUBE|CURRENT|CURSOR|CYCLE|DATA|DATABASE|DATE|DATETIME|DAY|DEALLOCATE|DEC|DECIMAL|DECLARE|DEFAULT|DEFERRABLE|DEFERRED|DEFINE|DEFINED|DEFINITION|DELETE|DELIMITED|DEPTH|DEREF|DESC|DESCRIBE|DESCRIPTOR|DETACH|DETERMINISTIC|DIAGNOSTICS|DIRECTORIES|DISABLE|DISCONNECT|DISTINCT|DISTRIBUTE|DO|DOMAIN|DOUBLE|DROP|DUMP|DURATION|DYNAMIC|EACH|ELEMENT|ELSE|ELSEIF|EMPTY|ENABLE|END|EQUAL|EQUALS|ERROR|ESCAPE|ESCAPED|EVAL|EVALUATE|EXCEEDED|EXCEPT|EXCEPTION|EXCEPTIONS|EXCLUSIVE|EXEC|EXECUTE|EXISTS|EXIT|EXPLAIN|EXPLODE|EXPORT|EXPRESSION|EXTENDED|EXTERNAL|EXTRACT|FAIL|FALSE|FAMILY|FETCH|FIELDS|FILE|FILTER|FILTERING|FINAL|FINISH|FIRST|FIXED|FLATTERN|FLOAT|FOR|FORCE|FOREIGN|FORMAT|FORWARD|FOUND|FREE|FROM|FULL|FUNCTION|FUNCTIONS|GENERAL|GENERATE|GET|GLOB|GLOBAL|GO|GOTO|GRANT|GREATER|GROUP|GROUPING|HANDLER|HASH|HAVE|HAVING|HEAP|HIDDEN|HOLD|HOUR|IDENTIFIED|IDENTITY|IF|IGNORE|IMMEDIATE|IMPORT|INCLUDING|INCLUSIVE|INCREMENT|INCREMENTAL|INDEX|INDEXED|INDEXES|INDICATOR|INFINITE|INITIALLY|INLINE|INNER|INNTER|INOUT|INPUT|INSENSITIVE|INSERT|INSTEAD|INT|INTEGER|INTERSECT|INTERVAL|INTO|INVALIDATE|IS|ISOLATION|ITEM|ITEMS|ITERATE|JOIN|KEY|KEYS|LAG|LANGUAGE|LARGE|LAST|LATERAL|LEAD|LEADING|LEAVE|LEFT|LENGTH|LESS|LEVEL|LIKE|LIMIT|LIMITED|LINES|LIST|LOAD|LOCAL|LOCALTIME|LOCALTIMESTAMP|LOCATION|LOCATOR|LOCK|LOCKS|LOG|LOGED|LONG|LOOP|LOWER|MAP|MATCH|MATERIALIZED|MAX|MAXLEN|MEMBER|MERGE|METHOD|METRICS|MIN|MINUS|MINUTE|MISSING|MOD|MODE|MODIFIES|MODIFY|MODULE|MONTH|MULTI|MULTISET|NAME|NAMES|NATIONAL|NATURAL|NCHAR|NCLOB|NEW|NEXT|NO|NONE|NULL|NULLIF|NUMBER|NUMERIC|OBJECT|OF|OFFLINE|OFFSET|OLD|ON|ONLINE|ONLY|OPAQUE|OPEN|OPERATOR|OPTION|ORDER|ORDINALITY|OTHER|OTHERS|OUT|OUTER|OUTPUT|OVER|OVERLAPS|OVERRIDE|OWNER|PAD|PARALLEL|PARAMETER|PARAMETERS|PARTIAL|PARTITION|PARTITIONED|PARTITIONS|PATH|PERCENT|PERCENTILE|PERMISSION|PERMISSIONS|PIPE|PIPELINED|PLAN|POOL|POSITION|PRECISION|PREPARE|PRESERVE|PRIMARY|PRIOR|PRIVATE|PRIVILEGES|PROCEDURE|PROCESSED|PROJECT|PROJECTION|PROPERTY|PROVISIONING|PUBLIC|PUT|QUERY|QUIT|QUORUM|RAISE|RANDOM|RANGE|RANK|RAW|READ|READS|REAL|REBUILD|RECORD|RECURSIVE|REDUCE|REF|REFERENCE|REFERENCES|REFERENCING|REGEXP|REGION|REINDEX|RELATIVE|RELEASE|REMAINDER|RENAME|REPEAT|REPLACE|REQUEST|RESET|RESIGNAL|RESOURCE|RESPONSE|RESTORE|RESTRICT|RESULT|RETURN|RETURNING|RETURNS|REVERSE|REVOKE|RIGHT|ROLE|ROLES|ROLLBACK|ROLLUP|ROUTINE|ROW|ROWS|RULE|RULES|SAMPLE|SATISFIES|SAVE|SAVEPOINT|SCAN|SCHEMA|SCOPE|SCROLL|SEARCH|SECOND|SECTION|SEGMENT|SEGMENTS|SELECT|SELF|SEMI|SENSITIVE|SEPARATE|SEQUENCE|SERIALIZABLE|SESSION|SET|SETS|SHARD|SHARE|SHARED|SHORT|SHOW|SIGNAL|SIMILAR|SIZE|SKEWED|SMALLINT|SNAPSHOT|SOME|SOURCE|SPACE|SPACES|SPARSE|SPECIFIC|SPECIFICTYPE|SPLIT|SQL|SQLCODE|SQLERROR|SQLEXCEPTION|SQLSTATE|SQLWARNING|START|STATE|STATIC|STATUS|STORAGE|STORE|STORED|STREAM|STRING|STRUCT|STYLE|SUB|SUBMULTISET|SUBPARTITION|SUBSTRING|SUBTYPE|SUM|SUPER|SYMMETRIC|SYNONYM|SYSTEM|TABLE|TABLESAMPLE|TEMP|TEMPORARY|TERMINATED|TEXT|THAN|THEN|THROUGHPUT|TIME|TIMESTAMP|TIMEZONE|TINYINT|TO|TOKEN|TOTAL|TOUCH|TRAILING|TRANSACTION|TRANSFORM|TRANSLATE|TRANSLATION|TREAT|TRIGGER|TRIM|TRUE|TRUNCATE|TTL|TUPLE|TYPE|UNDER|UNDO|UNION|UNIQUE|UNIT|UNKNOWN|UNLOGGED|UNNEST|UNPROCESSED|UNSIGNED|UNTIL|UPDATE|UPPER|URL|USAGE|USE|USER|USERS|USING|UUID|VACUUM|VALUE|VALUED|VALUES|VARCHAR|VARIABLE|VARIANCE|VARINT|VARYING|VIEW|VIEWS|VIRTUAL|VOID|WAIT|WHEN|WHENEVER|WHERE|WHILE|WINDOW|WITH|WITHIN|WITHOUT|WORK|WRAPPED|WRITE|YEAR|ZONE)\\b\\s*([^\\s(].*)?))$''))'
+            - fieldPath: .filter
+              message: 'must use exactly the #names of spec.filterNames'
+              rule: '!(has(self.filter)) || (has(self.filterNames) ? (self.filter.findAll(''#[a-zA-Z0-9_]*'').all(one, one in self.filterNames) && self.filterNames.all(key, key in self.filter.findAll(''#[a-zA-Z0-9_]*''))) : !self.filter.contains(''#''))'
+            - fieldPath: .filter
+              message: must use exactly the :values of spec.filterValues
+              rule: '!(has(self.filter)) || (has(self.filterValues) ? (self.filter.findAll('':[a-zA-Z0-9_]*'').all(one, one in self.filterValues) && self.filterValues.all(key, key in self.filter.findAll('':[a-zA-Z0-9_]*''))) : !self.filter.contains('':''))'
             - fieldPath: .filterNames
               message: requires spec.filter
               rule: '!(has(self.filterNames)) || ((has(self.filter)))'

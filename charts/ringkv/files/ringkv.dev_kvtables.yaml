@@ -422,27 +422,27 @@ spec:
                 maxItems: 9
                 type: array
               replication:
-                description: 'Replication of the table within the cluster. Its `mode` and `n` are immutable. Default: `Raft` for a new table; an adopted table keeps its setting.'
+                description: 'Replication of the table within the cluster. Its `mode` and `factor` are immutable. Default: `Raft` for a new table; an adopted table keeps its setting.'
                 properties:
+                  factor:
+                    description: 'Number of replicas of a leaderless table (N), from 1 to 5. The cluster needs at least as many nodes. Immutable. Default: 3.'
+                    format: int32
+                    type: integer
                   mode:
                     description: '`Raft` for a strongly consistent table, or `Leaderless` for one that can stay writable on both sides of a network partition. Required and immutable.'
                     enum:
                     - Raft
                     - Leaderless
                     type: string
-                  n:
-                    description: 'Number of replicas of a leaderless table, from 1 to 5. The cluster needs at least as many nodes. Immutable. Default: 3.'
-                    format: int32
-                    type: integer
-                  r:
-                    description: 'Number of replicas that must respond to a read, from 1 to `n`. Default: a majority of `n`.'
+                  readQuorum:
+                    description: 'Number of replicas that must respond to a read (R), from 1 to `factor`. Default: a majority.'
                     format: int32
                     type: integer
                   sloppyQuorum:
                     description: 'Whether other nodes may store a write in place of unreachable replicas. Reads may then miss it until those replicas return. Default: false.'
                     type: boolean
-                  w:
-                    description: 'Number of nodes that must store a write, from 1 to `n`. Default: a majority of `n`.'
+                  writeQuorum:
+                    description: 'Number of nodes that must store a write (W), from 1 to `factor`. Default: a majority.'
                     format: int32
                     type: integer
                 required:
@@ -628,11 +628,11 @@ spec:
               message: days must be between 1 and 35, or 0 to disable recovery
               rule: '!has(self.pointInTimeRecovery) || !has(self.pointInTimeRecovery.days) || (self.pointInTimeRecovery.days >= 0 && self.pointInTimeRecovery.days <= 35)'
             - fieldPath: .replication
-              message: n, r, w and sloppyQuorum require mode Leaderless
-              rule: '!has(self.replication) || self.replication.mode == ''Leaderless'' || !(has(self.replication.n) || has(self.replication.r) || has(self.replication.w) || has(self.replication.sloppyQuorum))'
+              message: factor, readQuorum, writeQuorum and sloppyQuorum require mode Leaderless
+              rule: '!has(self.replication) || self.replication.mode == ''Leaderless'' || !(has(self.replication.factor) || has(self.replication.readQuorum) || has(self.replication.writeQuorum) || has(self.replication.sloppyQuorum))'
             - fieldPath: .replication
-              message: n must be between 1 and 5, and r and w between 1 and n
-              rule: '!has(self.replication) || ((!has(self.replication.n) || (self.replication.n >= 1 && self.replication.n <= 5)) && (!has(self.replication.r) || (self.replication.r >= 1 && self.replication.r <= (has(self.replication.n) ? self.replication.n : 3))) && (!has(self.replication.w) || (self.replication.w >= 1 && self.replication.w <= (has(self.replication.n) ? self.replication.n : 3))))'
+              message: factor must be between 1 and 5, and each quorum between 1 and factor
+              rule: '!has(self.replication) || ((!has(self.replication.factor) || (self.replication.factor >= 1 && self.replication.factor <= 5)) && (!has(self.replication.readQuorum) || (self.replication.readQuorum >= 1 && self.replication.readQuorum <= (has(self.replication.factor) ? self.replication.factor : 3))) && (!has(self.replication.writeQuorum) || (self.replication.writeQuorum >= 1 && self.replication.writeQuorum <= (has(self.replication.factor) ? self.replication.factor : 3))))'
             - fieldPath: .replication
               message: a leaderless table has no change log, so it supports neither replicas nor pointInTimeRecovery; use a KvBackupSchedule, or mode Raft
               rule: '!has(self.replication) || self.replication.mode != ''Leaderless'' || ((!has(self.replicas) || size(self.replicas) == 0) && (!has(self.pointInTimeRecovery) || (has(self.pointInTimeRecovery.days) && self.pointInTimeRecovery.days == 0)))'
@@ -646,8 +646,8 @@ spec:
               message: 'is immutable: a table''s keys cannot change; create a new KvTable and copy the data'
               rule: self.keys == oldSelf.keys
             - fieldPath: .replication
-              message: mode and n are immutable; create a new KvTable and copy the data
-              rule: '!has(self.replication) || !has(oldSelf.replication) || (self.replication.mode == oldSelf.replication.mode && (has(self.replication.n) ? self.replication.n : 3) == (has(oldSelf.replication.n) ? oldSelf.replication.n : 3))'
+              message: mode and factor are immutable; create a new KvTable and copy the data
+              rule: '!has(self.replication) || !has(oldSelf.replication) || (self.replication.mode == oldSelf.replication.mode && (has(self.replication.factor) ? self.replication.factor : 3) == (has(oldSelf.replication.factor) ? oldSelf.replication.factor : 3))'
             - fieldPath: .localIndexes
               message: names must be 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-', and unique among all indexes of the table
               rule: '!has(self.localIndexes) || (self.localIndexes.all(index, index.name.matches(''^[a-zA-Z0-9_.-]{3,255}$'') && self.localIndexes.exists_one(other, other.name == index.name)))'
