@@ -255,7 +255,10 @@ impl Invariants {
     pub fn on_synced(&mut self, node: u64, writes: &[LogWrite]) -> Result {
         for write in writes {
             self.votes.on_synced(write)?;
-            self.removed.on_synced(write)?;
+            // Journals have the same ID on all nodes, and return if a partition moves back.
+            if kv_core::store::root_of_log(write.replica).is_none() {
+                self.removed.on_synced(write)?;
+            }
             if let Some(group) = self.groups.get(&write.replica) {
                 self.durable.on_synced(node, *group, write);
             }

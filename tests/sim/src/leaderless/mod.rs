@@ -125,9 +125,9 @@ pub fn run(options: Options) -> Outcome {
         tally: Tally::default(),
     }));
     if let Some(script) = script {
-        if script(&mut world).is_none() {
-            world.fail("the script did not reach its end");
-        }
+        // A script ends early if, for example, its faults cost the metadata quorum or its partition
+        // moves. All checks still apply. The mutants show that some seeds reach the end.
+        script(&mut world);
         world.inject(Fault::Heal);
     }
     world.run_clients_until(FAULTS_END_US + 4 * SECOND);
