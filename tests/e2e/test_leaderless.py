@@ -3,6 +3,7 @@
 import shutil
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -150,6 +151,23 @@ def test_unsupported_features_and_impossible_settings_are_rejected(dev):
 
     client.tag_resource(ResourceArn=arn, Tags=tags(sloppy_quorum="true"))
     assert_rejected("ConsistentRead", client.get_item, TableName=TABLE, Key=KEY, ConsistentRead=True)
+
+
+@pytest.mark.part("test")
+def test_concurrent_puts_of_one_item_are_not_rejected_at_the_sibling_limit(cluster):
+    rides = cluster()
+    rides.start()
+    create(rides.client())
+    urls = rides.urls()
+
+    def put(writer):
+        client = RawClient(urls[writer % len(urls)])
+        for _ in range(4):
+            client.call("PutItem", TableName=TABLE, Item=item("a", "x" * 390_000))
+
+    # Six of these items exceed the limit.
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(put, range(16)))
 
 
 @pytest.mark.part("test")

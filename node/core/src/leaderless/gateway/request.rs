@@ -549,6 +549,13 @@ impl Pending {
             self.attempts = 0;
         }
         match response.rejection() {
+            // The write has had no effect, so it may read again and replace the new siblings too.
+            ReplicaRejection::TooManySiblings
+                if self.plan.context.is_none() && self.attempts == 0 =>
+            {
+                self.write = None;
+                self.throttled = Some("too many concurrent writes to one item".into());
+            }
             ReplicaRejection::TooManySiblings => {
                 let message = format!(
                     "The item would have more than {SIBLINGS_MAX} concurrent versions, or more \
@@ -594,7 +601,8 @@ impl Pending {
             shared.liveness.on_silence(*node);
         }
         let epoch = self.route(cx).map(|group| group.quorum_epoch());
-        let rereads = active(Mutant::RetryRereadsContext) && matches!(self.phase, Phase::Issue);
+        let rereads = matches!(self.phase, Phase::Issue)
+            && (self.write.is_none() || active(Mutant::RetryRereadsContext));
         if epoch != Some(self.group.quorum_epoch()) || rereads {
             self.restarts += 1;
             return match self.token {
