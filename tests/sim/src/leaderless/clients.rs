@@ -225,16 +225,27 @@ impl Leaderless {
                 if let Some(item) = self.items.get(&row).filter(is_checked) {
                     item.check_fresh(&tags, began)?;
                     item.check_complete(&tags, began)?;
+                    item.check_shown(got.item.as_deref().map(tag_of), began)?;
+                    let items = self.items.entry(row.clone());
+                    items.and_modify(|item| item.on_read(&tags, sequence));
                 }
                 self.remember(row, Seen(context, tags));
                 Ok(())
             }
             (Call::Page(page), Ok(Response::Rows(rows))) => {
                 let paged = page_of(&rows, &page, |rows| read::page(rows, &page));
-                let items = paged.map_err(|error| error.to_string())?.items;
-                let tags = items.iter().map(|item| tag_of(item)).collect();
-                let table = self.items.range(page.start..page.end).map(|(_, item)| item);
-                { table.filter(is_checked) }.try_for_each(|item| item.check_fresh(&tags, began))
+                let paged = paged.map_err(|error| error.to_string())?;
+                let tags: Vec<u64> = paged.items.iter().map(|item| tag_of(item)).collect();
+                let rows = match (page.reverse, paged.last, paged.split_boundary) {
+                    (true, last, boundary) => last.or(boundary).unwrap_or(page.start)..page.end,
+                    (false, Some(last), _) => page.start..Bytes::from([&last[..], &[0]].concat()),
+                    (false, None, boundary) => page.start..boundary.unwrap_or(page.end),
+                };
+                let covered = self.items.range(rows).map(|(_, item)| item);
+                covered.filter(is_checked).try_for_each(|item| {
+                    let shown = tags.iter().find(|tag| item.writes.contains_key(*tag));
+                    item.check_shown(shown.copied(), began)
+                })
             }
             (call, result) => Err(format!("{call:?} had the result {result:?}")),
         }

@@ -45,6 +45,8 @@ pub struct Write {
     /// The puts that it must replace.
     pub replaces: BTreeSet<u64>,
     pub fate: Fate,
+    /// The position at which a read of overlapping quorums first returned the put.
+    pub read_at: Option<u64>,
     /// The dots of a put. A retry through another replica may add one.
     pub dots: BTreeSet<Dot>,
     /// The nodes whose replicas have stored the put or a write that has seen it.
@@ -218,9 +220,44 @@ impl Item {
         Ok(())
     }
 
-    /// Checks that such a read has returned all the others.
+    /// Checks the put that such a read shows as the latest. Unlike a sibling, it must not be a
+    /// replaced put even if a retry has given that put a second dot.
+    pub fn check_shown(&self, shown: Option<u64>, began: u64) -> Result {
+        let has_ended = |write: &Write, before: u64| matches!(write.fate, Fate::Acknowledged(at) if at < before);
+        if let Some(old) = shown {
+            let mut writes = self.writes.iter();
+            return match writes.find(|(_, it)| has_ended(it, began) && it.replaces.contains(&old)) {
+                Some((tag, _)) => Err(format!("write {old} was shown after {tag} had replaced it")),
+                None => Ok(()),
+            };
+        }
+        // A delete may hide any put, except one that has read the item after that delete.
+        let may_hide = |delete: &Write, put: &Write| {
+            delete.is_delete
+                && delete.fate != Fate::Rejected
+                && (put.seen.is_some() || !has_ended(delete, put.began))
+        };
+        let mut puts = self.acknowledged(began);
+        match puts.find(|(_, put)| !self.writes.values().any(|it| may_hide(it, put))) {
+            Some((tag, _)) => Err(format!("no item was shown, but no delete can hide {tag}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Notes the puts that such a read has returned at the position `at`.
+    pub fn on_read(&mut self, tags: &BTreeSet<u64>, at: u64) {
+        for (_, write) in self.writes.iter_mut().filter(|it| tags.contains(it.0)) {
+            write.read_at = write.read_at.or(Some(at));
+        }
+    }
+
+    /// Checks that such a read has returned every put that was acknowledged or read before it, and
+    /// that was not replaced.
     pub fn check_complete(&self, tags: &BTreeSet<u64>, began: u64) -> Result {
-        let mut missing = self.acknowledged(began).map(|(tag, _)| tag);
+        let was_read = |write: &Write| write.read_at.is_some_and(|at| at < began);
+        let read = self.writes.iter().filter(|it| was_read(it.1));
+        let acknowledged = self.acknowledged(began).map(|(tag, _)| tag);
+        let mut missing = acknowledged.chain(read.map(|(tag, _)| *tag));
         match missing.find(|tag| !tags.contains(tag) && !self.is_replaced(*tag, |_| true)) {
             Some(tag) => Err(format!("write {tag} is missing, but no write has seen it")),
             None => Ok(()),

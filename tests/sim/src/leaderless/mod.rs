@@ -286,6 +286,11 @@ impl World {
                 rows.push(set.unwrap_or_default());
             }
             item.check_converged(&rows, lost)?;
+            // The scripts move replicas but keep the clocks right. A wrong clock delays purges.
+            let is_deleted = |it: &SiblingSet| !it.siblings.is_empty() && it.has_only_tombstones();
+            if self.plan.scenario == Scenario::Scripted && rows.iter().any(is_deleted) {
+                return Err(format!("a deleted row was not purged: {rows:?}"));
+            }
         }
         let is_stable = |id: &u64| is_running(id) || state.view.state.nodes[id].is_lost();
         let is_settled = state.view.moving.is_empty()
