@@ -275,7 +275,7 @@ def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(clus
 
 
 def test_a_clock_that_is_ahead_does_not_hide_later_writes(cluster, tmp_path):
-    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, "rides-3", 365 * 86400))
+    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, "rides-3", 86400))
     rides.start()
     create(rides.client("rides-1"))
     correct, ahead = Native(rides, "rides-1"), Native(rides, "rides-3")
