@@ -158,12 +158,12 @@ def test_concurrent_puts_of_one_item_are_not_rejected_at_the_sibling_limit(clust
     rides = cluster()
     rides.start()
     create(rides.client())
-    urls = rides.urls()
+    # An SDK retries a write that is throttled, but not one that is rejected.
+    clients = [rides.client(name, retries=5) for name in rides.names]
 
     def put(writer):
-        client = RawClient(urls[writer % len(urls)])
         for _ in range(4):
-            client.call("PutItem", TableName=TABLE, Item=item("a", "x" * 390_000))
+            clients[writer % len(clients)].put_item(TableName=TABLE, Item=item("a", "x" * 390_000))
 
     # Six of these items exceed the limit.
     with ThreadPoolExecutor(16) as pool:
