@@ -10,6 +10,7 @@ use super::{Error, documents, operations, program};
 use crate::admin_client::AdminClients;
 use crate::cli::commands::operation;
 use crate::cli::commands::show::{self, Format};
+use crate::crd::condition::ConditionType;
 use crate::crd::{KvCluster, KvClusterStatus};
 use crate::model::validate::validate;
 use crate::platform::local::dir::{Dir, NodeDir};
@@ -28,7 +29,13 @@ pub async fn status(dir: &Path, format: Format) -> Result<String, Error> {
     } else {
         DryRun::WithoutOperator
     };
-    object.status = Some(dry_run(&dir, &object, mode).await?);
+    let mut status = dry_run(&dir, &object, mode).await?;
+    if let Some(stored) = &object.status
+        && mode == DryRun::WithOperator
+    {
+        add_waiting_reason(&mut status, stored);
+    }
+    object.status = Some(status);
     let text = show::status(&object, format)?;
     if format != Format::Table {
         return Ok(text);
@@ -36,6 +43,22 @@ pub async fn status(dir: &Path, format: Format) -> Result<String, Error> {
     let (program, root) = (program(), dir.root().display());
     let command = |arguments: &str| format!("{program} local {arguments} --dir {root}");
     Ok(text + &operation::describe_active(&operations::read(&dir)?, &object, command))
+}
+
+/// Adds the reason for which the operator is waiting in the same step. A dry run sends no requests,
+/// so it cannot learn that a restart is denied.
+fn add_waiting_reason(status: &mut KvClusterStatus, stored: &KvClusterStatus) {
+    if let (Some(plan), Some(before)) = (&mut status.plan, &stored.plan)
+        && plan.step == before.step
+        && plan.waiting_for.is_none()
+        && let Some(why) = &before.waiting_for
+    {
+        plan.waiting_for = Some(why.clone());
+        let name = ConditionType::Progressing.to_string();
+        for condition in status.conditions.iter_mut().filter(|it| it.type_ == name) {
+            condition.message = format!("{}; {why}", condition.message);
+        }
+    }
 }
 
 /// Opens a cluster's directory and reads its `KvCluster`.
