@@ -342,10 +342,11 @@ def test_a_killed_node_fails_no_request_of_the_others_and_is_repaired(cluster, l
     assert not failed_requests(load), load.report()
 
     revive(rides, "rides-1")
+    eventually("the repair", lambda: total(rides, "ringkv_quorum_repaired_rows_total") >= len(load.keys), CONVERGENCE_SECONDS, every=0.2)
+    # The command restarts the running rounds, whose last page would then not be counted.
     status, _, err = rides.run("repair", TABLE)
     assert status == 0, err
     assert rides.run("repair", "missing")[0] != 0
-    eventually("the repair", lambda: total(rides, "ringkv_quorum_repaired_rows_total") >= len(load.keys), CONVERGENCE_SECONDS, every=0.2)
     load.verify(rides.urls())
 
 
@@ -418,6 +419,21 @@ def test_a_node_is_removed_from_a_cluster_with_a_sloppy_table(cluster):
     settle(rides, 3)
     up = next(node["name"] for node in rides.status()["nodes"] if node["state"] == "Up")
     assert Native(rides, up).get("a", r=3)[0] == {"kept"}
+
+
+def test_scale_in_finishes_although_the_leaving_node_does_not_respond(cluster):
+    rides = cluster(nodes=4)
+    spec = "spec:\n  nodes: {}\n  drainSeconds: 0\n  repair: {{after: 10s}}\n"
+    rides.write(spec.format(4))
+    rides.start()
+    create(rides.client())
+    items = [item(f"key-{n}", "kept") for n in range(100)]
+    backups.put_all(rides.client(), TABLE, items)
+    rides.send_signal("rides-4", signal.SIGSTOP)
+    rides.write(spec.format(3))
+    eventually("the node is removed", lambda: len(rides.status()["nodes"]) == 3, MOVE_SECONDS, every=0.5)
+    settle(rides, 3)
+    assert backups.scan(rides.client(), TABLE) == backups.in_order(items)
 
 
 def test_a_table_that_needs_all_replicas_blocks_a_restart(cluster):
