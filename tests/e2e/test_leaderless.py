@@ -1,7 +1,9 @@
 """Leaderless tables on real processes: the DynamoDB API, backups, faults and cluster changes."""
 
+import re
 import shutil
 import signal
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -310,6 +312,40 @@ def test_a_wiped_disk_is_refilled(cluster):
     for name in ("rides-1", "rides-3"):
         rides.kill_node(name)
     assert [Native(rides, new).get(key, r=1)[0] for key in keys] == [{None}] + [{"kept"}] * (len(keys) - 1)
+
+
+def test_a_disk_that_was_rolled_back_does_not_bring_back_deleted_items(cluster, tmp_path):
+    rides = cluster()
+    rides.start()
+    create(rides.client())
+    keys = [f"key-{n}" for n in range(40)]
+    for key in keys:
+        Native(rides, "rides-1").put(key, "deleted later", w=3)
+    rides.kill_operator()
+    data, snapshot = rides.node_dir("rides-2") / "data", tmp_path / "snapshot"
+    rides.send_signal("rides-2", signal.SIGSTOP)
+    subprocess.run(["cp", "-a", "--sparse=always", data, snapshot], check=True)
+    copied = time.monotonic()
+    rides.send_signal("rides-2", signal.SIGCONT)
+    clients = [rides.client(name) for name in rides.names]
+
+    def has_passed_the_snapshot():
+        # Each node keeps issuing dots, so that no clock holds back the horizon.
+        for client in clients:
+            for key in keys:
+                client.delete_item(TableName=TABLE, Key={"id": {"S": key}})
+        age = re.search(r"^ringkv_quorum_horizon_age_seconds\S* (\S+)$", scrape(rides, "rides-1"), re.M)[1]
+        # The metric may be a few seconds old, and is 0 until it includes the table.
+        return 0 < float(age) < time.monotonic() - copied - 5
+
+    eventually("the horizon passes the snapshot", has_passed_the_snapshot, 120, every=0.5)
+    rides.kill_node("rides-2")
+    shutil.rmtree(data)
+    snapshot.rename(data)
+    rides.start(wait=False)
+    eventually("the node is replaced", lambda: {node["id"] for node in rides.status().get("nodes", [])} == {1, 3, 4}, MOVE_SECONDS, every=0.5)
+    settle(rides, 3)
+    assert all(Native(rides, "rides-4").get(key, r=3)[0] == {None} for key in keys)
 
 
 def test_a_power_cut_of_all_nodes_loses_nothing(cluster, root, log_result):
