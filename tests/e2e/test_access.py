@@ -107,20 +107,21 @@ def test_the_example_runs_and_keeps_its_keys_over_a_restart(tmp_path):
 @pytest.mark.part("access")
 def test_table_limits_cover_backups_restores_exports_and_imports(tmp_path):
     (tmp_path / "backups").mkdir()
-    rides = Cluster(tmp_path, nodes=1)
-    backup = {"location": {"url": f"file://{tmp_path}/backups"}, "interval": "1s"}
+    # Nothing listens on port 1, so the exports never finish. They are listed nevertheless.
+    s3 = {"AWS_ENDPOINT_URL": "https://127.0.0.1:1", "AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"}
+    rides = Cluster(tmp_path, nodes=1, env=s3)
+    backup = {"location": {"url": f"file://{tmp_path}/backups"}, "interval": "1s", "transferUrls": ["s3://elsewhere"]}
     declare(rides, {"team": {"role": "Admin", "tables": ["team-*"]}}, backup=backup)
     rides.start()
     rides.wait_for_condition("BackupReady", "True")
     admin, team = (connect(environment(rides, name)) for name in ("rides-credentials", "team"))
     tables, arns, exports = ("team-a", "payroll"), {}, {}
     for table in tables:
-        create_table(admin, table)
+        table_arn = create_table(admin, table)["TableArn"]
         admin.put_item(TableName=table, Item=ITEM)
         backups.protect(admin, table)
         arns[table] = backups.back_up(admin, table)
-        # The bucket is not allowed, so the export fails, but it is listed nevertheless.
-        exports[table] = backups.export(admin, table, "elsewhere")
+        exports[table] = admin.export_table_to_point_in_time(TableArn=table_arn, S3Bucket="elsewhere")["ExportDescription"]
     assert [one["BackupArn"] for one in team.list_backups()["BackupSummaries"]] == [arns["team-a"]]
     assert [one["ExportArn"] for one in team.list_exports()["ExportSummaries"]] == [exports["team-a"]["ExportArn"]]
 
