@@ -91,6 +91,18 @@ def test_keys_are_created_rotated_and_revoked_without_restarts(cluster):
 
 
 @pytest.mark.part("access")
+def test_an_invalid_manifest_does_not_postpone_a_revocation(tmp_path):
+    rides, key = Cluster(tmp_path, nodes=1), {"role": "ReadOnly"}
+    declare(rides, {"kept": key, "deleted": key})
+    rides.start()
+    kept, deleted = (connect(environment(rides, name)) for name in ("kept", "deleted"))
+    assert outcome(deleted.list_tables) == "Success"
+    declare(rides, {"kept": key}, nodes=-1)
+    eventually("the revocation", lambda: outcome(deleted.list_tables) == UNKNOWN, 20)
+    assert outcome(kept.list_tables) == "Success"
+
+
+@pytest.mark.part("access")
 def test_the_example_runs_and_keeps_its_keys_over_a_restart(tmp_path):
     rides = Cluster(tmp_path)
     rides.file.write_text((REPOSITORY / "examples/access.yaml").read_text().replace("secure", "rides"))

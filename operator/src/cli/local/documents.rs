@@ -33,6 +33,27 @@ pub fn caches(text: &str) -> Vec<String> {
     documents
 }
 
+/// Returns the names of the keys that an invalid manifest may still declare for `cluster`. A key
+/// with a mistake, even in its kind, counts.
+///
+/// Returns `None` if the manifest lacks the cluster or has a document without a readable name,
+/// because a missing key then proves no deletion.
+pub fn key_names(text: &str, cluster: &str) -> Option<Vec<String>> {
+    let (mut clusters, mut keys) = (Vec::new(), Vec::new());
+    for document in all(text) {
+        let found = name(&document)?;
+        if has_kind(&document, "KvCluster") {
+            clusters.push(found);
+        } else if !has_kind(&document, CACHE) {
+            keys.push((found, string_at(&document, "spec", "clusterName")));
+        }
+    }
+    let position = clusters.iter().position(|it| it == cluster)?;
+    clusters.remove(position);
+    keys.retain(|(_, owner)| owner.as_ref().is_none_or(|it| !clusters.contains(it)));
+    Some(keys.into_iter().map(|(key, _)| key).collect())
+}
+
 /// A document with a syntax error still counts. Skipping it would revoke a key or stop a cache.
 fn has_kind(document: &str, kind: &str) -> bool {
     match serde_yaml::from_str::<serde_yaml::Value>(document) {
@@ -66,8 +87,12 @@ fn all(text: &str) -> Vec<String> {
 
 /// Returns the `metadata.name` of a document, even if the rest of it is not a valid `KvCluster`.
 pub fn name(document: &str) -> Option<String> {
+    string_at(document, "metadata", "name")
+}
+
+fn string_at(document: &str, section: &str, field: &str) -> Option<String> {
     let value: serde_yaml::Value = serde_yaml::from_str(document).ok()?;
-    Some(value.get("metadata")?.get("name")?.as_str()?.to_owned())
+    Some(value.get(section)?.get(field)?.as_str()?.to_owned())
 }
 
 /// Returns the document of the running cluster `cluster`. If none has that name, it returns one
@@ -134,6 +159,18 @@ fn holds_cluster(path: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_readable_manifest_proves_that_a_key_was_deleted() {
+        let text = "{kind: KvCluster, metadata: {name: rides}, spec: {nodes: -1}}
+--- {kind: KvCluster, metadata: {name: walks}}
+--- {kind: KvAccessKey, metadata: {name: a}, spec: {clusterName: walks}}
+--- {kind: KvAccessKey, metadata: {name: b}, spec: {clusterName: ride}}
+--- {kind: KvKey, metadata: {name: c}, spec: {clusterName: rides}}";
+        assert_eq!(key_names(text, "rides").expect("readable"), ["b", "c"]);
+        assert_eq!(key_names(&format!("{text}\n--- ["), "rides"), None);
+        assert_eq!(key_names("", "rides"), None);
+    }
 
     const TWO: &str = "# A comment.\n---\nmetadata: {name: a}\n--- # b\nmetadata: {name: b}\n---\n";
 

@@ -291,7 +291,10 @@ impl Operator {
                     self.last_reconcile = None;
                     return Ok(());
                 }
-                Err(error) => (reason_of(&error), error.to_string()),
+                Err(error) => {
+                    self.revoke_deleted_keys(&text);
+                    (reason_of(&error), error.to_string())
+                }
             },
         };
         self.terminal
@@ -299,6 +302,19 @@ impl Operator {
         self.rejected = Some(RejectedSpec { reason, message });
         self.last_reconcile = None;
         Ok(())
+    }
+
+    /// Revokes the keys that were deleted from an invalid manifest, so that a mistake elsewhere
+    /// does not keep them valid.
+    fn revoke_deleted_keys(&mut self, text: &str) {
+        let cluster = self.store.get().and_then(|it| it.metadata.name.as_deref());
+        let Some(kept) = documents::key_names(text, cluster.unwrap_or_default()) else {
+            return;
+        };
+        for name in self.platform.retain_access_keys(&kept) {
+            self.terminal
+                .print_line(&format!("revoking the access key {name}"));
+        }
     }
 
     /// Returns whether the next reconcile is due.

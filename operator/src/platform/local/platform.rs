@@ -121,6 +121,14 @@ impl LocalPlatform {
         std::mem::replace(&mut self.keys, keys) != self.keys
     }
 
+    /// Removes the access keys that `kept` does not name, and returns their names.
+    pub fn retain_access_keys(&mut self, kept: &[String]) -> Vec<String> {
+        let names = self.keys.iter().map(|key| key.name.clone());
+        let removed = names.filter(|name| !kept.contains(name)).collect();
+        self.keys.retain(|key| kept.contains(&key.name));
+        removed
+    }
+
     /// Sets the access, certificate and backup policies, the node groups and the regions for the
     /// next reconcile.
     pub fn set_desired(&mut self, cluster: &Cluster) {
