@@ -13,7 +13,7 @@ use kv_pipeline_spec::status::State;
 use kv_pipeline_spec::valid::{Input, Pipeline};
 use reqwest::Url;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -176,7 +176,6 @@ impl Error {
 #[serde(rename_all = "camelCase")]
 struct Manifest<S> {
     api_version: String,
-    kind: String,
     metadata: Metadata,
     spec: S,
 }
@@ -186,11 +185,30 @@ struct Metadata {
     name: String,
 }
 
+/// Deserializes the only `KvPipeline` among the documents of `text`.
+fn select<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    let documents = || serde_yaml::Deserializer::from_str(text);
+    let mut found = Vec::new();
+    // A document can be read only once, and errors have line numbers only if it is read directly.
+    for (first, second) in documents().zip(documents()) {
+        let value = serde_yaml::Value::deserialize(first)?;
+        if value.get("kind").and_then(serde_yaml::Value::as_str) == Some("KvPipeline") {
+            found.push(T::deserialize(second)?);
+        }
+    }
+    let count = found.len();
+    found.pop().filter(|_| count == 1).ok_or_else(|| {
+        Error::Invalid(format!(
+            "it must have one document of kind KvPipeline, but has {count}"
+        ))
+    })
+}
+
 fn parse(text: &str) -> Result<Pipeline, Error> {
-    let outline: Manifest<BTreeMap<String, IgnoredAny>> = serde_yaml::from_str(text)?;
-    if (&*outline.api_version, &*outline.kind) != ("ringkv.dev/v1alpha1", "KvPipeline") {
+    let outline: Manifest<BTreeMap<String, IgnoredAny>> = select(text)?;
+    if outline.api_version != "ringkv.dev/v1alpha1" {
         return Err(Error::Invalid(
-            "it must have apiVersion ringkv.dev/v1alpha1 and kind KvPipeline".into(),
+            "it must have apiVersion ringkv.dev/v1alpha1".into(),
         ));
     }
     let is_known = |name: &&String| {
@@ -201,7 +219,7 @@ fn parse(text: &str) -> Result<Pipeline, Error> {
             "spec.{name}: is not a field of KvPipeline"
         )));
     }
-    let manifest: Manifest<Spec> = serde_yaml::from_str(text)?;
+    let manifest: Manifest<Spec> = select(text)?;
     Pipeline::new(&manifest.metadata.name, &manifest.spec).map_err(|violations| {
         let violations: Vec<String> = violations.iter().map(ToString::to_string).collect();
         Error::Invalid(violations.join("; "))
@@ -379,6 +397,18 @@ mod tests {
         assert!(manifests.len() >= 4);
         for path in manifests {
             parse(&read(&path).unwrap()).unwrap_or_else(|error| panic!("{path:?}: {error:?}"));
+        }
+    }
+
+    #[test]
+    fn a_file_may_have_other_documents() {
+        let key = "---\nkind: KvAccessKey\n";
+        let pipeline = "--- {apiVersion: ringkv.dev/v1alpha1, kind: KvPipeline, metadata: {name: a}, \
+                        spec: {source: {table: abc}, sink: {webhook: {url: 'http://a/'}}}}\n";
+        parse(&[key, pipeline, "---\n"].concat()).unwrap();
+        for (text, expected) in [(key.to_owned(), "has 0"), (pipeline.repeat(2), "has 2")] {
+            let message = describe(&parse(&text).unwrap_err());
+            assert!(message.contains(expected), "{message}");
         }
     }
 
