@@ -98,9 +98,9 @@ struct Target {
     /// URL of the DynamoDB API. Separate the URLs of several nodes with commas.
     #[arg(long, env = "RINGKV_ENDPOINT", required = true, value_delimiter = ',', value_parser = endpoint)]
     endpoint: Vec<Url>,
-    /// Region with which requests are signed.
-    #[arg(long, env = "AWS_REGION", default_value = "us-east-1")]
-    region: String,
+    /// Region with which requests are signed [default: AWS_DEFAULT_REGION, or else us-east-1].
+    #[arg(long, env = "AWS_REGION")]
+    region: Option<String>,
     /// Directory with the files AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY [default: the
     /// environment variables of these names].
     #[arg(long, env = "RINGKV_CREDENTIALS")]
@@ -108,7 +108,8 @@ struct Target {
     /// Sign with a placeholder key, for a cluster without access keys.
     #[arg(long, env = "RINGKV_NO_CREDENTIALS", conflicts_with = "credentials")]
     no_credentials: bool,
-    /// File with the CA certificates of an https endpoint [default: those of the system].
+    /// File with the CA certificates of an https endpoint [default: AWS_CA_BUNDLE, or else those
+    /// of the system].
     #[arg(long, env = "RINGKV_CA_FILE")]
     ca_file: Option<PathBuf>,
     /// Directory with the Secret that the manifest names, as the files NAME/ENTRY.
@@ -245,12 +246,16 @@ impl Target {
                 .as_ref()
                 .map(|name| self.secrets.join(name)),
         );
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let region = self.region.or_else(|| variable("AWS_DEFAULT_REGION"));
         let options = client::Options {
             endpoints: self.endpoint,
-            region: self.region,
+            region: region.unwrap_or_else(|| "us-east-1".to_owned()),
             credentials: Secret(self.credentials),
             is_anonymous: self.no_credentials,
-            ca_file: self.ca_file,
+            ca_file: self
+                .ca_file
+                .or_else(|| variable("AWS_CA_BUNDLE").map(PathBuf::from)),
         };
         Ok(Context::new(pipeline, options, secret)?)
     }

@@ -400,8 +400,7 @@ def test_workers_use_tls_and_a_key_that_is_limited_to_their_tables(cluster, tmp_
     client = connect(key)
     create_source(client, TABLE)
     client.put_item(TableName=TABLE, Item={"id": {"S": "a"}})
-    env = key | {"RINGKV_CA_FILE": key["AWS_CA_BUNDLE"]}
-    Pipeline(tmp_path, [key["AWS_ENDPOINT_URL_DYNAMODB"]], env=env, source=SOURCE, sink={"webhook": {"url": webhook.url}}).start()
+    Pipeline(tmp_path, [key["AWS_ENDPOINT_URL_DYNAMODB"]], env=key, source=SOURCE, sink={"webhook": {"url": webhook.url}}).start()
     eventually("the record", lambda: webhook.records, 60)
     assert webhook.records[0]["dynamodb"]["Keys"] == {"id": {"S": "a"}}
 
