@@ -41,9 +41,11 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// Notes what a management operation acts on. The memory of `body` must be reserved.
-    pub fn note_resources(&mut self, body: &[u8]) {
-        if self.operation.role() == Role::Admin {
+    /// Notes what a management operation acts on, or the table of a write that the key's role
+    /// forbids. The memory of `body` must be reserved.
+    pub fn note_resources(&mut self, body: &[u8], permissions: &Permissions) {
+        let needed = self.operation.role();
+        if needed == Role::Admin || permissions.role() < needed {
             self.resources = resources(self.operation, body);
         }
     }
@@ -83,7 +85,7 @@ fn forwarded_denial(body: &[u8]) -> Option<String> {
     member(body, "Message").filter(|_| is_denial)
 }
 
-/// Returns the resource of a management operation, and its target or source.
+/// Returns the resource of an operation, and its target or source.
 fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2] {
     // An operation also runs if its body has a lone surrogate, or invalid UTF-8 in an unknown
     // member. Neither may hide the resource, whose name is ASCII.
@@ -117,6 +119,8 @@ fn resource_members(operation: Operation) -> [&'static [&'static str]; 2] {
             &["TableCreationParameters.TableName"],
             &["S3BucketSource.S3Bucket"],
         ],
+        // These can name several tables.
+        Operation::BatchWriteItem | Operation::TransactWriteItems => [&[], &[]],
         _ => [&["TableName"], &[]],
     }
 }

@@ -347,7 +347,7 @@ async fn execute(
     }
     context.admit(body).await?;
     drop(upload);
-    entry.note_resources(body);
+    entry.note_resources(body, permissions);
     match &server.config.proxy {
         Some(proxy) if !operation.runs_in_proxy() => {
             Box::pin(relay(&**proxy, &context, body, out)).await

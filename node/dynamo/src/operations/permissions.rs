@@ -39,6 +39,10 @@ impl Permissions {
         &self.grant
     }
 
+    pub(crate) fn role(&self) -> Role {
+        self.grant.role
+    }
+
     pub(super) fn is_admin(&self) -> bool {
         self.grant.role == Role::Admin
     }

@@ -101,12 +101,14 @@ async fn summarizes_a_flood_of_denials() {
     capture_log();
     let fixture = Fixture::start().await;
     fixture.set_users(vec![user("FLOOD", Role::ReadOnly, None)]);
+    let put = json!({"TableName": "hash"});
     for _ in 0..25 {
-        fixture.denied("FLOOD", "PutItem", &json!({})).await;
+        fixture.denied("FLOOD", "PutItem", &put).await;
     }
     fixture.access.audit.flush();
     let lines = lines("FLOOD");
     assert_eq!(lines.len(), 11);
+    assert_eq!(lines[0]["resource"], "hash");
     assert_eq!(lines[10]["event"], "audit_suppressed");
     assert_eq!(lines[10]["count"], 15);
 }
