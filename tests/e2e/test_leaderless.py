@@ -427,6 +427,7 @@ def test_a_table_that_needs_all_replicas_blocks_a_restart(cluster):
     before = rides.pids()
     wait_for_restart = restart(rides)
     eventually("a condition names the table", lambda: f"leaderless table {TABLE}" in (rides.condition("Progressing")[2] or ""), every=0.2)
+    assert f"leaderless table {TABLE}" in next(line for line in rides.run("status")[1].splitlines() if "Progressing" in line)
     assert rides.pids() == before
     rides.client().tag_resource(ResourceArn=arn, Tags=tags(w=2))
     wait_for_restart()
