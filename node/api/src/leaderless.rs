@@ -15,6 +15,8 @@ pub const N_TAG: &str = "ringkv:n";
 pub const R_TAG: &str = "ringkv:r";
 pub const W_TAG: &str = "ringkv:w";
 pub const SLOPPY_TAG: &str = "ringkv:sloppy-quorum";
+/// The only valid tag keys that start with `ringkv:`.
+pub const TAGS: [&str; 5] = [MODE_TAG, N_TAG, R_TAG, W_TAG, SLOPPY_TAG];
 const LEADERLESS: &str = "leaderless";
 /// The maximum number of replicas.
 pub const N_MAX: u32 = 5;
@@ -128,8 +130,7 @@ impl TableSettings {
 
     /// Returns the tags that hold the replication settings. A restored table inherits them.
     pub fn replication_tags(&self) -> Vec<Tag> {
-        let keys = [MODE_TAG, N_TAG, R_TAG, W_TAG, SLOPPY_TAG];
-        let tags = self.tags.iter().filter(|tag| keys.contains(&&*tag.key));
+        let tags = self.tags.iter().filter(|tag| TAGS.contains(&&*tag.key));
         tags.cloned().collect()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use kv_api::leaderless;
 use kv_api::tables::{self, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
@@ -71,6 +72,17 @@ fn check_key(key: Option<&str>) -> Result<&str, Error> {
     })
 }
 
+/// Rejects a misspelled setting, which would otherwise be stored and have no effect.
+fn check_setting(key: &str) -> Result<(), Error> {
+    if key.to_ascii_lowercase().starts_with("ringkv:") && !leaderless::TAGS.contains(&key) {
+        return Err(Error::validation(format!(
+            "The tag {key} is unknown. Use another prefix than ringkv:, or one of these keys: {}.",
+            leaderless::TAGS.join(", ")
+        )));
+    }
+    Ok(())
+}
+
 fn check_value(value: Option<&str>) -> Result<&str, Error> {
     value
         .filter(|value| value.chars().count() <= VALUE_LEN_MAX)
@@ -95,6 +107,7 @@ pub(super) fn validate(sent: &[Tag<'_>]) -> Result<Vec<tables::Tag>, Error> {
     let mut tags = Vec::with_capacity(sent.len());
     for tag in sent {
         let key = check_key(tag.key.as_deref())?;
+        check_setting(key)?;
         let value = check_value(tag.value.as_deref())?;
         if !seen.insert(key) {
             return Err(Error::validation(format!(
@@ -227,4 +240,20 @@ async fn apply(
         .await;
     done.map(drop)
         .map_err(|error| table_error(error, &table.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelled_setting_is_rejected() {
+        let is_valid = |key: &str| {
+            let json = format!(r#"[{{"Key": "{key}", "Value": "1"}}]"#);
+            let tags: Vec<Tag<'_>> = serde_json::from_str(&json).expect("tags");
+            validate(&tags).is_ok()
+        };
+        assert!(is_valid("ringkv:w") && is_valid("ringkv.dev/team"));
+        assert!(!is_valid("ringkv:replicaton") && !is_valid("RingKV:w"));
+    }
 }
