@@ -180,6 +180,7 @@ def test_backups_cover_the_table_and_point_in_time_recovery_is_rejected(cluster,
     backups.put_all(client, TABLE, items)
     client.delete_item(TableName=TABLE, Key={"id": items.pop()["id"]})
     assert_rejected(f"{TABLE} does not support point-in-time recovery", lambda: backups.enable_recovery(client, TABLE))
+    assert_rejected(f"{TABLE} does not support exports", lambda: backups.export(client, TABLE, "exports"))
 
     of_all_tables = begin(rides, "backup", "create")
     wait_for(rides, "backup", of_all_tables, "Available")

@@ -182,6 +182,7 @@ pub enum Unsupported {
     Streams,
     Regions,
     PointInTimeRecovery,
+    Exports,
     Linearizability,
 }
 
@@ -223,6 +224,11 @@ impl Unsupported {
                 "point-in-time recovery",
                 "it has no change log to replay",
                 "Use on-demand or scheduled backups, or",
+            ),
+            Unsupported::Exports => (
+                "exports",
+                "they need point-in-time recovery, for which it has no change log",
+                "Use Scan or a backup, or",
             ),
             Unsupported::Linearizability => (
                 "strong consistency",

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use kv_api::backups::{ExportRequest, S3Place, Status, Transfer};
+use kv_api::leaderless::Unsupported;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -212,6 +213,9 @@ pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
         Error::ResourceNotFound(_) => absent(),
         other => other,
     })?;
+    if table.settings.is_leaderless() {
+        return Err(Unsupported::Exports.error(&table.name).into());
+    }
     let now_ms = context.database.now_ms();
     request.check_times(seconds(now_ms), seconds(table.created_ms))?;
     let window = recovery::require(context, &table)?;

@@ -2,6 +2,7 @@
 //! catalogue of DynamoDB's messages of October 2026.
 
 use kv_api::backups::Recovery;
+use kv_api::leaderless::Unsupported;
 use kv_api::tables::Table;
 use serde::Deserialize;
 
@@ -77,6 +78,9 @@ fn recovery_of(context: &Context<'_>, table: &Table) -> Option<Recovery> {
 /// # Errors
 /// Fails if point-in-time recovery is disabled.
 pub fn require(context: &Context<'_>, table: &Table) -> Result<Recovery, Error> {
+    if table.settings.is_leaderless() {
+        return Err(Unsupported::PointInTimeRecovery.error(&table.name).into());
+    }
     recovery_of(context, table).ok_or_else(|| {
         let name = &table.name;
         Error::Named(
