@@ -51,7 +51,8 @@ pub enum Command<P: Args> {
 pub struct Target {
     /// Name of the KvCache [default: the cluster's only cache].
     cache: Option<String>,
-    /// Name of the table [default: all cached tables].
+    /// Name of the table. Without it, flush covers all cached tables, and warm loads only the hot
+    /// keys of the other proxies.
     #[arg(long)]
     table: Option<String>,
     /// ID of the account that owns the table.
