@@ -235,7 +235,7 @@ impl Worker {
         let mut tasks = self.tasks.lock();
         let current: BTreeSet<LeaseId> = view.checkpoints.iter().map(lease_id).collect();
         tasks.retain(|id, task| {
-            if !current.contains(id) {
+            if !current.contains(id) && !task.handle.is_finished() {
                 tracing::info!(shard = id.1, "lost a lease");
                 task.handle.abort();
             }
