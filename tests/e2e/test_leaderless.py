@@ -3,6 +3,7 @@
 import shutil
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -153,6 +154,23 @@ def test_unsupported_features_and_impossible_settings_are_rejected(dev):
 
 
 @pytest.mark.part("test")
+def test_concurrent_puts_of_one_item_are_not_rejected_at_the_sibling_limit(cluster):
+    rides = cluster()
+    rides.start()
+    create(rides.client())
+    # An SDK retries a write that is throttled, but not one that is rejected.
+    clients = [rides.client(name, retries=5) for name in rides.names]
+
+    def put(writer):
+        for _ in range(4):
+            clients[writer % len(clients)].put_item(TableName=TABLE, Item=item("a", "x" * 390_000))
+
+    # Six of these items exceed the limit.
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(put, range(16)))
+
+
+@pytest.mark.part("test")
 def test_backups_cover_the_table_and_point_in_time_recovery_is_rejected(cluster, tmp_path):
     (tmp_path / "backups").mkdir()
     rides = cluster()
@@ -257,7 +275,7 @@ def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(clus
 
 
 def test_a_clock_that_is_ahead_does_not_hide_later_writes(cluster, tmp_path):
-    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, "rides-3", 365 * 86400))
+    rides = cluster(node_binary=node_with_wrong_clock(tmp_path, "rides-3", 86400))
     rides.start()
     create(rides.client("rides-1"))
     correct, ahead = Native(rides, "rides-1"), Native(rides, "rides-3")

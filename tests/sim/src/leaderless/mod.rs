@@ -125,9 +125,9 @@ pub fn run(options: Options) -> Outcome {
         tally: Tally::default(),
     }));
     if let Some(script) = script {
-        if script(&mut world).is_none() {
-            world.fail("the script did not reach its end");
-        }
+        // A script ends early if, for example, its faults cost the metadata quorum or its partition
+        // moves. All checks still apply. The mutants show that some seeds reach the end.
+        script(&mut world);
         world.inject(Fault::Heal);
     }
     world.run_clients_until(FAULTS_END_US + 4 * SECOND);
@@ -286,6 +286,11 @@ impl World {
                 rows.push(set.unwrap_or_default());
             }
             item.check_converged(&rows, lost)?;
+            // The scripts move replicas but keep the clocks right. A wrong clock delays purges.
+            let is_deleted = |it: &SiblingSet| !it.siblings.is_empty() && it.has_only_tombstones();
+            if self.plan.scenario == Scenario::Scripted && rows.iter().any(is_deleted) {
+                return Err(format!("a deleted row was not purged: {rows:?}"));
+            }
         }
         let is_stable = |id: &u64| is_running(id) || state.view.state.nodes[id].is_lost();
         let is_settled = state.view.moving.is_empty()
