@@ -33,7 +33,9 @@ pub struct Control {
     pub revision: u64,
     /// The immutable fields with which the pipeline was started.
     pub definition: BTreeMap<String, String>,
-    /// Identifies the pipeline in its target items. A reset keeps it.
+    /// Identifies the pipeline in its target items. A reset keeps it. The attribute `id` is taken
+    /// by the item's key.
+    #[serde(rename = "pipelineId")]
     pub id: String,
     pub generation: String,
     /// The ARN of each tier's stream.
