@@ -13,7 +13,7 @@ use kv_pipeline_spec::status::State;
 use kv_pipeline_spec::valid::{Input, Pipeline};
 use reqwest::Url;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -98,9 +98,9 @@ struct Target {
     /// URL of the DynamoDB API. Separate the URLs of several nodes with commas.
     #[arg(long, env = "RINGKV_ENDPOINT", required = true, value_delimiter = ',', value_parser = endpoint)]
     endpoint: Vec<Url>,
-    /// Region with which requests are signed.
-    #[arg(long, env = "AWS_REGION", default_value = "us-east-1")]
-    region: String,
+    /// Region with which requests are signed [default: AWS_DEFAULT_REGION, or else us-east-1].
+    #[arg(long, env = "AWS_REGION")]
+    region: Option<String>,
     /// Directory with the files AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY [default: the
     /// environment variables of these names].
     #[arg(long, env = "RINGKV_CREDENTIALS")]
@@ -108,7 +108,8 @@ struct Target {
     /// Sign with a placeholder key, for a cluster without access keys.
     #[arg(long, env = "RINGKV_NO_CREDENTIALS", conflicts_with = "credentials")]
     no_credentials: bool,
-    /// File with the CA certificates of an https endpoint [default: those of the system].
+    /// File with the CA certificates of an https endpoint [default: AWS_CA_BUNDLE, or else those
+    /// of the system].
     #[arg(long, env = "RINGKV_CA_FILE")]
     ca_file: Option<PathBuf>,
     /// Directory with the Secret that the manifest names, as the files NAME/ENTRY.
@@ -176,7 +177,6 @@ impl Error {
 #[serde(rename_all = "camelCase")]
 struct Manifest<S> {
     api_version: String,
-    kind: String,
     metadata: Metadata,
     spec: S,
 }
@@ -186,11 +186,30 @@ struct Metadata {
     name: String,
 }
 
+/// Deserializes the only `KvPipeline` among the documents of `text`.
+fn select<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    let documents = || serde_yaml::Deserializer::from_str(text);
+    let mut found = Vec::new();
+    // A document can be read only once, and errors have line numbers only if it is read directly.
+    for (first, second) in documents().zip(documents()) {
+        let value = serde_yaml::Value::deserialize(first)?;
+        if value.get("kind").and_then(serde_yaml::Value::as_str) == Some("KvPipeline") {
+            found.push(T::deserialize(second)?);
+        }
+    }
+    let count = found.len();
+    found.pop().filter(|_| count == 1).ok_or_else(|| {
+        Error::Invalid(format!(
+            "it must have one document of kind KvPipeline, but has {count}"
+        ))
+    })
+}
+
 fn parse(text: &str) -> Result<Pipeline, Error> {
-    let outline: Manifest<BTreeMap<String, IgnoredAny>> = serde_yaml::from_str(text)?;
-    if (&*outline.api_version, &*outline.kind) != ("ringkv.dev/v1alpha1", "KvPipeline") {
+    let outline: Manifest<BTreeMap<String, IgnoredAny>> = select(text)?;
+    if outline.api_version != "ringkv.dev/v1alpha1" {
         return Err(Error::Invalid(
-            "it must have apiVersion ringkv.dev/v1alpha1 and kind KvPipeline".into(),
+            "it must have apiVersion ringkv.dev/v1alpha1".into(),
         ));
     }
     let is_known = |name: &&String| {
@@ -201,7 +220,7 @@ fn parse(text: &str) -> Result<Pipeline, Error> {
             "spec.{name}: is not a field of KvPipeline"
         )));
     }
-    let manifest: Manifest<Spec> = serde_yaml::from_str(text)?;
+    let manifest: Manifest<Spec> = select(text)?;
     Pipeline::new(&manifest.metadata.name, &manifest.spec).map_err(|violations| {
         let violations: Vec<String> = violations.iter().map(ToString::to_string).collect();
         Error::Invalid(violations.join("; "))
@@ -227,12 +246,16 @@ impl Target {
                 .as_ref()
                 .map(|name| self.secrets.join(name)),
         );
+        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let region = self.region.or_else(|| variable("AWS_DEFAULT_REGION"));
         let options = client::Options {
             endpoints: self.endpoint,
-            region: self.region,
+            region: region.unwrap_or_else(|| "us-east-1".to_owned()),
             credentials: Secret(self.credentials),
             is_anonymous: self.no_credentials,
-            ca_file: self.ca_file,
+            ca_file: self
+                .ca_file
+                .or_else(|| variable("AWS_CA_BUNDLE").map(PathBuf::from)),
         };
         Ok(Context::new(pipeline, options, secret)?)
     }
@@ -379,6 +402,18 @@ mod tests {
         assert!(manifests.len() >= 4);
         for path in manifests {
             parse(&read(&path).unwrap()).unwrap_or_else(|error| panic!("{path:?}: {error:?}"));
+        }
+    }
+
+    #[test]
+    fn a_file_may_have_other_documents() {
+        let key = "---\nkind: KvAccessKey\n";
+        let pipeline = "--- {apiVersion: ringkv.dev/v1alpha1, kind: KvPipeline, metadata: {name: a}, \
+                        spec: {source: {table: abc}, sink: {webhook: {url: 'http://a/'}}}}\n";
+        parse(&[key, pipeline, "---\n"].concat()).unwrap();
+        for (text, expected) in [(key.to_owned(), "has 0"), (pipeline.repeat(2), "has 2")] {
+            let message = describe(&parse(&text).unwrap_err());
+            assert!(message.contains(expected), "{message}");
         }
     }
 

@@ -182,6 +182,7 @@ def test_backups_cover_the_table_and_point_in_time_recovery_is_rejected(cluster,
     backups.put_all(client, TABLE, items)
     client.delete_item(TableName=TABLE, Key={"id": items.pop()["id"]})
     assert_rejected(f"{TABLE} does not support point-in-time recovery", lambda: backups.enable_recovery(client, TABLE))
+    assert_rejected(f"{TABLE} does not support exports", lambda: backups.export(client, TABLE, "exports"))
 
     of_all_tables = begin(rides, "backup", "create")
     wait_for(rides, "backup", of_all_tables, "Available")
@@ -479,6 +480,7 @@ def test_a_table_that_needs_all_replicas_blocks_a_restart(cluster):
     before = rides.pids()
     wait_for_restart = restart(rides)
     eventually("a condition names the table", lambda: f"leaderless table {TABLE}" in (rides.condition("Progressing")[2] or ""), every=0.2)
+    assert f"leaderless table {TABLE}" in next(line for line in rides.run("status")[1].splitlines() if "Progressing" in line)
     assert rides.pids() == before
     rides.client().tag_resource(ResourceArn=arn, Tags=tags(w=2))
     wait_for_restart()
