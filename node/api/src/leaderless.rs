@@ -45,15 +45,6 @@ impl Replication {
     /// # Errors
     /// Returns the message for the client if the tags are invalid.
     pub fn from_tags(tags: &[Tag]) -> Result<Option<Replication>, String> {
-        // A misspelled tag would silently select a default, and the mode and N are permanent.
-        let known = [MODE_TAG, N_TAG, R_TAG, W_TAG, SLOPPY_TAG];
-        let mut keys = tags.iter().map(|tag| tag.key.as_str());
-        if let Some(key) = keys.find(|key| key.starts_with("ringkv:") && !known.contains(key)) {
-            return Err(format!(
-                "The tag {key} is unknown. Use one of {}, or a key without the prefix ringkv:.",
-                known.join(", ")
-            ));
-        }
         let value = |key| tag_value(tags, key);
         match value(MODE_TAG) {
             Some(LEADERLESS) => {}
@@ -288,7 +279,6 @@ mod tests {
             (W_TAG, "4"),
             (W_TAG, "all"),
             (SLOPPY_TAG, "yes"),
-            ("ringkv:sloppy_quorum", "true"),
         ];
         for (key, value) in invalid {
             let message = parse(&[(MODE_TAG, LEADERLESS), (key, value)]).unwrap_err();
