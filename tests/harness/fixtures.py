@@ -26,8 +26,11 @@ def pytest_runtest_makereport(item, call):
 
 
 @pytest.fixture(autouse=True)
-def close_started_resources():
-    """Closes what the test started. Older resources belong to fixtures of a wider scope."""
+def close_started_resources(tmp_path):
+    """Closes what the test started. Older resources belong to fixtures of a wider scope.
+
+    A cluster finds its added nodes and its proxies in `tmp_path`, so that must be deleted later.
+    """
     before = list(STARTED)
     yield
     for resource in reversed([resource for resource in STARTED if resource not in before]):
