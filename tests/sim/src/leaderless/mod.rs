@@ -286,9 +286,12 @@ impl World {
                 rows.push(set.unwrap_or_default());
             }
             item.check_converged(&rows, lost)?;
-            // The scripts move replicas but keep the clocks right. A wrong clock delays purges.
+            // The scripts move replicas but keep the clocks right. A wrong clock delays purges, and
+            // so does a member that is down.
+            let must_purge =
+                self.plan.scenario == Scenario::Scripted && members.iter().all(is_running);
             let is_deleted = |it: &SiblingSet| !it.siblings.is_empty() && it.has_only_tombstones();
-            if self.plan.scenario == Scenario::Scripted && rows.iter().any(is_deleted) {
+            if must_purge && rows.iter().any(is_deleted) {
                 return Err(format!("a deleted row was not purged: {rows:?}"));
             }
         }
