@@ -51,6 +51,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
         Mutant::HorizonWithoutChild => 258,
+        Mutant::BatchKeepsOneRequestId => 24,
         Mutant::HorizonPassesHints => 3,
         Mutant::LearnerTakesHints | Mutant::AcceptsDotsBelowHorizon => 4,
         _ => 1,
