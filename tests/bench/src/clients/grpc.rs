@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use http::{HeaderValue, Method, Request, Uri, header};
 use http_body_util::{BodyExt, Full};
@@ -13,6 +13,8 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::net::TcpStream;
+
+use super::signature::grpc_authorization;
 
 /// The size of a gRPC message's prefix: the compression flag and the length.
 const PREFIX_BYTES: usize = 5;
@@ -45,9 +47,9 @@ impl Unary {
         Ok(Unary { sender, uri })
     }
 
-    /// Sends a [`framed`] request and returns the response message.
+    /// Sends a [`framed`] request and returns the response message. Calls to ringkv are signed.
     pub async fn call(&mut self, body: Bytes) -> anyhow::Result<Bytes> {
-        let mut request = Request::new(Full::new(body));
+        let mut request = Request::new(Full::new(body.clone()));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.uri.clone();
         let headers = request.headers_mut();
@@ -56,8 +58,15 @@ impl Unary {
             HeaderValue::from_static("application/grpc"),
         );
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
+        if let Some(method) = self.uri.path().strip_prefix("/ringkv.kv.v1.Kv/") {
+            let authorization = grpc_authorization(method, &body[PREFIX_BYTES..])?;
+            headers.insert(header::AUTHORIZATION, authorization);
+        }
         self.sender.ready().await?;
         let response = self.sender.send_request(request).await?;
+        if let Some(message) = response.headers().get("grpc-message") {
+            bail!("the call failed: {message:?}");
+        }
         let response = response.into_body().collect().await?;
         let status = response
             .trailers()

@@ -1,4 +1,4 @@
-//! Signs requests with AWS Signature Version 4, as the SDKs do.
+//! Signs requests with AWS Signature Version 4, as the SDKs do, and gRPC calls.
 
 use hmac::{Hmac, KeyInit, Mac};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
@@ -68,6 +68,17 @@ impl Signer {
         let first = hmac(format!("AWS4{SECRET_KEY}").as_bytes(), date);
         self.key = SCOPE.iter().fold(first, |key, part| hmac(&key, part));
     }
+}
+
+/// Returns the `authorization` metadata of a gRPC call, as docs/reference/grpc.md defines it.
+pub fn grpc_authorization(method: &str, message: &[u8]) -> anyhow::Result<HeaderValue> {
+    let date = Timestamp::now().as_second();
+    let digest = hex::encode(Sha256::digest(message));
+    let text = format!("ringkv.kv.v1\n{method}\n{date}\n{digest}");
+    let signature = hex::encode(hmac(SECRET_KEY.as_bytes(), &text));
+    Ok(HeaderValue::try_from(format!(
+        "RINGKV-HMAC-SHA256 Credential={ACCESS_KEY},Date={date},Digest={digest},Signature={signature}"
+    ))?)
 }
 
 fn hmac(key: &[u8], text: &str) -> [u8; 32] {
