@@ -52,7 +52,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::ServesBelowHorizon => 44,
         Mutant::HorizonWithoutChild => 258,
         Mutant::BatchKeepsOneRequestId => 24,
-        Mutant::HorizonPassesHints => 3,
+        Mutant::HorizonPassesHints => 63,
         Mutant::LearnerTakesHints | Mutant::AcceptsDotsBelowHorizon => 4,
         _ => 1,
     }

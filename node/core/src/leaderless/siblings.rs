@@ -195,6 +195,9 @@ impl SiblingSet {
     }
 
     pub fn has_only_tombstones(&self) -> bool {
+        if active(Mutant::PurgesTombstoneBesideValue) {
+            return self.item().is_none();
+        }
         self.siblings.iter().all(|sibling| sibling.item.is_none())
     }
 

@@ -147,8 +147,12 @@ async fn pause(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     sleep(Duration::from_secs(6)).await;
     let responses = load.stop().await?;
     let after = responses.succeeded.iter().filter(|it| it.at >= killed);
-    let longest = after.map(|it| it.us).max().context("no put succeeded")?;
-    let longest = Duration::from_micros(longest.into());
+    let slowest = after.max_by_key(|it| it.us).context("no put succeeded")?;
+    let longest = Duration::from_micros(slowest.us.into());
+    report.note(&format!(
+        "\nThe slowest put ended {:.1?} after the kill. The operator restarts the node meanwhile.",
+        slowest.at - killed
+    ));
     report.target(
         "leaderless: kill -9 pauses writes for less than 200 ms",
         format!("{} ms, {} failed", longest.as_millis(), responses.failed),

@@ -111,11 +111,9 @@ impl SweepRules {
             false => self.horizon,
         };
         let is_old = |it: &Sibling| it.timestamp.saturating_add(self.retention) <= horizon;
-        let is_deleted = match active(Mutant::PurgesTombstoneBesideValue) {
-            true => set.item().is_none(),
-            false => set.has_only_tombstones(),
-        };
-        is_deleted && set.vector.latest() <= horizon && set.siblings.iter().all(is_old)
+        set.has_only_tombstones()
+            && set.vector.latest() <= horizon
+            && set.siblings.iter().all(is_old)
     }
 }
 
