@@ -275,6 +275,11 @@ impl World {
             return Err("a table accepted no write after the faults had ended".to_owned());
         }
         let is_running = |id: &u64| self.nodes[*id as usize - 1].is_running();
+        let is_stable = |id: &u64| is_running(id) || state.view.state.nodes[id].is_lost();
+        // The scripts move replicas but keep the clocks right. A wrong clock delays purges. So does
+        // a node that is down but not marked failed, because it may hold replicas or hints.
+        let must_purge = self.plan.scenario == Scenario::Scripted
+            && state.view.state.nodes.keys().all(is_stable);
         for (row, item) in &state.items {
             let members = members_of(&state.view, row);
             let mut rows = Vec::new();
@@ -286,16 +291,11 @@ impl World {
                 rows.push(set.unwrap_or_default());
             }
             item.check_converged(&rows, lost)?;
-            // The scripts move replicas but keep the clocks right. A wrong clock delays purges, and
-            // so does a member that is down.
-            let must_purge =
-                self.plan.scenario == Scenario::Scripted && members.iter().all(is_running);
             let is_deleted = |it: &SiblingSet| !it.siblings.is_empty() && it.has_only_tombstones();
             if must_purge && rows.iter().any(is_deleted) {
                 return Err(format!("a deleted row was not purged: {rows:?}"));
             }
         }
-        let is_stable = |id: &u64| is_running(id) || state.view.state.nodes[id].is_lost();
         let is_settled = state.view.moving.is_empty()
             && state
                 .view
