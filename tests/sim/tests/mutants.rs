@@ -53,7 +53,9 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::HorizonWithoutChild => 258,
         Mutant::BatchKeepsOneRequestId => 24,
         Mutant::HorizonPassesHints => 63,
-        Mutant::LearnerTakesHints | Mutant::AcceptsDotsBelowHorizon => 4,
+        Mutant::LearnerTakesHints
+        | Mutant::AcceptsDotsBelowHorizon
+        | Mutant::MovesWithoutJointQuorum => 4,
         _ => 1,
     }
 }

@@ -40,7 +40,8 @@ pub struct Background {
     rounds: Vec<Round>,
     /// By partition.
     handoffs: BTreeMap<u64, Handoff>,
-    /// When each partition's last handoff began, and its number of receivers.
+    /// When each partition's last handoff began, and its number of receivers. That number is 0 if
+    /// the handoff failed.
     handed_off: BTreeMap<u64, (u64, usize)>,
 }
 
@@ -152,7 +153,14 @@ impl Background {
     }
 
     fn tick_handoffs(&mut self, cx: &mut Context, shared: &Shared, replicas: &Replicas) {
-        self.handoffs.retain(|_, handoff| handoff.tick(cx));
+        self.handoffs.retain(|group, handoff| {
+            let is_running = handoff.tick(cx);
+            let has_failed = !is_running && !handoff.is_complete;
+            if has_failed && let Some((_, receivers)) = self.handed_off.get_mut(group) {
+                *receivers = 0;
+            }
+            is_running
+        });
         let roots: BTreeSet<u64> = replicas.hints().map(|(root, _)| root).collect();
         if roots.is_empty() {
             return self.handed_off.clear();

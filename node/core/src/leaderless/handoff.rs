@@ -49,6 +49,8 @@ pub struct Handoff {
     busy_from_us: u64,
     /// The number of hints that all members have merged.
     delivered: usize,
+    /// Whether the receivers have merged every page.
+    pub is_complete: bool,
 }
 
 /// The replicas of a partition that are likely to respond.
@@ -73,6 +75,7 @@ impl Handoff {
             until_us: 0,
             busy_from_us: cx.now.mono_us,
             delivered: 0,
+            is_complete: false,
         };
         handoff.next_page(cx);
         handoff
@@ -108,7 +111,7 @@ impl Handoff {
                 let detail = Some(format!("items: {}", self.delivered));
                 cx.emit(Event { detail, ..event });
             }
-            self.until_us = 0;
+            (self.until_us, self.is_complete) = (0, true);
             return;
         };
         let pause_us = background_pause_us(cx, cx.now.mono_us - self.busy_from_us);
