@@ -21,7 +21,11 @@ pub struct MetadataClient {
     pub leader_hint: Option<NodeId>,
     /// The changes that this reactor has requested.
     pending: BTreeMap<RequestId, PendingMetaRequest>,
-    /// Whether one of them registers this start of the node.
+    /// The attempts of the last request that expired, until another one has an outcome. New
+    /// requests count on from there. Otherwise, requests with short deadlines would all go to a
+    /// presumed leader that is down, and never find the new one.
+    expired_tries: u32,
+    /// Whether one of the pending changes registers this start of the node.
     registering: bool,
     watch: Watch,
     /// The results of [`Self::request_for_regions`] that the reactor has not passed on yet.

@@ -107,7 +107,7 @@ impl MetadataClient {
                 request,
                 deadline_us,
                 next_at: 0,
-                tries: 0,
+                tries: self.expired_tries,
             },
         );
         self.send_request(cx, id);
@@ -119,7 +119,7 @@ impl MetadataClient {
         let Some(pending) = self.pending.get_mut(&id) else {
             return;
         };
-        pending.tries += 1;
+        pending.tries = pending.tries.wrapping_add(1);
         pending.next_at = now + META_TIMEOUT_US;
         let request = pending.request.clone();
         if let Some(to) = target {
@@ -154,6 +154,7 @@ impl MetadataClient {
         let Some(done) = self.pending.remove(&reply.id) else {
             return;
         };
+        self.expired_tries = 0;
         if let Some(Change::Register(_)) = done.request.change {
             self.registering = false;
             match rejection {
@@ -186,6 +187,7 @@ impl MetadataClient {
             let Some(pending) = self.pending.remove(&id) else {
                 continue;
             };
+            self.expired_tries = pending.tries;
             if matches!(pending.request.change, Some(Change::Register(_))) {
                 self.registering = false;
             }
@@ -280,4 +282,33 @@ pub fn has_live_metadata_replica(cx: &Context) -> bool {
             && r.group.leader().is_some()
             && r.metadata().is_some_and(|m| m.state.is_loaded())
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reactor::fixtures::config;
+    use crate::time::Now;
+
+    #[test]
+    fn requests_with_short_deadlines_move_on_from_a_silent_leader() {
+        let mut cx = Context::new(config(), Now::default());
+        (cx.config.reactor, cx.config.seeds) = (1, vec![NodeId(2), NodeId(3), NodeId(4)]);
+        let mut client = MetadataClient {
+            leader_hint: Some(NodeId(2)),
+            ..MetadataClient::default()
+        };
+        for _ in 0..9 {
+            let deadline_us = cx.now.mono_us + META_TIMEOUT_US;
+            client.request_change(&mut cx, None, Change::Barrier(true), deadline_us);
+            cx.now.mono_us = deadline_us;
+            client.retry_requests(&mut cx);
+        }
+        let receiver = |output: &Output| match output {
+            Output::Send { to, .. } => Some(to.0),
+            _ => None,
+        };
+        let asked: BTreeSet<u64> = cx.outbox.outputs.iter().filter_map(receiver).collect();
+        assert_eq!(asked, BTreeSet::from([2, 3, 4]));
+    }
 }
