@@ -156,11 +156,12 @@ impl Round {
             // A copy of the leaving replica takes its place in every quorum. If that replica is
             // lost, only all the others together have what it had.
             // They also stand in for one that is overdue, unless it may hold the only copies.
+            // A node that has never registered has no rows, and is never reported down.
             let table = state.leaderless(group.table);
             let has_copies = table.is_some_and(|it| !it.accepts_minority_writes());
             sources.retain(|id| {
                 let is_dispensable = has_copies && group.target_replica_on(*id).is_none();
-                let node = env.cx.view.node(*id);
+                let node = env.cx.view.node(*id).filter(|node| node.incarnation > 0);
                 node.is_some_and(|node| !(node.is_lost() || node.overdue && is_dispensable))
             });
             if let Some(leaving) = sources

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::leaderless::replica::TreeLeaf;
-use crate::meta::View;
 use crate::meta::records::Member;
 use crate::meta::state::{table_end, table_start};
+use crate::meta::{MetaState, View};
 use crate::reactor::fixtures::config;
 use crate::scheduler::fixtures::cluster;
 use crate::time::Now;
@@ -27,10 +27,22 @@ fn members(nodes: &[u64]) -> Vec<Member> {
     nodes.iter().map(member).collect()
 }
 
+fn registered_cluster() -> MetaState {
+    let mut state = cluster(3);
+    for node in 1..=3 {
+        state.nodes.get_mut(&node).unwrap().incarnation = 1;
+    }
+    state
+}
+
 impl Harness {
     fn start(replica: LocalReplica, nodes: &[u64], target: &[u64]) -> Harness {
+        Harness::start_in(registered_cluster(), replica, nodes, target)
+    }
+
+    fn start_in(state: MetaState, replica: LocalReplica, nodes: &[u64], target: &[u64]) -> Harness {
         let mut cx = Context::new(config(), Now::default());
-        cx.view = Arc::new(View::default().next(cluster(3), None));
+        cx.view = Arc::new(View::default().next(state, None));
         let group = Arc::new(GroupRecord {
             id: 7,
             root: 7,
@@ -108,6 +120,14 @@ fn a_new_replica_adopts_all_watermarks_of_its_source() {
     harness.respond(Stage::Promise, vec![0], Some(SOURCE));
     assert!(!harness.has_stopped());
     assert_eq!(harness.round.request.1, ReplicaCall::Advance(SOURCE));
+}
+
+#[test]
+fn a_new_replica_does_not_wait_for_a_node_that_has_never_registered() {
+    let mut state = registered_cluster();
+    state.nodes.get_mut(&2).unwrap().incarnation = 0;
+    let harness = Harness::start_in(state, LocalReplica::default(), &[2, 3], &[1, 3]);
+    assert_eq!(harness.round.sources, [NodeId(3)]);
 }
 
 #[test]
