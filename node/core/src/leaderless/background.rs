@@ -40,9 +40,9 @@ pub struct Background {
     rounds: Vec<Round>,
     /// By partition.
     handoffs: BTreeMap<u64, Handoff>,
-    /// When each partition's last handoff began, and its number of receivers. That number is 0 if
-    /// the handoff failed.
-    handed_off: BTreeMap<u64, (u64, usize)>,
+    /// When each partition's last handoff began, and those of its receivers that have been
+    /// reachable ever since. There are none if the handoff failed.
+    handed_off: BTreeMap<u64, (u64, Vec<NodeId>)>,
 }
 
 impl Background {
@@ -157,7 +157,7 @@ impl Background {
             let is_running = handoff.tick(cx);
             let has_failed = !is_running && !handoff.is_complete;
             if has_failed && let Some((_, receivers)) = self.handed_off.get_mut(group) {
-                *receivers = 0;
+                receivers.clear();
             }
             is_running
         });
@@ -170,21 +170,24 @@ impl Background {
         let mut due = Vec::new();
         for group in view.leaderless.iter().filter(|it| roots.contains(&it.root)) {
             let receivers = reachable(cx, shared, group);
-            let (at_us, before) = self.handed_off.get(&group.id).copied().unwrap_or_default();
+            let (at_us, served) = self.handed_off.entry(group.id).or_default();
+            served.retain(|node| receivers.contains(node));
             // While a member is missing, the hints stay, so another pass would repeat them.
-            let is_useful = receivers.len() > before || receivers.len() >= group.members.len();
+            let is_useful =
+                receivers.len() > served.len() || receivers.len() >= group.members.len();
             if is_useful
-                && now_us >= at_us + RETRY_US
+                && now_us >= *at_us + RETRY_US
                 && (group.target.is_empty() || active(Mutant::LearnerTakesHints))
                 && !receivers.is_empty()
                 && !self.handoffs.contains_key(&group.id)
             {
-                due.push((at_us, group, receivers));
+                due.push((*at_us, group, receivers));
             }
         }
         due.sort_by_key(|(at_us, ..)| *at_us);
         for (_, group, receivers) in due.into_iter().take(HANDOFFS_MAX - self.handoffs.len()) {
-            self.handed_off.insert(group.id, (now_us, receivers.len()));
+            self.handed_off
+                .insert(group.id, (now_us, receivers.clone()));
             let handoff = Handoff::start(cx, group.clone(), receivers);
             self.handoffs.insert(group.id, handoff);
         }
