@@ -13,6 +13,9 @@ use crate::machine::{self, Memory};
 /// change.
 const DELETION_TRIGGER: usize = 6144;
 const DELETION_WINDOW: usize = 8192;
+/// The share of a memtable of items that its Bloom filter takes. This gives 8 bits to a row of 100
+/// bytes.
+const MEMTABLE_FILTER_RATIO: f64 = 0.01;
 
 /// The minimum and default size of the block cache.
 const CACHE_BYTES_MIN: usize = 32 << 20;
@@ -140,6 +143,10 @@ pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb:
 pub fn items(options: &Options) -> Options {
     let mut options = options.clone();
     options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DELETION_TRIGGER, 0.0);
+    // Most point reads are for rows that are not in the memtable. Without a filter, each of them
+    // searches its skip list, with a CPU cache miss at nearly every step.
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(MEMTABLE_FILTER_RATIO);
     options
 }
 
