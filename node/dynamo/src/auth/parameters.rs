@@ -2,11 +2,14 @@
 
 use std::borrow::Cow;
 
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, DATE, HeaderName};
 use http::request::Parts;
+use memchr::memchr2_iter;
 
 use super::canonical::query_pairs;
 use crate::error::Error;
+
+const AMZ_DATE: HeaderName = HeaderName::from_static("x-amz-date");
 
 /// A signature and its unverified parameters.
 #[derive(Debug)]
@@ -30,7 +33,8 @@ impl<'r> Parameters<'r> {
             .get(AUTHORIZATION)
             .map(|value| value.to_str().unwrap_or("?"));
         let query = parts.uri.query().unwrap_or_default();
-        let in_query = query_pairs(query).any(|(name, _)| name == "X-Amz-Algorithm");
+        let in_query =
+            !query.is_empty() && query_pairs(query).any(|(name, _)| name == "X-Amz-Algorithm");
         match (header, in_query) {
             (Some(_), true) => Err(Error::InvalidSignature(
                 "Found both 'X-Amz-Algorithm' as a query-string param and 'Authorization' as HTTP header.".into(),
@@ -44,31 +48,29 @@ impl<'r> Parameters<'r> {
     }
 
     fn from_header(parts: &'r Parts, header: &'r str) -> Result<Self, Error> {
-        let mut pieces = header.split([' ', ',']).filter(|piece| !piece.is_empty());
+        let mut pieces = pieces_of(header);
         let algorithm = pieces.next().unwrap_or_default();
         let (mut credential, mut signature, mut signed_headers) = ("", "", "");
         for piece in pieces {
-            match piece.split_once('=') {
-                Some(("Credential", value)) => credential = value,
-                Some(("Signature", value)) => signature = value,
-                Some(("SignedHeaders", value)) => signed_headers = value,
-                Some(_) => {}
-                None => {
-                    return Err(Error::IncompleteSignature(format!(
-                        "'{piece}' not a valid key=value pair (missing equal-sign) in Authorization header: '{header}'."
-                    )));
-                }
+            if let Some(value) = piece.strip_prefix("Credential=") {
+                credential = value;
+            } else if let Some(value) = piece.strip_prefix("Signature=") {
+                signature = value;
+            } else if let Some(value) = piece.strip_prefix("SignedHeaders=") {
+                signed_headers = value;
+            } else if !piece.contains('=') {
+                return Err(Error::IncompleteSignature(format!(
+                    "'{piece}' not a valid key=value pair (missing equal-sign) in Authorization header: '{header}'."
+                )));
             }
         }
-        let text = |name: &str| {
+        let text = |name: HeaderName| {
             parts
                 .headers
                 .get(name)
                 .and_then(|value| value.to_str().ok())
         };
-        let date = text("x-amz-date")
-            .or_else(|| text("date"))
-            .unwrap_or_default();
+        let date = text(AMZ_DATE).or_else(|| text(DATE)).unwrap_or_default();
         let mut message = String::new();
         for (name, value) in [
             ("Credential", credential),
@@ -132,5 +134,29 @@ impl<'r> Parameters<'r> {
             return Err(Error::IncompleteSignature(message));
         }
         Ok(parameters)
+    }
+}
+
+/// Iterates over the text between spaces and commas. `str::split` would decode every character.
+fn pieces_of(header: &str) -> impl Iterator<Item = &str> {
+    let ends = memchr2_iter(b' ', b',', header.as_bytes()).chain([header.len()]);
+    let mut start = 0;
+    ends.filter_map(move |end| {
+        let piece = &header[start..end];
+        start = end + 1;
+        (!piece.is_empty()).then_some(piece)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn splits_a_header_at_spaces_and_commas() {
+        for header in ["", ",", "a", " a=1,b=2,  c\t, ", "a b"] {
+            let expected = header.split([' ', ',']).filter(|piece| !piece.is_empty());
+            assert!(pieces_of(header).eq(expected), "{header:?}");
+        }
     }
 }
