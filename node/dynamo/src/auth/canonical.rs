@@ -4,18 +4,26 @@ use std::borrow::Cow;
 use std::fmt::Write as _;
 
 use http::request::Parts;
+use memchr::memchr2;
 
 /// Returns the canonical request: method, path, query, signed headers and the body's SHA-256
-/// `digest`.
-pub(super) fn request(parts: &Parts, digest: [u8; 32], signed_headers: &str) -> String {
+/// `digest`. `names` are the elements of the list `signed_headers`.
+pub(super) fn request(
+    parts: &Parts,
+    digest: [u8; 32],
+    signed_headers: &str,
+    names: &[&str],
+) -> String {
     let mut out = String::with_capacity(512);
     out.push_str(parts.method.as_str());
     out.push('\n');
     path(parts.uri.path(), &mut out);
     out.push('\n');
-    query(parts.uri.query().unwrap_or_default(), &mut out);
+    if let Some(text) = parts.uri.query() {
+        query(text, &mut out);
+    }
     out.push('\n');
-    for name in signed_headers.split(';') {
+    for name in names {
         let start = out.len();
         out.push_str(name);
         out[start..].make_ascii_lowercase();
@@ -42,7 +50,7 @@ pub(super) fn push_hex(digest: [u8; 32], out: &mut String) {
 /// Appends the canonical path. Segments are percent-encoded a second time, as all AWS services but
 /// one require.
 fn path(path: &str, out: &mut String) {
-    if path.is_empty() {
+    if matches!(path, "" | "/") {
         out.push('/');
         return;
     }
@@ -84,6 +92,13 @@ fn header(parts: &Parts, name: &str, out: &mut String) {
             out.push(',');
         }
         first = false;
+        // Most values are a single word of ASCII.
+        if let Ok(word) = value.to_str()
+            && memchr2(b' ', b'\t', word.as_bytes()).is_none()
+        {
+            out.push_str(word);
+            continue;
+        }
         let text = String::from_utf8_lossy(value.as_bytes());
         for (i, word) in text.split_ascii_whitespace().enumerate() {
             if i > 0 {
@@ -149,4 +164,23 @@ fn decode(text: &str) -> Cow<'_, str> {
         }
     }
     Cow::Owned(String::from_utf8_lossy(&out).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderValue, Request};
+
+    use super::*;
+
+    #[test]
+    fn joins_header_values_and_collapses_their_whitespace() {
+        let (mut parts, ()) = Request::new(()).into_parts();
+        for value in [&b"word"[..], b"", b" a  b ", b"c\td", b"e\xff"] {
+            let value = HeaderValue::from_bytes(value).unwrap();
+            parts.headers.append("name", value);
+        }
+        let mut out = String::new();
+        header(&parts, "Name", &mut out);
+        assert_eq!(out, "word,,a b,c d,e\u{fffd}");
+    }
 }

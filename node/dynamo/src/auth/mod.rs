@@ -137,7 +137,7 @@ impl Verifier {
             });
         }
         let date = skew::check(&parameters, now)?;
-        check_signed_headers(&parameters.signed_headers)?;
+        let names = check_signed_headers(&parameters.signed_headers)?;
         if parameters.algorithm != ALGORITHM {
             return Err(Error::IncompleteSignature(format!(
                 "Unsupported AWS 'algorithm': '{}' (only AWS4-HMAC-SHA256 for now). ",
@@ -148,7 +148,8 @@ impl Verifier {
         let key = current
             .key(&scope.access_key)
             .ok_or(Error::UnrecognizedClient)?;
-        self.check_signature(parts, digest(), &parameters, &date, &scope, key)?;
+        let canonical = canonical::request(parts, digest(), &parameters.signed_headers, &names);
+        self.check_signature(&canonical, &parameters.signature, &date, &scope, key)?;
         Ok(Principal {
             user: key.user.clone(),
             account: key.account.clone(),
@@ -159,18 +160,16 @@ impl Verifier {
 
     fn check_signature(
         &self,
-        parts: &Parts,
-        digest: [u8; 32],
-        parameters: &Parameters<'_>,
+        canonical: &str,
+        signature: &str,
         date: &str,
         scope: &Scope,
         key: &Arc<Key>,
     ) -> Result<(), Error> {
-        let canonical = canonical::request(parts, digest, &parameters.signed_headers);
-        let to_sign = string_to_sign(date, scope, &canonical);
+        let to_sign = string_to_sign(date, scope, canonical);
         let expected = hmac(&self.signing_key(scope, key), to_sign.as_bytes());
         let mut given = [0; 32];
-        let is_hex = hex::decode_to_slice(parameters.signature.as_bytes(), &mut given).is_ok();
+        let is_hex = hex::decode_to_slice(signature, &mut given).is_ok();
         if bool::from(expected.ct_eq(&given)) && is_hex {
             return Ok(());
         }
@@ -254,30 +253,30 @@ pub fn digits_of(account: &str) -> &str {
 }
 
 /// Checks the `SignedHeaders` parameter, a list of header names that are separated by `;`.
-fn check_signed_headers(list: &str) -> Result<(), Error> {
-    let names: Vec<&str> = list.split(';').take(SIGNED_HEADERS_MAX + 1).collect();
-    let count = |wanted: &str| {
-        names
-            .iter()
-            .filter(|name| name.eq_ignore_ascii_case(wanted))
-            .count()
-    };
-    // The canonical request contains a header's value once for each mention of its name.
-    if names.len() > SIGNED_HEADERS_MAX || names.iter().any(|name| count(name) > 1) {
-        return Err(Error::IncompleteSignature(format!(
-            "'SignedHeaders' must name at most {SIGNED_HEADERS_MAX} headers, and each only once."
-        )));
+/// Returns the names.
+fn check_signed_headers(list: &str) -> Result<Vec<&str>, Error> {
+    let has =
+        |names: &[&str], wanted: &str| names.iter().any(|name| name.eq_ignore_ascii_case(wanted));
+    let mut names: Vec<&str> = Vec::with_capacity(16);
+    for name in list.split(';') {
+        // The canonical request contains a header's value once for each mention of its name.
+        if names.len() == SIGNED_HEADERS_MAX || has(&names, name) {
+            return Err(Error::IncompleteSignature(format!(
+                "'SignedHeaders' must name at most {SIGNED_HEADERS_MAX} headers, and each only once."
+            )));
+        }
+        names.push(name);
     }
     // X-Amz-Target names the operation. If it were not signed, a captured request could be repeated
     // as another operation with the same body.
     match ["Host", "X-Amz-Target"]
         .into_iter()
-        .find(|name| count(name) == 0)
+        .find(|name| !has(&names, name))
     {
         Some(name) => Err(Error::InvalidSignature(format!(
             "'{name}' must be a 'SignedHeader' in the AWS Authorization."
         ))),
-        None => Ok(()),
+        None => Ok(names),
     }
 }
 
