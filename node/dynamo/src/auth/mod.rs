@@ -69,19 +69,22 @@ pub struct Verifier {
     default_account: String,
     default_region: String,
     isolate_keys: bool,
-    signing_keys: Mutex<HashMap<Scope, SigningKey>>,
+    /// The keys by [`Scope::credential`].
+    signing_keys: Mutex<HashMap<String, SigningKey>>,
 }
 
-/// A signing key with the key that it was derived from, because the secret of an access key ID can
-/// change.
-type SigningKey = (Arc<Key>, [u8; 32]);
+/// An HMAC that is initialized with a signing key, and the key that this was derived from, because
+/// the secret of an access key ID can change.
+type SigningKey = (Arc<Key>, Hmac<Sha256>);
 
 /// The inputs from which a signing key is derived.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Scope {
-    access_key: String,
-    date: String,
-    region: String,
+#[derive(Debug)]
+struct Scope<'c> {
+    /// `keyid/date/region/service/term`, without trailing slashes.
+    credential: &'c str,
+    access_key: &'c str,
+    date: &'c str,
+    region: &'c str,
 }
 
 impl Verifier {
@@ -146,14 +149,14 @@ impl Verifier {
         }
         let scope = check_scope(&parameters.credential, &date)?;
         let key = current
-            .key(&scope.access_key)
+            .key(scope.access_key)
             .ok_or(Error::UnrecognizedClient)?;
         let canonical = canonical::request(parts, digest(), &parameters.signed_headers, &names);
         self.check_signature(&canonical, &parameters.signature, &date, &scope, key)?;
         Ok(Principal {
             user: key.user.clone(),
             account: key.account.clone(),
-            region: scope.region,
+            region: scope.region.to_owned(),
             key: Some(key.clone()),
         })
     }
@@ -163,14 +166,14 @@ impl Verifier {
         canonical: &str,
         signature: &str,
         date: &str,
-        scope: &Scope,
+        scope: &Scope<'_>,
         key: &Arc<Key>,
     ) -> Result<(), Error> {
         let to_sign = string_to_sign(date, scope, canonical);
-        let expected = hmac(&self.signing_key(scope, key), to_sign.as_bytes());
+        let expected = sign(self.signing_key(scope, key), to_sign.as_bytes());
         let mut given = [0; 32];
         let is_hex = hex::decode_to_slice(signature, &mut given).is_ok();
-        if bool::from(expected.ct_eq(&given)) && is_hex {
+        if are_equal(expected, given) && is_hex {
             return Ok(());
         }
         let canonical = &canonical[..canonical.floor_char_boundary(CANONICAL_ECHO_BYTES_MAX)];
@@ -182,32 +185,34 @@ impl Verifier {
     }
 
     /// Returns the signing key for a date and region, from the cache if possible.
-    fn signing_key(&self, scope: &Scope, access_key: &Arc<Key>) -> [u8; 32] {
-        if let Some((source, key)) = self.signing_keys.lock().get(scope)
+    fn signing_key(&self, scope: &Scope<'_>, access_key: &Arc<Key>) -> Hmac<Sha256> {
+        if let Some((source, key)) = self.signing_keys.lock().get(scope.credential)
             && Arc::ptr_eq(source, access_key)
         {
-            return *key;
+            return key.clone();
         }
         let secret = &access_key.secret;
-        let mut key = hmac(format!("AWS4{secret}").as_bytes(), scope.date.as_bytes());
-        for part in [scope.region.as_str(), SERVICE, TERMINATOR] {
-            key = hmac(&key, part.as_bytes());
+        let mut key = hmac(format!("AWS4{secret}").as_bytes());
+        for part in [scope.date, scope.region, SERVICE, TERMINATOR] {
+            key = hmac(&sign(key, part.as_bytes()));
         }
         let mut signing_keys = self.signing_keys.lock();
         if signing_keys.len() >= SIGNING_KEYS_MAX {
             signing_keys.clear();
         }
-        signing_keys.insert(scope.clone(), (access_key.clone(), key));
+        signing_keys.insert(
+            scope.credential.to_owned(),
+            (access_key.clone(), key.clone()),
+        );
         key
     }
 }
 
 /// Returns the text whose HMAC is the signature of the canonical request `request`.
-fn string_to_sign(date: &str, scope: &Scope, request: &str) -> String {
-    let (day, region) = (scope.date.as_str(), scope.region.as_str());
+fn string_to_sign(date: &str, scope: &Scope<'_>, request: &str) -> String {
     let mut out = String::with_capacity(256);
-    out.extend([ALGORITHM, "\n", date, "\n"]);
-    out.extend([day, "/", region, "/", SERVICE, "/", TERMINATOR, "\n"]);
+    let without_key = &scope.credential[scope.access_key.len() + 1..];
+    out.extend([ALGORITHM, "\n", date, "\n", without_key, "\n"]);
     canonical::push_hex(Sha256::digest(request.as_bytes()).into(), &mut out);
     out
 }
@@ -281,9 +286,18 @@ fn check_signed_headers(list: &str) -> Result<Vec<&str>, Error> {
 }
 
 /// Checks a credential of the form `keyid/date/region/service/term`.
-fn check_scope(credential: &str, date: &str) -> Result<Scope, Error> {
-    let elements: Vec<&str> = credential.trim_end_matches('/').split('/').collect();
-    let [access_key, day, region, service, terminator] = elements[..] else {
+fn check_scope<'c>(credential: &'c str, date: &str) -> Result<Scope<'c>, Error> {
+    let trimmed = credential.trim_end_matches('/');
+    let mut elements = trimmed.split('/');
+    let [
+        Some(access_key),
+        Some(day),
+        Some(region),
+        Some(service),
+        Some(terminator),
+        None,
+    ] = [(); 6].map(|()| elements.next())
+    else {
         return Err(Error::IncompleteSignature(format!(
             "Credential must have exactly 5 slash-delimited elements, e.g. keyid/date/region/service/term, got '{credential}'"
         )));
@@ -312,9 +326,10 @@ fn check_scope(credential: &str, date: &str) -> Result<Scope, Error> {
         return Err(Error::InvalidSignature(problems.concat()));
     }
     Ok(Scope {
-        access_key: access_key.into(),
-        date: day.into(),
-        region: region.into(),
+        credential: trimmed,
+        access_key,
+        date: day,
+        region,
     })
 }
 
@@ -326,12 +341,46 @@ fn is_region(text: &str) -> bool {
             .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
 }
 
-fn hmac(key: &[u8], data: &[u8]) -> [u8; 32] {
-    // HMAC accepts keys of any length (RFC 2104), so this cannot fail. An all-zero key would
-    // produce no valid signature.
-    let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(key) else {
-        return [0; 32];
-    };
+/// Returns an HMAC that is initialized with `key`.
+fn hmac(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::<Sha256>::new_from_slice(key).expect("HMAC accepts keys of any length (RFC 2104)")
+}
+
+fn sign(mut mac: Hmac<Sha256>, data: &[u8]) -> [u8; 32] {
     mac.update(data);
     mac.finalize().into_bytes().into()
+}
+
+/// Compares two signatures in constant time. Each element costs a function call, so this compares
+/// words instead of bytes.
+fn are_equal(left: [u8; 32], right: [u8; 32]) -> bool {
+    let words = |bytes: [u8; 32]| -> [u64; 4] {
+        std::array::from_fn(|at| u64::from_ne_bytes(bytes.as_chunks::<8>().0[at]))
+    };
+    bool::from(words(left).as_slice().ct_eq(words(right).as_slice()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compares_every_byte_of_a_signature() {
+        assert!(are_equal([7; 32], [7; 32]));
+        for at in 0..32 {
+            let mut other = [7; 32];
+            other[at] = 6;
+            assert!(!are_equal([7; 32], other), "{at}");
+        }
+    }
+
+    #[test]
+    fn trailing_slashes_of_a_credential_are_not_signed() {
+        let (date, scope) = ("20260101T000000Z", "20260101/eu/dynamodb/aws4_request");
+        let credential = format!("key/{scope}//");
+        let to_sign = string_to_sign(date, &check_scope(&credential, date).unwrap(), "");
+        assert_eq!(to_sign.lines().nth(2), Some(scope));
+        assert!(check_scope(scope, date).is_err());
+        assert!(check_scope(&format!("key/{scope}/more"), date).is_err());
+    }
 }
