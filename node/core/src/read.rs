@@ -23,6 +23,8 @@ use crate::store::{self, ColumnFamily, KeyRange, Reader};
 const WORK_UNITS_MAX: usize = 8 << 20;
 /// For each item, this many bytes of the page's expressions count as one unit of work.
 const EXPRESSION_BYTES_PER_UNIT: usize = 4;
+/// Small items share allocations of up to this size, the largest that jemalloc caches per thread.
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// The reason that a read failed.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +62,7 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
     Ok((!record.tombstone).then_some(record.payload))
 }
 
-/// Reads a page.
+/// Reads a page. Its items may share buffers, so copy an item to keep it longer than the others.
 ///
 /// # Errors
 /// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
@@ -84,9 +86,37 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse
             }
         },
     )?;
-    match failed {
-        Some(error) => Err(error),
-        None => Ok(pager.paged),
+    if let Some(error) = failed {
+        return Err(error);
+    }
+    pager.chunk.flush(&mut pager.paged.items);
+    Ok(pager.paged)
+}
+
+/// Consecutive items of a page that are being copied into one allocation.
+#[derive(Default)]
+struct Chunk {
+    buffer: Vec<u8>,
+    lengths: Vec<usize>,
+}
+
+impl Chunk {
+    /// Copies an item. If it does not fit, the earlier items are first moved to `items`.
+    fn push(&mut self, item: &[u8], items: &mut Vec<Bytes>) {
+        if item.len() > self.buffer.capacity() - self.buffer.len() {
+            self.flush(items);
+            // Items of one size fill the buffer exactly, so that it need not shrink.
+            let count = (CHUNK_BYTES / item.len()).max(1);
+            self.buffer.reserve_exact(count * item.len());
+        }
+        self.buffer.extend_from_slice(item);
+        self.lengths.push(item.len());
+    }
+
+    /// Moves the items to `items`. They are charged by their lengths, so spare capacity is freed.
+    fn flush(&mut self, items: &mut Vec<Bytes>) {
+        let mut rest = Bytes::from(std::mem::take(&mut self.buffer).into_boxed_slice());
+        items.extend(self.lengths.drain(..).map(|length| rest.split_to(length)));
     }
 }
 
@@ -99,6 +129,8 @@ struct Pager<'p> {
     units: usize,
     units_per_item: usize,
     paged: PageResponse,
+    /// The items that follow those of `paged`. A page with a projection does not use it.
+    chunk: Chunk,
 }
 
 impl<'p> Pager<'p> {
@@ -125,6 +157,7 @@ impl<'p> Pager<'p> {
             units: 0,
             units_per_item: page.expression_bytes() / EXPRESSION_BYTES_PER_UNIT,
             paged: PageResponse::default(),
+            chunk: Chunk::default(),
         })
     }
 
@@ -175,7 +208,7 @@ impl<'p> Pager<'p> {
         if self.filter.is_none() && !projects {
             self.paged.count += 1;
             if !self.page.count_only {
-                self.paged.items.push(Bytes::copy_from_slice(encoded));
+                self.chunk.push(encoded, &mut self.paged.items);
             }
             return Ok(());
         }
@@ -191,10 +224,11 @@ impl<'p> Pager<'p> {
         }
         self.paged.count += 1;
         if !self.page.count_only {
-            self.paged.items.push(match &self.projection {
-                Some(projection) => item::encode(&projection.apply(&decoded)),
-                None => Bytes::copy_from_slice(encoded),
-            });
+            let items = &mut self.paged.items;
+            match &self.projection {
+                Some(projection) => items.push(item::encode(&projection.apply(&decoded))),
+                None => self.chunk.push(encoded, items),
+            }
         }
         Ok(())
     }
@@ -424,6 +458,23 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn chunks_preserve_items_of_any_size() {
+        let half = CHUNK_BYTES / 2;
+        let lengths = [1, 0, 1000, half, half, half, 3, 3 * CHUNK_BYTES, 5];
+        let expected = lengths
+            .into_iter()
+            .zip(0_u8..)
+            .map(|(length, byte)| Bytes::from(vec![byte; length]));
+        let expected: Vec<Bytes> = expected.collect();
+        let (mut chunk, mut items) = (Chunk::default(), Vec::new());
+        for item in &expected {
+            chunk.push(item, &mut items);
+        }
+        chunk.flush(&mut items);
+        assert_eq!(items, expected);
     }
 
     #[test]
