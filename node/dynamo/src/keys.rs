@@ -32,11 +32,18 @@ pub fn names(schema: &TableSchema) -> Vec<&str> {
 /// # Errors
 /// [`Error::Validation`].
 pub fn encode_key(table: &Table, key: &Item) -> Result<EncodedKey, Error> {
-    let row = table.schema.validate_key(key)?.row(table.id.0).into();
     Ok(EncodedKey {
-        row,
+        row: row_of_key(table, key)?,
         key: item::encode(key),
     })
+}
+
+/// Like [`encode_key`], for a read, which needs only the row.
+///
+/// # Errors
+/// [`Error::Validation`].
+pub fn row_of_key(table: &Table, key: &Item) -> Result<Bytes, Error> {
+    Ok(table.schema.validate_key(key)?.row(table.id.0).into())
 }
 
 /// Extracts the key of a `PutItem` item. Errors name the offending attribute.

@@ -212,7 +212,7 @@ fn rows(part: &Part<'_>, table: &Table) -> Result<Vec<Bytes>, Error> {
     }
     part.keys
         .iter()
-        .map(|key| Ok(keys::encode_key(table, key)?.row))
+        .map(|key| keys::row_of_key(table, key))
         .collect()
 }
 

@@ -82,14 +82,14 @@ async fn get(
     (key, selection): (Item, Option<Selection>),
 ) -> Result<GetOutput, Error> {
     let table = context.active_table(&request.table_name, "GetItem").await?;
-    let keyed = keys::encode_key(&table, &key)?;
+    let row = keys::row_of_key(&table, &key)?;
     if let Some(selection) = &selection {
         selection.check_keys(&table)?;
     }
     let consistency = consistency(request.consistent_read);
     let get = Get {
         table: table.id.0,
-        row: keyed.row,
+        row,
         consistency: consistency.into(),
         quorum: super::quorum::options(&table, request.native.as_ref())?,
         ..Default::default()

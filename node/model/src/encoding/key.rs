@@ -44,6 +44,9 @@ const ZERO: u8 = 0x00;
 const ESCAPED_ZERO: u8 = 0xff;
 const PART_END: u8 = 0x01;
 
+/// The estimated size of an encoded part, used to preallocate a tuple. A UUID fits.
+const TYPICAL_PART_BYTES: usize = 48;
+
 /// One attribute of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part<'a> {
@@ -94,7 +97,7 @@ impl<'a> Part<'a> {
 
 /// Encodes a tuple, such as the attributes of a sort key.
 pub fn tuple(parts: &[Part<'_>]) -> Vec<u8> {
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(TYPICAL_PART_BYTES * parts.len());
     for part in parts {
         part.encode_into(&mut out);
     }
