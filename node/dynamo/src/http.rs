@@ -4,6 +4,7 @@
 //! syntax, operation, signature. Except for oversized bodies and forbidden web origins, every
 //! response has an `x-amzn-RequestId` and the CRC-32 of its body.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -34,7 +35,9 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-amzn-requestid");
 const CRC32: HeaderName = HeaderName::from_static("x-amz-crc32");
 const CACHE: HeaderName = HeaderName::from_static(CACHE_HEADER);
 const TARGET: HeaderName = HeaderName::from_static("x-amz-target");
-const JSON_1_0: HeaderValue = HeaderValue::from_static("application/x-amz-json-1.0");
+const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
+const JSON_1_0_TYPE: &str = "application/x-amz-json-1.0";
+const JSON_1_0: HeaderValue = HeaderValue::from_static(JSON_1_0_TYPE);
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 /// The initial capacity of a response buffer. Most responses fit into it.
 const RESPONSE_BUFFER_BYTES: usize = 512;
@@ -47,10 +50,13 @@ pub async fn handle(
     server: Arc<Server>,
     client: Arc<Client>,
     request: Request<Incoming>,
-) -> Response<Full<Bytes>> {
+) -> Result<Response<Full<Bytes>>, Infallible> {
     let (parts, body) = request.into_parts();
     if !cors::allows(&server.config, &parts.headers) {
-        return response_with_crc(StatusCode::FORBIDDEN, cors::FORBIDDEN.into());
+        return Ok(response_with_crc(
+            StatusCode::FORBIDDEN,
+            cors::FORBIDDEN.into(),
+        ));
     }
     let timeout = server.config.body_timeout;
     let read = body::read(&client, &parts, body, BODY_BYTES_MAX, timeout).await;
@@ -69,9 +75,9 @@ pub async fn handle(
             throttled(&server.metrics)
         }
         Err(body::Error::Evicted) => throttled(&server.metrics),
-        Err(body::Error::TooLarge) => return too_large(parts.version),
+        Err(body::Error::TooLarge) => return Ok(too_large(parts.version)),
         Err(body::Error::Lost) => {
-            return response_with_crc(StatusCode::REQUEST_TIMEOUT, Bytes::new());
+            return Ok(response_with_crc(StatusCode::REQUEST_TIMEOUT, Bytes::new()));
         }
     };
     let headers = response.headers_mut();
@@ -88,7 +94,7 @@ pub async fn handle(
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     cors::expose(&parts.headers, headers);
-    response
+    Ok(response)
 }
 
 async fn route(
@@ -132,17 +138,12 @@ async fn post(
     id: &request_id::RequestId,
 ) -> Response<Full<Bytes>> {
     let content_type = media_type(&parts.headers);
-    let response_type = if content_type == "application/x-amz-json-1.0" {
+    let response_type = if content_type == JSON_1_0_TYPE {
         JSON_1_0
     } else {
         JSON
     };
-    if !body.bytes.is_empty()
-        && !matches!(
-            content_type,
-            "application/json" | "application/x-amz-json-1.0"
-        )
-    {
+    if !body.bytes.is_empty() && !matches!(content_type, "application/json" | JSON_1_0_TYPE) {
         return response_with_crc(
             StatusCode::NOT_FOUND,
             Bytes::from_static(UNKNOWN.as_bytes()),
@@ -358,7 +359,7 @@ async fn execute(
 
 /// Returns the client's `traceparent` header (W3C Trace Context).
 fn traceparent(headers: &HeaderMap) -> Option<&str> {
-    headers.get("traceparent")?.to_str().ok()
+    headers.get(TRACEPARENT)?.to_str().ok()
 }
 
 /// An empty body counts as JSON, as in DynamoDB.
@@ -368,10 +369,13 @@ fn is_json(body: &[u8]) -> bool {
 }
 
 fn media_type(headers: &HeaderMap) -> &str {
-    let value = headers
-        .get(header::CONTENT_TYPE)
-        .and_then(|value| value.to_str().ok());
+    let value = headers.get(header::CONTENT_TYPE);
+    // This is what the SDKs send.
+    if value.is_some_and(|value| value.as_bytes() == JSON_1_0_TYPE.as_bytes()) {
+        return JSON_1_0_TYPE;
+    }
     value
+        .and_then(|value| value.to_str().ok())
         .unwrap_or_default()
         .split(';')
         .next()

@@ -53,7 +53,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
 use kv_access::{Access, Grant, Protocol, Role};
 use kv_api::Caller;
 use tokio::net::TcpListener;
@@ -225,6 +224,6 @@ pub async fn serve(
         metrics,
         config,
     });
-    let handle = move |client, request| http::handle(server.clone(), client, request).map(Ok);
+    let handle = move |client, request| http::handle(server.clone(), client, request);
     listener.serve(shutdown, handle).await;
 }
