@@ -37,7 +37,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::TransfersWithFollowerLeases => 57,
         Mutant::VotesWithinLeaseAfterRestart => 42,
         Mutant::DedupTableStaysFull => 45,
-        Mutant::DeadlinesFromWallClock => 17,
+        Mutant::DeadlinesFromWallClock | Mutant::CopiesBeforeEpoch => 17,
         Mutant::RestartLockBelowQuorum => 27,
         Mutant::LeaseKeptOverSplit => 53,
         Mutant::RestartLockForgotten => 26,
