@@ -33,29 +33,34 @@ fn seeds_max(mutant: Mutant) -> u64 {
 /// running the seeds before it. If it no longer catches the mutant, all other seeds are tried.
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
-        Mutant::EvaluatesBeforeOwnTerm => 7,
-        Mutant::TransfersWithFollowerLeases => 57,
-        Mutant::VotesWithinLeaseAfterRestart => 42,
-        Mutant::DedupTableStaysFull => 45,
-        Mutant::DeadlinesFromWallClock | Mutant::CopiesBeforeEpoch => 17,
-        Mutant::RestartLockBelowQuorum => 27,
-        Mutant::LeaseKeptOverSplit => 53,
-        Mutant::RestartLockForgotten => 26,
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
-        Mutant::EchoesReplicated | Mutant::RegionFeedThrottles => 2,
-        Mutant::StampsBelowRemote => 5,
-        Mutant::ReplicatesPastIntent => 6,
-        Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
-        Mutant::BackfillsBeforeAllFeeds => 3,
-        Mutant::NoScanAfterRemoval => 37,
+        Mutant::StampsBelowRemote
+        | Mutant::CommitsDeposedCommand
+        | Mutant::VotesWithinLeaseAfterRestart
+        | Mutant::IntentsLostAtSplit
+        | Mutant::StopsWithoutLeader => 5,
+        Mutant::ServesAfterLease | Mutant::WritesAfterStreamEnd => 6,
+        Mutant::EvaluatesBeforeOwnTerm => 7,
+        Mutant::SkipsDeleteOfAbsent
+        | Mutant::PurgesByAge
+        | Mutant::AcceptsBelowHorizon
+        | Mutant::LeaseKeptOverSplit => 12,
+        Mutant::LeaseAfterAbortedTransfer => 13,
+        Mutant::MovesWithoutJointQuorum => 14,
+        Mutant::RestartLockForgotten => 16,
+        Mutant::DeadlinesFromWallClock | Mutant::CopiesBeforeEpoch => 17,
+        Mutant::BackfillsBeforeAllFeeds => 20,
+        Mutant::BatchKeepsOneRequestId => 24,
+        Mutant::DedupTableStaysFull => 25,
+        Mutant::RestartLockBelowQuorum => 27,
+        Mutant::AddsConsumerDespiteIntents => 28,
+        Mutant::RequestIdsLostAtSplit => 29,
         Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
-        Mutant::HorizonWithoutChild => 258,
-        Mutant::BatchKeepsOneRequestId => 24,
+        Mutant::TransfersWithFollowerLeases => 57,
         Mutant::HorizonPassesHints => 63,
-        Mutant::LearnerTakesHints
-        | Mutant::AcceptsDotsBelowHorizon
-        | Mutant::MovesWithoutJointQuorum => 4,
+        Mutant::SnapshotAcrossRangeChange => 79,
+        Mutant::HorizonWithoutChild => 258,
         _ => 1,
     }
 }
