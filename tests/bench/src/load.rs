@@ -50,8 +50,9 @@ pub async fn drive<C: Connection>(
 ) -> anyhow::Result<Measured> {
     let phase = Arc::new(AtomicU8::new(WARMING));
     let mut tasks = JoinSet::new();
-    for (number, connection) in connections.into_iter().enumerate() {
-        tasks.spawn(work(connection, number as u64, keys, phase.clone()));
+    for connection in connections {
+        // A run that repeated the keys of the previous one would find them in the caches.
+        tasks.spawn(work(connection, rand::random(), keys, phase.clone()));
     }
     let own = std::process::id();
     let cpu =
@@ -104,7 +105,7 @@ async fn work<C: Connection>(
     }
 }
 
-/// The SplitMix64 mixer. It selects pseudorandom keys that are the same in every run.
+/// The SplitMix64 mixer, which selects pseudorandom keys.
 fn scatter(state: u64) -> u64 {
     let mut z = state;
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

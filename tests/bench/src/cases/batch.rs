@@ -11,7 +11,7 @@ use crate::clients::bulk::{put_all, put_each};
 use crate::clients::http::{TABLE, create_table};
 use crate::clients::item_of;
 use crate::load::middle;
-use crate::process::total_cpu_seconds;
+use crate::process::{total_cpu_seconds, wait_until_written};
 use crate::report::Report;
 
 const ITEMS: u64 = 100_000;
@@ -57,6 +57,8 @@ async fn load(setup: &Setup, in_batches: bool) -> anyhow::Result<(f64, f64)> {
         false => put_each(&servers, setup.connections, ITEMS, item).await?,
     }
     let rate = ITEMS as f64 / began.elapsed().as_secs_f64();
+    // The CPU time includes the flushes and compactions that the load has caused.
+    wait_until_written(&pids).await?;
     let cpu_us = (total_cpu_seconds(&pids)? - cpu_before) * 1e6 / ITEMS as f64;
     Ok((rate, cpu_us))
 }

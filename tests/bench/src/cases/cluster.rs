@@ -14,7 +14,7 @@ use crate::Setup;
 use crate::clients::etcd::{Etcd, Pairs, Rpc};
 use crate::clients::http::{Http, Requests, TABLE, create_table};
 use crate::load::{Measured, drive, fill, median};
-use crate::process::{Server, free_port};
+use crate::process::{Server, free_port, wait_until_written};
 use crate::report::{Report, SERVER_CPU, THROUGHPUT};
 
 /// With values of 1 KB, the memtables hold only some of these keys. So does the row cache, on a
@@ -43,7 +43,9 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         true => "etcd was skipped. Pass --etcd to compare with it.",
         false => {
             "Puts are durable, and reads are linearizable. ringkv verifies signatures, and its \
-             nodes use TLS with one another. etcd runs without authentication and without TLS."
+             nodes use TLS with one another. etcd runs without authentication and without TLS. \
+             ringkv reads under leases, and its table starts with four Raft groups. etcd has one \
+             group, and confirms its reads with a quorum (ReadIndex)."
         }
     });
     for bytes in [1000, 100] {
@@ -80,6 +82,10 @@ async fn compare(
     for _ in 0..setup.runs {
         let connections = http(setup, ours, &requests).await?;
         mine.push(drive(connections, KEYS, &ours.pids, setup.time()).await?);
+        if !read {
+            // Compactions must not take the cores during the other system's turn.
+            wait_until_written(&ours.pids).await?;
+        }
         if !theirs.addresses.is_empty() {
             let connections = grpc(setup, theirs, rpc, &pairs).await?;
             baseline.push(drive(connections, KEYS, &theirs.pids, setup.time()).await?);

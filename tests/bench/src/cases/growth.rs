@@ -32,8 +32,11 @@ const CREATIONS_IN_FLIGHT: usize = 16;
 /// and the p99 latency is at most `P99_MAX_US`.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(120);
 const P99_MAX_US: u32 = 1_000_000;
-/// The longest time for which rebalancing is watched.
-const REBALANCE_TIMEOUT: Duration = Duration::from_secs(120);
+/// The longest time for which rebalancing is watched with the default `movesPerNode`.
+const DEFAULT_MOVES_TIME: Duration = Duration::from_secs(90);
+/// The highest `movesPerNode`, and the longest time for which rebalancing is watched with it.
+const MOVES_MAX: u32 = 64;
+const MOVES_MAX_TIME: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const PUT_CPU: &str = "Server µs per put";
@@ -44,8 +47,18 @@ const REBALANCE: &str = "Seconds to rebalance";
 struct Loaded {
     cluster: Local,
     nodes: usize,
+    partitions: usize,
     puts: Measured,
     gets: Measured,
+}
+
+/// The state of rebalancing at the end of a wait.
+struct Progress {
+    /// The replicas on the new node.
+    replicas: f64,
+    /// The duration of the wait.
+    seconds: f64,
+    is_done: bool,
 }
 
 pub async fn by_nodes(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
@@ -64,27 +77,25 @@ pub async fn by_partitions(setup: &Setup, report: &mut Report) -> anyhow::Result
         let loaded = load(setup, 3, partitions, setup.runs).await?;
         add_node(report, &format!("{partitions} partitions"), loaded).await?;
     }
-    let mut most = None;
+    let mut sustained = Vec::new();
     for partitions in STEPS {
-        match load(setup, 3, partitions, 1).await.and_then(check_latency) {
-            Ok(()) => most = Some(partitions),
-            Err(error) => {
-                eprintln!("{partitions} partitions: {error:#}");
-                report.note(&format!(
-                    "The machine did not sustain {partitions} partitions: {error}."
-                ));
-                break;
-            }
+        if try_step(setup, report, partitions, 1).await.is_none() {
+            break;
         }
+        sustained.push(partitions);
     }
-    if let Some(partitions) = most {
-        let loaded = load(setup, 3, partitions, setup.runs).await?;
-        add_node(report, &format!("{partitions} partitions"), loaded).await?;
+    // The highest step is close to the machine's limit, and can fail when it runs for longer.
+    for partitions in sustained.into_iter().rev() {
+        if let Some(loaded) = try_step(setup, report, partitions, setup.runs).await {
+            add_node(report, &format!("{partitions} partitions"), loaded).await?;
+            break;
+        }
     }
     report.note(
         "The last row has the most partitions that the machine sustained, in steps that double \
          from 1,000 to 32,000. A step is sustained if its tables are created and filled in two \
-         minutes, no request fails, and the p99 latency is at most one second.",
+         minutes, no request fails, and the p99 latency is at most one second. The nodes' limit on \
+         replicas is raised, so that it does not end the search.",
     );
     Ok(())
 }
@@ -94,7 +105,9 @@ fn heading(report: &mut Report, title: &str) {
     report.plot(&[PUT_CPU, GET_CPU, REBALANCE]);
     report.note(
         "The cluster holds 50,000 items of 1 KB, and gets are strongly consistent. The time to \
-         rebalance runs from the request for one more node until no move is left, without load.",
+         rebalance runs from the request for one more node until no move is left. It is measured \
+         once, without load. The partitions are small, so the number of moves decides this time, \
+         and not their bytes.",
     );
 }
 
@@ -138,6 +151,7 @@ async fn load(
     Ok(Loaded {
         cluster,
         nodes,
+        partitions,
         puts: median(puts),
         gets: median(gets),
     })
@@ -151,38 +165,97 @@ async fn create_tables(servers: &[SocketAddr], tables: &[String]) -> anyhow::Res
         .await
 }
 
-fn check_latency(loaded: Loaded) -> anyhow::Result<()> {
+/// Measures three nodes with this many partitions, or notes why the machine did not sustain them.
+async fn try_step(
+    setup: &Setup,
+    report: &mut Report,
+    partitions: usize,
+    runs: usize,
+) -> Option<Loaded> {
+    let loaded = load(setup, 3, partitions, runs)
+        .await
+        .and_then(check_latency);
+    if let Err(error) = &loaded {
+        eprintln!("{partitions} partitions: {error:#}");
+        report.note(&format!(
+            "The machine did not sustain {partitions} partitions: {error}."
+        ));
+    }
+    loaded.ok()
+}
+
+fn check_latency(loaded: Loaded) -> anyhow::Result<Loaded> {
     let p99_us = loaded.puts.p99_us.max(loaded.gets.p99_us);
     ensure!(p99_us <= P99_MAX_US, "the p99 latency was {p99_us} µs");
-    Ok(())
+    Ok(loaded)
 }
 
 /// Adds a node, waits until it has its share, and reports the cluster's row.
+///
+/// With the default `movesPerNode`, thousands of replicas would take an hour. If rebalancing
+/// outlasts `DEFAULT_MOVES_TIME`, the rest runs with the highest setting, and the row has the time
+/// that all moves would have taken at the first rate.
 async fn add_node(report: &mut Report, name: &str, loaded: Loaded) -> anyhow::Result<()> {
     let (cluster, nodes) = (&loaded.cluster, loaded.nodes + 1);
-    let began = Instant::now();
-    cluster.change(&format!("  nodes: {nodes}\n"))?;
-    let mut took = None;
-    while took.is_none() && began.elapsed() < REBALANCE_TIMEOUT {
-        sleep(POLL_INTERVAL).await;
-        took = cluster.has_settled(nodes).then(|| began.elapsed());
+    let spec = format!("  nodes: {nodes}\n");
+    let first = rebalance(cluster, &spec, nodes, DEFAULT_MOVES_TIME).await?;
+    let (mut replicas, mut seconds) = (first.replicas, first.seconds);
+    if !first.is_done {
+        ensure!(first.replicas > 0.0, "{name}: no replica has moved");
+        let spec = format!("{spec}  rebalance: {{movesPerNode: {MOVES_MAX}}}\n");
+        let rest = rebalance(cluster, &spec, nodes, MOVES_MAX_TIME).await?;
+        replicas = match rest.is_done {
+            true => rest.replicas,
+            false => (3 * loaded.partitions / nodes) as f64,
+        };
+        seconds *= replicas / first.replicas;
+        report.note(&format!(
+            "With {name}, the time to rebalance is extrapolated from the {:.0} replicas that moved \
+             in the first {:.0} s. With `movesPerNode: {MOVES_MAX}`, {} {:.0} then took {:.0} s.",
+            first.replicas,
+            first.seconds,
+            if rest.is_done {
+                "the remaining"
+            } else {
+                "the next"
+            },
+            rest.replicas - first.replicas,
+            rest.seconds,
+        ));
     }
-    let newest = cluster.nodes()?.into_iter().max_by_key(|node| node.id);
-    let moved = newest.context("no nodes")?.replicas;
-    let mut values = vec![
+    let values = [
         ("Puts per second", loaded.puts.per_second),
         (PUT_CPU, loaded.puts.server_us),
         ("Gets per second", loaded.gets.per_second),
         (GET_CPU, loaded.gets.server_us),
-        ("Replicas moved", moved as f64),
+        ("Replicas to move", replicas),
+        (REBALANCE, seconds),
     ];
-    values.extend(took.map(|took| (REBALANCE, took.as_secs_f64())));
     report.row(name, &values);
-    if took.is_none() {
-        let seconds = REBALANCE_TIMEOUT.as_secs();
-        report.note(&format!(
-            "With {name}, rebalancing had not finished after {seconds} s."
-        ));
-    }
     Ok(())
+}
+
+/// Applies `spec`, and waits for at most `limit` until the cluster has settled with `nodes` nodes.
+async fn rebalance(
+    cluster: &Local,
+    spec: &str,
+    nodes: usize,
+    limit: Duration,
+) -> anyhow::Result<Progress> {
+    let began = Instant::now();
+    cluster.change(spec)?;
+    let mut is_done = false;
+    while !is_done && began.elapsed() < limit {
+        sleep(POLL_INTERVAL).await;
+        is_done = cluster.has_settled(nodes);
+    }
+    let seconds = began.elapsed().as_secs_f64();
+    let listed = cluster.nodes()?;
+    ensure!(listed.len() == nodes, "the new node has not joined");
+    let newest = listed.into_iter().max_by_key(|node| node.id);
+    Ok(Progress {
+        replicas: newest.context("no nodes")?.replicas as f64,
+        seconds,
+        is_done,
+    })
 }

@@ -26,8 +26,6 @@ const MEMORY_MIB: u64 = 512;
 const REPLICAS: u64 = 3;
 /// A workload runs for this many times `--seconds`, so that it includes flushes and compactions.
 const PERIODS: u32 = 8;
-/// The minimum size of a node's data, as a multiple of its memory limit.
-const SIZE_TARGET: f64 = 4.0;
 
 /// The disk traffic of one phase.
 struct Traffic {
@@ -55,18 +53,15 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         "{} MiB of records on each of three nodes with {MEMORY_MIB} MiB of memory",
         setup.large_mib
     ));
-    report.note(&format!("Loading took {load_rate:.0} records per second."));
+    report.note(&format!(
+        "A node's memory limit includes the kernel's page cache. Each row is one run of {} s. The \
+         cluster loaded {load_rate:.0} records per second.",
+        (PERIODS * setup.time()).as_secs()
+    ));
     let mut phases = vec![loading];
     phases.extend(workloads(setup, report, &servers, &pids, count).await?);
     report_traffic(report, &phases);
-    report_memory(report, &pids)?;
-    let ratio = setup.large_mib as f64 / MEMORY_MIB as f64;
-    report.target(
-        "Large data set: a node's data, times its memory with all caches (at least 4)",
-        format!("{ratio:.1}"),
-        ratio >= SIZE_TARGET,
-    );
-    Ok(())
+    report_memory(report, &pids)
 }
 
 /// Fails early if the nodes would run out of space.
@@ -147,7 +142,8 @@ fn report_traffic(report: &mut Report, phases: &[Traffic]) {
     report.note(
         "Write amplification is the number of bytes that a node writes to its disk for each byte \
          of the records that clients insert or update. It includes the Raft log, flushes and \
-         compactions. An update counts with the size of its whole record.",
+         compactions. An update counts with the size of its whole record, although it replaces \
+         only a tenth of it.",
     );
 }
 

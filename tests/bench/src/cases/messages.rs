@@ -14,30 +14,49 @@ const SIZES: [u64; 5] = [3, 6, 9, 24, 48];
 const MEAN: &str = "Frames per second, mean";
 const BUSIEST: &str = "Frames per second, busiest node";
 
-/// The frames that one node sends and receives per second, by kind.
+/// A rate per second for each kind of frame.
 type Rates = BTreeMap<String, f64>;
+
+/// The frames or the bytes that each node sends and receives per second.
+#[derive(Debug, Default)]
+struct ByNode(BTreeMap<u64, Rates>);
 
 /// The traffic of a cluster in one phase.
 #[derive(Debug, Default)]
 struct Phase {
-    frames: BTreeMap<u64, Rates>,
-    bytes_per_second: f64,
+    frames: ByNode,
+    kib: ByNode,
 }
 
-impl Phase {
+impl ByNode {
+    fn insert(&mut self, node: u64, kind: &str, rate: f64) {
+        self.0
+            .entry(node)
+            .or_default()
+            .insert(kind.to_owned(), rate);
+    }
+
+    fn total(&self) -> f64 {
+        self.0.values().flat_map(Rates::values).sum()
+    }
+
     fn busiest(&self) -> f64 {
-        let totals = self.frames.values().map(|rates| rates.values().sum());
+        let totals = self.0.values().map(|rates| rates.values().sum());
         totals.fold(0.0, f64::max)
     }
 
-    /// Returns the highest rate of each kind on any node.
-    fn highest_rates(&self) -> Rates {
-        let mut highest = Rates::new();
-        for (kind, rate) in self.frames.values().flatten() {
-            let known = highest.entry(kind.clone()).or_default();
-            *known = known.max(*rate);
-        }
-        highest
+    /// Returns the highest rate of a kind on any node.
+    fn highest(&self, kind: &str) -> f64 {
+        let rates = self.0.values().filter_map(|rates| rates.get(kind));
+        rates.copied().fold(0.0, f64::max)
+    }
+
+    /// Returns the kind whose highest rate exceeds that in `smaller` by the most, and both rates.
+    fn fastest_growing(&self, smaller: &ByNode) -> anyhow::Result<(&str, f64, f64)> {
+        let kinds = self.0.values().flat_map(Rates::keys);
+        let changes = kinds.map(|kind| (kind.as_str(), smaller.highest(kind), self.highest(kind)));
+        let fastest = changes.max_by(|a, b| (a.2 - a.1).total_cmp(&(b.2 - b.1)));
+        fastest.context("the simulator counted no frames")
     }
 }
 
@@ -76,9 +95,9 @@ fn simulate(setup: &Setup, nodes: u64) -> anyhow::Result<[Phase; 2]> {
         } else {
             &mut writing
         };
-        let rates = phase.frames.entry(node.parse()?).or_default();
-        rates.insert(kind.to_owned(), frames.parse()?);
-        phase.bytes_per_second += bytes.parse::<f64>()?;
+        let node = node.parse()?;
+        phase.frames.insert(node, kind, frames.parse()?);
+        phase.kib.insert(node, kind, bytes.parse::<f64>()? / 1024.0);
     }
     Ok([idle, writing])
 }
@@ -87,12 +106,11 @@ fn report_phase(report: &mut Report, title: &str, sizes: &[Phase]) -> anyhow::Re
     report.heading(title);
     report.plot(&[MEAN, BUSIEST]);
     for (nodes, phase) in SIZES.into_iter().zip(sizes) {
-        let frames: f64 = phase.frames.values().flat_map(Rates::values).sum();
-        let kib = phase.bytes_per_second / 1024.0;
         let values = [
-            (MEAN, frames / nodes as f64),
-            (BUSIEST, phase.busiest()),
-            ("KiB per second, mean", kib / nodes as f64),
+            (MEAN, phase.frames.total() / nodes as f64),
+            (BUSIEST, phase.frames.busiest()),
+            ("KiB per second, mean", phase.kib.total() / nodes as f64),
+            ("KiB per second, busiest node", phase.kib.busiest()),
         ];
         report.row(&format!("{nodes} nodes"), &values);
     }
@@ -100,15 +118,13 @@ fn report_phase(report: &mut Report, title: &str, sizes: &[Phase]) -> anyhow::Re
     let [.., smaller, larger] = sizes else {
         bail!("two cluster sizes are needed");
     };
-    let before = smaller.highest_rates();
-    let changes = larger.highest_rates().into_iter();
-    let changes = changes.map(|(kind, to)| (before.get(&kind).copied().unwrap_or(0.0), to, kind));
-    let fastest = changes.max_by(|a, b| (a.1 - a.0).total_cmp(&(b.1 - b.0)));
-    let (from, to, kind) = fastest.context("the simulator counted no frames")?;
     let [.., few, many] = SIZES;
+    let (kind, from, to) = larger.frames.fastest_growing(&smaller.frames)?;
+    let (by_size, from_kib, to_kib) = larger.kib.fastest_growing(&smaller.kib)?;
     report.note(&format!(
-        "The first bottleneck is the `{kind}` frames, which grow fastest. The node with the most \
-         of them handles {from:.0} per second with {few} nodes, and {to:.0} with {many} nodes."
+        "From {few} to {many} nodes, the number of `{kind}` frames grows most: from {from:.0} to \
+         {to:.0} per second on the node with the most of them. In bytes, `{by_size}` frames grow \
+         most: from {from_kib:.0} to {to_kib:.0} KiB per second."
     ));
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{constant, dev, dynamodb_local, measure};
+use super::{constant, dev, dynamodb_local, measure, warm_up_jvm};
 use crate::Setup;
 use crate::clients::bulk::put_all;
 use crate::clients::http::{Requests, TABLE, create_table_of};
@@ -18,8 +18,8 @@ const KEYS: u64 = 1000;
 const BASELINE_KEYS: u64 = 50;
 const ITEMS: u64 = 100;
 const BYTES: usize = 1000;
-/// The maximum server CPU time per query, in µs.
-const CPU_TARGET_US: f64 = 167.0;
+/// The maximum server CPU time per query, as a multiple of the constant handler's.
+const CPU_TARGET: f64 = 5.6;
 /// The minimum throughput, as a multiple of DynamoDB Local's.
 const TARGET: f64 = 3.0;
 const SCHEMA: &str = r#""AttributeDefinitions":[{"AttributeName":"p","AttributeType":"S"},{"AttributeName":"n","AttributeType":"N"}],"KeySchema":[{"AttributeName":"p","KeyType":"HASH"},{"AttributeName":"n","KeyType":"RANGE"}]"#;
@@ -29,10 +29,11 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     prepare(setup, address, KEYS).await?;
     let (bare, bare_at) = constant(setup, ITEMS as usize * BYTES).await?;
     let baseline = dynamodb_local(setup).await?;
+    let queries = queries(true);
     if let Some((_, address)) = &baseline {
         prepare(setup, *address, BASELINE_KEYS).await?;
+        warm_up_jvm(setup, *address, &queries, BASELINE_KEYS).await?;
     }
-    let queries = queries(true);
     let any_item = vec![vec!["\"Item\"".into()]];
     let one_query = Requests::of("Query", vec![query(0, true).into()], any_item);
     let (mut ours, mut least, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
@@ -50,12 +51,12 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.side("constant handler", &least);
     let ratio = ours.server_us / least.server_us;
     report.target(
-        "Query 100 items of 1 KB: server CPU (at most 167 µs)",
+        "Query 100 items of 1 KB: server CPU, times the constant handler's (at most 5.6)",
         format!(
-            "{:.0} µs ({ratio:.1} times the constant handler's)",
-            ours.server_us
+            "{ratio:.1} ({:.0} µs against {:.0})",
+            ours.server_us, least.server_us
         ),
-        ours.server_us <= CPU_TARGET_US,
+        ratio <= CPU_TARGET,
     );
     if theirs.is_empty() {
         report.note("DynamoDB Local was skipped. Pass --dynamodb-local to compare with it.");

@@ -44,5 +44,11 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
          scans of 1 to 100 records and 5% inserts. F has 50% reads and 50% read-modify-writes. All \
          reads are strongly consistent.",
     );
+    report.note(
+        "The client is our own. It runs the workloads in this order on one table, its scans follow \
+         the order of the keys' hashes, and its updates rewrite a field's value. With Zipfian \
+         keys, the most popular record gets 7.8% of the requests. Like an SDK, the client retries \
+         a throttled request, and the latency includes the retries.",
+    );
     Ok(())
 }
