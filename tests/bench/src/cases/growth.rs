@@ -36,7 +36,7 @@ const P99_MAX_US: u32 = 1_000_000;
 const DEFAULT_MOVES_TIME: Duration = Duration::from_secs(90);
 /// The highest `movesPerNode`, and the longest time for which rebalancing is watched with it.
 const MOVES_MAX: u32 = 64;
-const MOVES_MAX_TIME: Duration = Duration::from_secs(120);
+const MOVES_MAX_TIME: Duration = Duration::from_secs(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const PUT_CPU: &str = "Server µs per put";
@@ -47,7 +47,6 @@ const REBALANCE: &str = "Seconds to rebalance";
 struct Loaded {
     cluster: Local,
     nodes: usize,
-    partitions: usize,
     puts: Measured,
     gets: Measured,
 }
@@ -151,7 +150,6 @@ async fn load(
     Ok(Loaded {
         cluster,
         nodes,
-        partitions,
         puts: median(puts),
         gets: median(gets),
     })
@@ -204,23 +202,13 @@ async fn add_node(report: &mut Report, name: &str, loaded: Loaded) -> anyhow::Re
         ensure!(first.replicas > 0.0, "{name}: no replica has moved");
         let spec = format!("{spec}  rebalance: {{movesPerNode: {MOVES_MAX}}}\n");
         let rest = rebalance(cluster, &spec, nodes, MOVES_MAX_TIME).await?;
-        replicas = match rest.is_done {
-            true => rest.replicas,
-            false => (3 * loaded.partitions / nodes) as f64,
-        };
+        ensure!(rest.is_done, "{name}: rebalancing did not finish");
+        replicas = rest.replicas;
         seconds *= replicas / first.replicas;
         report.note(&format!(
             "With {name}, the time to rebalance is extrapolated from the {:.0} replicas that moved \
-             in the first {:.0} s. With `movesPerNode: {MOVES_MAX}`, {} {:.0} then took {:.0} s.",
-            first.replicas,
-            first.seconds,
-            if rest.is_done {
-                "the remaining"
-            } else {
-                "the next"
-            },
-            rest.replicas - first.replicas,
-            rest.seconds,
+             in the first {:.0} s. With `movesPerNode: {MOVES_MAX}`, the rest then took {:.0} s.",
+            first.replicas, first.seconds, rest.seconds,
         ));
     }
     let values = [

@@ -30,11 +30,12 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     report.heading("Scan with Select=COUNT of 200,000 items of 1 KB, one client, three nodes");
     let mut slowest = f64::INFINITY;
     for (name, is_strong) in [
-        ("Eventually consistent", false),
-        ("Strongly consistent", true),
+        ("Eventually consistent, first scan", false),
+        ("Eventually consistent, repeated", false),
+        ("Strongly consistent, repeated", true),
     ] {
         let (mut rates, cpu_before) = (Vec::new(), total_cpu_seconds(&pids)?);
-        // The runs use different nodes, so that a scan does not only read what the last one cached.
+        // The runs use different nodes, so that each of the first three starts with a cold cache.
         for server in servers.iter().cycle().take(setup.runs) {
             let began = Instant::now();
             let found = count(*server, is_strong).await?;
@@ -50,8 +51,12 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         );
         slowest = slowest.min(rate);
     }
+    report.note(
+        "A node's first scan reads the table's files from the kernel's page cache. Repeated scans \
+         find their blocks in the node's block cache.",
+    );
     report.target(
-        "Scan with Select=COUNT: items per second in the slower mode (at least 276,000)",
+        "Scan with Select=COUNT: items per second in the slowest row (at least 276,000)",
         format!("{slowest:.0}"),
         slowest >= TARGET,
     );
