@@ -48,6 +48,17 @@ pub async fn drive<C: Connection>(
     servers: &[u32],
     time: Duration,
 ) -> anyhow::Result<Measured> {
+    drive_after(WARM_UP, connections, keys, servers, time).await
+}
+
+/// Like [`drive`], but with a warm-up of the given length.
+pub async fn drive_after<C: Connection>(
+    warm_up: Duration,
+    connections: Vec<C>,
+    keys: u64,
+    servers: &[u32],
+    time: Duration,
+) -> anyhow::Result<Measured> {
     let phase = Arc::new(AtomicU8::new(WARMING));
     let mut tasks = JoinSet::new();
     for connection in connections {
@@ -57,7 +68,7 @@ pub async fn drive<C: Connection>(
     let own = std::process::id();
     let cpu =
         || -> anyhow::Result<(f64, f64)> { Ok((total_cpu_seconds(servers)?, cpu_seconds(own)?)) };
-    tokio::time::sleep(WARM_UP).await;
+    tokio::time::sleep(warm_up).await;
     let (before, began) = (cpu()?, Instant::now());
     phase.store(MEASURING, Ordering::Relaxed);
     tokio::time::sleep(time).await;

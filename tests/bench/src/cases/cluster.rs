@@ -8,18 +8,22 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::local::Local;
 use crate::Setup;
 use crate::clients::etcd::{Etcd, Pairs, Rpc};
 use crate::clients::http::{Http, Requests, TABLE, create_table};
-use crate::load::{Measured, drive, fill, median};
+use crate::load::{Measured, drive_after, fill, median};
 use crate::process::{Server, free_port, wait_until_written};
 use crate::report::{Report, SERVER_CPU, THROUGHPUT};
 
 /// With values of 1 KB, the memtables hold only some of these keys. So does the row cache, on a
 /// machine with less than 32 GiB.
 const KEYS: u64 = 100_000;
+/// A follower requests a lease after three seconds of reads, and forwards them until then.
+const READ_WARM_UP: Duration = Duration::from_secs(5);
+const PUT_WARM_UP: Duration = Duration::from_secs(1);
 
 /// The servers of one system.
 struct System {
@@ -45,7 +49,8 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
             "Puts are durable, and reads are linearizable. ringkv verifies signatures, and its \
              nodes use TLS with one another. etcd runs without authentication and without TLS. \
              ringkv reads under leases, and its table starts with four Raft groups. etcd has one \
-             group, and confirms its reads with a quorum (ReadIndex)."
+             group, and confirms its reads with a quorum (ReadIndex). Reads are measured after \
+             five seconds of warm-up, by which time ringkv's followers hold leases."
         }
     });
     for bytes in [1000, 100] {
@@ -71,6 +76,7 @@ async fn compare(
         if !theirs.addresses.is_empty() {
             fill(grpc(setup, theirs, Rpc::Put, &pairs).await?, KEYS).await?;
         }
+        wait_until_written(&ours.pids).await?;
     }
     let requests = if read {
         Requests::strong_gets(KEYS, bytes)
@@ -78,17 +84,19 @@ async fn compare(
         puts
     };
     let rpc = if read { Rpc::Range } else { Rpc::Put };
+    let warm_up = if read { READ_WARM_UP } else { PUT_WARM_UP };
     let (mut mine, mut baseline) = (Vec::new(), Vec::new());
     for _ in 0..setup.runs {
         let connections = http(setup, ours, &requests).await?;
-        mine.push(drive(connections, KEYS, &ours.pids, setup.time()).await?);
+        mine.push(drive_after(warm_up, connections, KEYS, &ours.pids, setup.time()).await?);
         if !read {
             // Compactions must not take the cores during the other system's turn.
             wait_until_written(&ours.pids).await?;
         }
         if !theirs.addresses.is_empty() {
             let connections = grpc(setup, theirs, rpc, &pairs).await?;
-            baseline.push(drive(connections, KEYS, &theirs.pids, setup.time()).await?);
+            baseline
+                .push(drive_after(warm_up, connections, KEYS, &theirs.pids, setup.time()).await?);
         }
     }
     let what = format!("{} {bytes} B", if read { "Read" } else { "Put" });
