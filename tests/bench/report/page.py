@@ -35,8 +35,9 @@ METHOD = """\
 
 # Benchmarks
 
-This page has the results of `make bench`, including those that miss their target or lose to another
-system. [Building and testing](testing.md#benchmarks) explains how to run it.
+This page has all results of `make bench`, including those that miss their target.
+[Building and testing](testing.md#benchmarks) explains how to run it, and
+[Performance](architecture/performance.md) explains where the time goes and what limits growth.
 
 Unless a table or a command says otherwise, the measurements follow these rules:
 
@@ -49,7 +50,26 @@ Unless a table or a command says otherwise, the measurements follow these rules:
   the requests that are in flight.
 - Every request to ringkv is signed, and the nodes verify the signature.
 - Values are random Base64 text, which the nodes' LZ4 cannot compress.
-- A number is the median of three runs of five seconds. Systems that are compared take turns.
+- A number is the median of three runs. A run lasts five seconds, or until a load or a scan is
+  complete. Systems that are compared run alternately.
+
+The tables use these terms:
+
+- *Server µs* is the CPU time of all servers together, and *client µs* that of the load generator.
+  *MiB read* is also the sum of all nodes.
+- The *constant handler* is an HTTP server that returns a fixed response of the same size. It shows
+  the least that a request can cost.
+- *CPU steal* is the share of time in which the hypervisor withheld the machine's cores.
+- A *frame* is one [message between nodes](reference/formats.md#frames-between-nodes).
+"""
+
+TARGETS = """\
+## Targets
+
+These are the project's goals. A ratio carries over to other machines better than an absolute figure
+does. The benchmarks of [the cache tier](operations/cache.md),
+[leaderless tables](concepts/leaderless-tables.md) and [pipelines](operations/pipelines.md) appear
+only in this table.
 """
 
 
@@ -119,6 +139,9 @@ def results_of(part, results):
         rows = [[n, *(number(dict(cells).get(c)) for c in columns)] for n, cells in table["rows"]]
         yield markdown_table(["", *columns], rows, has_numbers=True)
         yield from map(paragraph, table["notes"])
+        percent = results[part]["stolen_percent"] or 0
+        if percent >= STOLEN_PERCENT and any(column.startswith("p99") for column in columns):
+            yield f"CPU steal was {percent}% during this run, so its latencies are unreliable.\n"
 
 
 def targets(results):
@@ -128,7 +151,7 @@ def targets(results):
         for what, found, is_met in result["targets"]
     ]
     if rows:
-        yield "## Targets\n"
+        yield TARGETS
         yield markdown_table(["Benchmark", "Target", "Result", "Status"], rows)
 
 
