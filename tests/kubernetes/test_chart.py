@@ -40,13 +40,19 @@ def template(*values, check=True):
     return run(HELM, "template", "x", str(CHART), "-n", "there", "--skip-tests", *options, check=check)
 
 
+def parse(manifests):
+    """Returns the objects in a YAML stream."""
+    # The default loader is written in Python, and takes seconds for the CRDs in each rendering.
+    return [one for one in yaml.load_all(manifests, yaml.CSafeLoader) if one]
+
+
 def objects(*values, of_proxies=False):
     """Returns either the monitor and the policies of proxies, or all other objects."""
 
     def is_of_proxies(one):
         return one["kind"] in ("PodMonitor", "NetworkPolicy") and one["metadata"]["name"].endswith("-caches")
 
-    return [one for one in yaml.safe_load_all(template(*values)) if one and is_of_proxies(one) == of_proxies]
+    return [one for one in parse(template(*values)) if is_of_proxies(one) == of_proxies]
 
 
 def kinds(*values):
@@ -122,7 +128,7 @@ def test_notes_explain_deleting_a_watched_namespace():
 def lease(release="x"):
     """Returns the name of the lease that a release's operators use for leader election."""
     output = run(HELM, "template", release, str(CHART), "-n", "there", "--skip-tests")
-    (deployment,) = [one for one in yaml.safe_load_all(output) if one and one["kind"] == "Deployment"]
+    (deployment,) = [one for one in parse(output) if one["kind"] == "Deployment"]
     (name,) = [one["value"] for one in deployment["spec"]["template"]["spec"]["containers"][0]["env"] if one["name"] == "LEASE_NAME"]
     return name
 
@@ -342,7 +348,7 @@ def test_node_egress_is_restricted_only_on_request():
 def hooks(*values):
     options = [option for value in values for option in ("--set", value)]
     output = run(HELM, "template", "x", str(CHART), "-n", "there", *options)
-    return {one["kind"]: one for one in yaml.safe_load_all(output) if one and "helm.sh/hook" in one["metadata"].get("annotations", {})}
+    return {one["kind"]: one for one in parse(output) if "helm.sh/hook" in one["metadata"].get("annotations", {})}
 
 
 def test_helm_test_resources():
@@ -367,7 +373,7 @@ def test_helm_test_resources():
         "Pod": "there",
     }
     long = run(HELM, "template", "a" * 53, str(CHART))
-    assert all(len(one["metadata"]["name"]) <= 40 for one in yaml.safe_load_all(long) if one and one["kind"] == "KvCluster")
+    assert all(len(one["metadata"]["name"]) <= 40 for one in parse(long) if one["kind"] == "KvCluster")
     assert not hooks("test.enabled=false")
 
 

@@ -35,7 +35,8 @@ def output(*command, stderr=subprocess.PIPE):
 def python_tests(*arguments):
     """Lists the tests that pytest would run, with paths relative to the repository."""
     collect = (sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider")
-    lines = output(*collect, f"--rootdir={tiers.ROOT}", *arguments).splitlines()
+    # No test runs here, so pytest need not spend time on rewriting the assertions.
+    lines = output(*collect, "--assert=plain", f"--rootdir={tiers.ROOT}", *arguments).splitlines()
     return [line for line in lines if "::test_" in line]
 
 

@@ -103,12 +103,7 @@ def test():
         Step("Advisories", ("scripts/advisories",)),
         Step(tools, ("scripts/kind", "prepare"), background=True),
         build_rust_tests(WORKSPACE),
-        Step("Test runner", ("scripts/pytest", "tests/runner"), counter=count_pytest),
-        cargo_test(
-            "Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT
-        ),
-        BUILD_PROGRAMS,
-        # The following steps mostly wait for timers, which leaves CPU time for the simulators.
+        # The simulators take the most CPU time, so they use whatever the following steps leave.
         cargo_test(
             "Simulators",
             (*WORKSPACE, "--tests"),
@@ -117,6 +112,11 @@ def test():
             env=TEST_SEEDS,
             background=True,
         ),
+        Step("Test runner", ("scripts/pytest", "tests/runner"), counter=count_pytest),
+        cargo_test(
+            "Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT
+        ),
+        BUILD_PROGRAMS,
         pytest("Processes and clients", "e2e", "test"),
         pytest("Chart and API server", "api-server", "test", after=(tools,)),
         pytest("Smoke path on kind", "kind", "test"),
