@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build run run-regions check test test-full sim operator-sim soak fuzz advisories bench images dist kind-up kind-down generate fmt clean
+.PHONY: help setup build build-local run run-regions check test test-full test-status sim operator-sim soak fuzz advisories bench images dist kind-up kind-down generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -17,10 +17,13 @@ setup: ## Install the Debian packages that the build needs
 build: setup ## Build kv-node, kv-operator and kv-pipeline
 	scripts/build programs
 
-run: build ## Run the three nodes of examples/cluster.yaml on this machine until Ctrl-C
+build-local: setup
+	scripts/build local
+
+run: build-local ## Run the three nodes of examples/cluster.yaml on this machine until Ctrl-C
 	$(BIN)/kv-operator local -f examples/cluster.yaml
 
-run-regions: build ## Run the two regions of examples/regions.yaml on this machine until Ctrl-C
+run-regions: build-local ## Run the two regions of examples/regions.yaml on this machine until Ctrl-C
 	$(BIN)/kv-operator local -f examples/regions.yaml
 
 check: ## Run format, Clippy, unit and API tests, and a few simulator seeds (P=crate for one crate)
@@ -29,19 +32,22 @@ check: ## Run format, Clippy, unit and API tests, and a few simulator seeds (P=c
 test: ## Run what CI runs, including real processes and a smoke path on kind (needs root)
 	@$(TIERS) test
 
-test-full: ## Run the long tests that `make test` leaves out (PART=name for one part; needs root)
+test-full: ## Run the long tests that have not passed on this commit (PART=name or all; needs root)
 	@$(TIERS) full $(PART)
+
+test-status: ## List the parts of `make test-full` that have not passed on this commit
+	@$(TIERS) status
 
 sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|growth|leaderless|lying-gossip|regions|scale-out)
 	scripts/build sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 
 operator-sim: setup ## Replay a seed of the operator simulator (SEED=7)
-	scripts/build test-programs
+	scripts/build test-tools
 	$(CARGO_TARGET_DIR)/debug/operator-sim --seed $(or $(SEED),1) --trace
 
 soak: setup ## Run both simulators until a seed fails or until Ctrl-C
-	scripts/build sim test-programs
+	scripts/build sim test-tools
 	@$(BIN)/sim --soak & $(BIN)/sim --soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim --soak & \
 	  wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
 

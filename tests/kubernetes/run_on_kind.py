@@ -11,12 +11,11 @@ import tempfile
 from contextlib import closing
 
 import pytest
-from kube.kind import HERE, TARGET, Kind
+from kube.kind import HERE, Kind
 from kube.operator import NAMESPACE, images
 
 #: Keeps the cluster after the run and reuses a running one, which helps when writing tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
-IMAGES = os.environ.get("RINGKV_IMAGES") or str(TARGET / "images")
 #: The phases in order, with their pytest options. With four tests at a time on two cores,
 #: kube-proxy cannot keep up.
 PHASES = {"serial": (), "parallel": ("-n", "2", "--dist", "worksteal")}
@@ -34,7 +33,7 @@ def phase_of(test):
 
 
 def bring_up(kind):
-    archives = images(IMAGES)
+    archives = images(os.environ["RINGKV_IMAGES"])
     for archive in archives:
         assert os.path.exists(archive), f"{archive} is missing; start the tests with scripts/kind"
     if kind.exists() and not KEEP:

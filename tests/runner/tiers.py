@@ -43,7 +43,10 @@ MEASUREMENT = "transport_costs"
 LINTED_FEATURES = "kv-sim/mutants,kv-operator-sim/mutants"
 
 WORKSPACE = ("--workspace",)
-BUILD_PROGRAMS = Step("Build programs", ("scripts/build", "programs", "next"))
+#: `make test` runs programs that share their build with the Rust tests. The parts of
+#: `make test-full` run the optimized programs that are shipped.
+DEV, RELEASE = {"RINGKV_PROFILE": "dev"}, {"RINGKV_PROFILE": "release"}
+BUILD_PROGRAMS = Step("Build optimized programs", ("scripts/build", "test-release"))
 FORMAT_SCHEMA = Step("Schema of the formats", ("python3", "scripts/generate_schema.py", "--check"))
 RUST_DOCUMENTATION = Step(
     "Rust documentation",
@@ -58,13 +61,13 @@ def cargo_test(name, selection, *arguments, env=FIXED_CASES, **options):
     return Step(name, command, env, count_cargo, **options)
 
 
-def pytest(name, script, part, **options):
+def pytest(name, script, part, env=RELEASE, **options):
     """Returns a step that runs the Python tests of one part with one of the scripts."""
-    return Step(name, (f"scripts/{script}", f"--part={part}"), counter=count_pytest, **options)
+    return Step(name, (f"scripts/{script}", f"--part={part}"), env, count_pytest, **options)
 
 
-def setup(*what):
-    return Step("Setup", ("scripts/setup", "build", *what))
+def setup():
+    return Step("Setup", ("scripts/setup", "build"))
 
 
 def rust_lints(selection):
@@ -95,14 +98,17 @@ def test():
     tools = "Kubernetes tools"
     return [
         Step("Kubernetes settings", ("scripts/kind", "check")),
-        setup("python", "faults", "java"),
+        setup(),
+        # These builds use the CPU while other steps wait for downloads.
+        Step("RocksDB", ("scripts/rocksdb",), background=True),
+        Step("Test clients", ("scripts/setup", "python", "faults", "java")),
+        Step(tools, ("scripts/kind", "prepare"), background=True),
         FORMAT_SCHEMA,
         *rust_lints(WORKSPACE),
-        RUST_DOCUMENTATION,
         Step("Other lints", ("scripts/lint",)),
         Step("Advisories", ("scripts/advisories",)),
-        Step(tools, ("scripts/kind", "prepare"), background=True),
         build_rust_tests(WORKSPACE),
+        Step("Build programs", ("scripts/build", "test-dev")),
         # The simulators take the most CPU time, so they use whatever the following steps leave.
         cargo_test(
             "Simulators",
@@ -116,10 +122,9 @@ def test():
         cargo_test(
             "Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT
         ),
-        BUILD_PROGRAMS,
-        pytest("Processes and clients", "e2e", "test"),
-        pytest("Chart and API server", "api-server", "test", after=(tools,)),
-        pytest("Smoke path on kind", "kind", "test"),
+        pytest("Processes and clients", "e2e", "test", DEV),
+        pytest("Chart and API server", "api-server", "test", DEV, after=(tools,)),
+        pytest("Smoke path on kind", "kind", "test", DEV),
     ]
 
 

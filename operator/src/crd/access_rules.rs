@@ -1,5 +1,5 @@
 //! The validation rules of a `KvAccessKey`, and of the access settings and Secret names of a
-//! `KvCluster`, in the same form as [`super::rules`]. `tests/access_rules.rs` verifies that the CEL
+//! `KvCluster`, in the same form as [`super::rules`]. `tests/rules/access.rs` verifies that the CEL
 //! and Rust versions agree.
 
 use kube::ResourceExt;

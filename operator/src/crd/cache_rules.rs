@@ -1,5 +1,5 @@
 //! The validation rules of a `KvCache`, in the same form as [`super::rules`].
-//! `tests/cache_rules.rs` verifies that the CEL and Rust versions agree.
+//! `tests/rules/cache.rs` verifies that the CEL and Rust versions agree.
 
 use std::time::Duration;
 

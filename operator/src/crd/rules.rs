@@ -1,7 +1,7 @@
 //! The validation rules of a `KvCluster`.
 //!
 //! Each rule has a CEL expression, which the API server evaluates, and an equivalent Rust check.
-//! `tests/rules.rs` verifies that both give the same results and messages.
+//! `tests/rules/cluster.rs` verifies that both give the same results and messages.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 

@@ -1,5 +1,5 @@
 //! The validation rules of a `KvTable`, in the same form as [`super::rules`].
-//! `tests/table_rules.rs` verifies that the CEL and Rust versions agree.
+//! `tests/rules/table.rs` verifies that the CEL and Rust versions agree.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::ValidationRule;
 

@@ -1,5 +1,5 @@
 //! The validation rules for the indexes and the optional settings of a `KvTable`, in the same form
-//! as [`super::rules`]. `tests/table_settings_rules.rs` verifies that the CEL and Rust versions
+//! as [`super::rules`]. `tests/rules/table_settings.rs` verifies that the CEL and Rust versions
 //! agree.
 //!
 //! The DynamoDB API checks the rest, such as the syntax of a policy and conflicting attribute

@@ -1,5 +1,5 @@
 //! The validation rules of `spec.backup` and of the backup resources, in the same form as
-//! [`crate::crd::rules`]. `tests/backup_rules.rs` verifies that the CEL and Rust versions agree.
+//! [`crate::crd::rules`]. `tests/rules/backup.rs` verifies that the CEL and Rust versions agree.
 
 use super::{
     BackupLocation, BackupSettings, KvBackupScheduleSpec, KvBackupSpec, KvRestoreSpec, LATEST,

@@ -5,7 +5,7 @@
 //! - `cluster`: the rules for the resources, Services and volumes of a `KvCluster`.
 //! - `syntax`: labels and annotations, in CEL and in Rust.
 //!
-//! The rules have the same form as [`super::rules`]. `tests/pod_rules.rs` verifies that the CEL and
+//! The rules have the same form as [`super::rules`]. `tests/rules/pod.rs` verifies that the CEL and
 //! Rust versions agree.
 
 #[macro_use]

@@ -1,7 +1,6 @@
 //! Checks that the CEL and Rust versions of the `KvCluster` rules agree.
 
-mod rule_checker;
-
+use crate::checker::RuleChecker;
 use kv_operator::crd::rules;
 use kv_operator::crd::{
     Auth, AuthMode, Background, Bytes, Capacity, Day, Growth, KvCluster, KvClusterSpec,
@@ -9,7 +8,6 @@ use kv_operator::crd::{
     Tls, Upgrade,
 };
 use proptest::prelude::*;
-use rule_checker::RuleChecker;
 
 const RIDES: RuleChecker<KvCluster, KvClusterSpec> = RuleChecker {
     name: "rides",

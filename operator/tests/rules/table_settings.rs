@@ -1,9 +1,7 @@
 //! Checks that the CEL and Rust versions of the rules for a table's indexes and settings agree.
 
-mod rule_checker;
-
+use crate::checker::RuleChecker;
 use kv_operator::crd::{KvTable, KvTableSpec, table_rules, table_settings_rules};
-use rule_checker::RuleChecker;
 
 const ORDERS: RuleChecker<KvTable, KvTableSpec> = RuleChecker {
     name: "orders",

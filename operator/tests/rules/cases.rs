@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::rule_checker::RuleChecker;
+use crate::checker::RuleChecker;
 
 /// The values that one field is tested with, by its path: first those that are accepted, and then
 /// those that are rejected. An empty path replaces the whole spec.

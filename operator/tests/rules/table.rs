@@ -1,13 +1,11 @@
 //! Checks that the CEL and Rust versions of the `KvTable` rules agree.
 
-mod rule_checker;
-
+use crate::checker::RuleChecker;
 use kv_operator::crd::{
     AutoScaling, BillingMode, KeyType, KvTable, KvTableSpec, PointInTimeRecovery, ReplicationMode,
     ScalingPolicy, TableBilling, TableKey, TableKeys, TableReplication, table_rules,
 };
 use proptest::prelude::*;
-use rule_checker::RuleChecker;
 
 const ORDERS: RuleChecker<KvTable, KvTableSpec> = RuleChecker {
     name: "orders",

@@ -1,11 +1,9 @@
 //! Checks that the CEL and Rust versions of the rules for pods, Services and volumes agree.
 
-mod rule_checker;
-
+use crate::checker::RuleChecker;
 use kv_operator::crd::rules::{self, Rule};
 use kv_operator::crd::{KvCluster, KvClusterSpec, pod_rules};
 use proptest::prelude::*;
-use rule_checker::RuleChecker;
 
 const POD: &[Rule] = &pod_rules::rules();
 

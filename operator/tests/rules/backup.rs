@@ -1,13 +1,10 @@
 //! Checks that the CEL and Rust versions of the rules for backups agree.
 
-mod rule_cases;
-mod rule_checker;
-
+use crate::cases::{Cases, check};
+use crate::checker::RuleChecker;
 use kv_operator::crd::backup::{KvBackup, KvBackupSchedule, KvRestore, rules};
 use kv_operator::crd::rules::broken;
 use kv_operator::crd::{self, KvCluster};
-use rule_cases::{Cases, check};
-use rule_checker::RuleChecker;
 use serde_json::json;
 
 fn urls(pointer: &'static str) -> Cases {

@@ -1,13 +1,10 @@
 //! Checks that the CEL and Rust versions of the rules of a `KvCache` agree.
 
-mod rule_cases;
-mod rule_checker;
-
+use crate::cases::check;
+use crate::checker::RuleChecker;
 use kv_operator::crd::cache::KvCache;
 use kv_operator::crd::cache_rules;
 use kv_operator::crd::rules::broken;
-use rule_cases::check;
-use rule_checker::RuleChecker;
 use serde_json::json;
 
 #[test]

@@ -1,13 +1,10 @@
 //! Checks that the CEL and Rust versions of the rules for access keys and Secret names agree.
 
-mod rule_cases;
-mod rule_checker;
-
+use crate::cases::{Cases, check};
+use crate::checker::RuleChecker;
 use kv_operator::crd::access::KvAccessKey;
 use kv_operator::crd::rules::broken;
 use kv_operator::crd::{self, KvCluster, access_rules};
-use rule_cases::{Cases, check};
-use rule_checker::RuleChecker;
 use serde_json::json;
 
 fn secret_names(pointer: &'static str) -> Cases {
