@@ -11,7 +11,7 @@ jobs:
   release:
     needs: test
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     permissions:
       contents: write
     env:
@@ -26,8 +26,9 @@ jobs:
           { echo "The tag differs from the version in Cargo.toml."; exit 1; }
         [ -n "$REGISTRY" ] || { echo "Set the repository variable REGISTRY."; exit 1; }
     - uses: ./.github/actions/setup
-    - run: sudo --preserve-env env "PATH=$PATH" make setup
-    - run: make dist "REGISTRY=$REGISTRY"
+    # The tests need root. `make dist` then packs the programs that they have tested.
+    - run: sudo --preserve-env env "PATH=$PATH" make test-full PART=release
+    - run: sudo --preserve-env env "PATH=$PATH" make dist "REGISTRY=$REGISTRY"
     - name: Push the images
       env:
         USERNAME: ${{ secrets.REGISTRY_USERNAME }}

@@ -1,6 +1,6 @@
 """Rolling upgrades to the next version. Rollback works only until the cluster version is raised.
 
-Once the version is raised, `kv-node-next` (`scripts/build test-dev`) adds a field to a metadata record,
+Once the version is raised, `kv-node-next` (see `scripts/build`) adds a field to a metadata record,
 to metadata log commands and to node reports. It counts how often it reads each.
 """
 

@@ -25,6 +25,10 @@ LOW_PRIORITY = (
 )
 
 
+class Interrupted(Exception):
+    """A signal has stopped the run. Its steps have ended, and its summary has been printed."""
+
+
 def count_cargo(line):
     """Returns the test counts in a summary line of Rust's test harness, or None for other lines."""
     match = re.match(r"test result: \w+\. (\d+) passed; (\d+) failed;", line)
@@ -141,8 +145,12 @@ def stop(executions):
 
 
 def run(title, steps):
-    """Runs the steps in order, prints a summary, and returns whether all of them passed."""
+    """Runs the steps in order, prints a summary, and returns whether all of them passed.
+
+    Raises `Interrupted` after Ctrl-C, SIGTERM or SIGHUP.
+    """
     started, running, finished = time.monotonic(), {}, {}
+    is_interrupted = False
 
     def finish(name):
         """Returns whether the run may continue."""
@@ -171,10 +179,14 @@ def run(title, steps):
     try:
         run_steps()
     except KeyboardInterrupt:
+        is_interrupted = True
         print("\n=== Interrupted. Waiting for the running steps to clean up.", flush=True)
     finally:
         stop(running.values())
-    return summarize(title, steps, finished, time.monotonic() - started)
+    passed = summarize(title, steps, finished, time.monotonic() - started)
+    if is_interrupted:
+        raise Interrupted
+    return passed
 
 
 def summarize(title, steps, finished, seconds):

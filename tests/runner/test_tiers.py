@@ -23,7 +23,9 @@ SUITES = {
 }
 
 TEST_STEPS = [step for step in tiers.test() if step.counter]
-FULL_STEPS = [step for steps in tiers.PARTS.values() for step in steps if step.counter]
+#: The part `release` repeats tests of `make test`, with other programs.
+OTHER_PARTS = [steps for name, steps in tiers.PARTS.items() if name != "release"]
+FULL_STEPS = [step for steps in OTHER_PARTS for step in steps if step.counter]
 
 
 def output(*command, stderr=subprocess.PIPE):
@@ -93,6 +95,15 @@ def test_each_rust_target_behind_a_feature_is_linted_and_belongs_to_one_part():
             selector = ("--test", target["name"])
             steps = [step for step in FULL_STEPS if selector in zip(step.command, step.command[1:])]
             assert len(steps) == 1, f"{len(steps)} steps run {package}'s test {target['name']}"
+
+
+def test_the_shipped_programs_pass_the_process_tests_of_make_test():
+    def commands(steps, profile):
+        return [step.command for step in steps if step.env.get("RINGKV_PROFILE") == profile]
+
+    assert commands(tiers.PARTS["release"], "release") == commands(TEST_STEPS, "dev") != []
+    workflow = (tiers.ROOT / ".github/workflows/release.yaml").read_text()
+    assert "make test-full PART=release" in workflow
 
 
 def test_the_testing_guide_lists_every_part():

@@ -1,15 +1,17 @@
 """Defines what `make check`, `make test` and each part of `make test-full` run.
 
-Usage: tiers.py check [CRATE] | test | full [PART]
+Usage: tiers.py check [CRATE] | test | full [PART|all] | status
 
 docs/testing.md explains the tiers, and how to assign a test to one.
 """
 
 import os
 import sys
+import time
 from pathlib import Path
 
-from steps import Step, count_cargo, count_pytest, run
+from results import Results, describe_commit
+from steps import Interrupted, Step, count_cargo, count_pytest, run
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -83,6 +85,15 @@ def build_rust_tests(selection):
     return Step("Build Rust tests", ("scripts/cargo", "test", "--locked", "--no-run", *selection))
 
 
+def program_tests(profile, after_tools=()):
+    """Returns the steps of `make test` that run the programs."""
+    return [
+        pytest("Processes and clients", "e2e", "test", profile),
+        pytest("Chart and API server", "api-server", "test", profile, after=after_tools),
+        pytest("Smoke path on kind", "kind", "test", profile),
+    ]
+
+
 def check(crate=None):
     selection = ("--package", crate) if crate else WORKSPACE
     return [
@@ -122,9 +133,7 @@ def test():
         cargo_test(
             "Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT
         ),
-        pytest("Processes and clients", "e2e", "test", DEV),
-        pytest("Chart and API server", "api-server", "test", DEV, after=(tools,)),
-        pytest("Smoke path on kind", "kind", "test", DEV),
+        *program_tests(DEV, after_tools=(tools,)),
     ]
 
 
@@ -139,6 +148,11 @@ def on_kind(part):
 
 #: The parts of `make test-full`. Each must take at most 30 minutes on two cores.
 PARTS = {
+    "release": [
+        RUST_DOCUMENTATION,
+        BUILD_PROGRAMS,
+        *program_tests(RELEASE),
+    ],
     "simulation": [
         cargo_test(
             "simulation", (*NODE_SIMULATOR, "--test", "simulation"), "--nocapture", env=FULL_SEEDS
@@ -183,23 +197,58 @@ PARTS = {
 }
 
 
+def run_parts(parts, results):
+    """Runs each part of `parts`, which maps names to steps, and records its result."""
+    passed = True
+    for name, steps in parts.items():
+        commit, started = describe_commit(ROOT), time.monotonic()
+        part_passed = run(f"make test-full PART={name}", [setup(), *steps])
+        # An edit during the run may have reached some steps and not others.
+        tested = commit if describe_commit(ROOT) == commit else None
+        results.record(name, tested, part_passed, time.monotonic() - started)
+        passed &= part_passed
+    return passed
+
+
 def full(part=None):
-    if part and part not in PARTS:
-        sys.exit(f"There is no part named {part!r}. Choose one of: {', '.join(PARTS)}")
-    steps = [step for name in ([part] if part else PARTS) for step in PARTS[name]]
-    # Several parts start with the same build, which only has to run once.
-    return [setup(), *{step.name: step for step in steps}.values()]
+    results = Results.in_cache()
+    if part == "all":
+        names = list(PARTS)
+    elif part in PARTS:
+        names = [part]
+    elif part:
+        sys.exit(f"There is no part named {part!r}. Choose all, or one of: {', '.join(PARTS)}")
+    else:
+        names = results.pending(PARTS, describe_commit(ROOT))
+    passed = run_parts({name: PARTS[name] for name in names}, results)
+    if part not in PARTS:
+        status()
+    return passed
 
 
-def main(tier=None, *arguments):
-    tiers = {"check": ("check", check), "test": ("test", test), "full": ("test-full", full)}
-    if tier not in tiers:
+def status():
+    print(Results.in_cache().report(PARTS, describe_commit(ROOT)))
+    return True
+
+
+def main(command=None, *arguments):
+    commands = {
+        "check": lambda *crate: run(" ".join(("make check", *crate)), check(*crate)),
+        "test": lambda: run("make test", test()),
+        "full": full,
+        "status": status,
+    }
+    if command not in commands:
         sys.exit(__doc__)
-    target, steps = tiers[tier]
     os.chdir(ROOT)
-    # Many tests cannot run on an existing cluster, so a tier would pass without them.
-    os.environ.pop("KUBECONFIG", None)
-    return 0 if run(" ".join(("make", target, *arguments)), steps(*arguments)) else 1
+    # Many tests cannot run on an existing cluster, so a tier would pass without them. A tier must
+    # also test the programs of this commit.
+    for variable in ("KUBECONFIG", "RINGKV_BIN"):
+        os.environ.pop(variable, None)
+    try:
+        return 0 if commands[command](*arguments) else 1
+    except Interrupted:
+        return 130
 
 
 if __name__ == "__main__":

@@ -10,5 +10,6 @@ runs:
   - shell: bash
     run: |
       rustup toolchain install
+      echo "RUST_VERSION=$(rustc --version | cut -d' ' -f2)" >> "$GITHUB_ENV"
       sudo install -d -o "$USER" /mnt/cache
       echo XDG_CACHE_HOME=/mnt/cache >> "$GITHUB_ENV"
