@@ -3,6 +3,8 @@
 import signal
 import subprocess
 
+import pytest
+
 from harness.binaries import clean_environment
 from harness.client import create_table
 from harness.wait import eventually
@@ -23,6 +25,7 @@ def test_printed_example_commands_work(cluster):
     assert result.returncode == 0 and "Ready True" in result.stdout, (result.stdout, result.stderr)
 
 
+@pytest.mark.part("processes")
 def test_restart_command_replaces_a_hung_node(cluster):
     rides = cluster()
     rides.write("spec:\n  nodes: 3\n  drainSeconds: 0\n")

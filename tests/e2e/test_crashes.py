@@ -25,15 +25,15 @@ KILL_SECONDS = float(os.environ.get("E2E_KILL_SECONDS", "120"))
 THINK = 0.01
 
 
-@pytest.mark.part("test")
-def test_kill_9_of_random_nodes(cluster, seed, log_result):
+@pytest.mark.parametrize("seconds", [pytest.param(40, marks=pytest.mark.part("test")), KILL_SECONDS])
+def test_kill_9_of_random_nodes(cluster, seed, log_result, seconds):
     rides = cluster()
     rides.start()
     create_table(rides.client(), TABLE)
     load = Load(rides.urls(), TABLE, think=THINK, seed=seed).start()
     load.wait_for_acks(100)
     rng, kills = random.Random(seed), 0
-    until = time.monotonic() + KILL_SECONDS
+    until = time.monotonic() + seconds
     while time.monotonic() < until:
         for name in rng.sample(rides.names, rng.choice((1, 1, 1, 2))):
             kills += rides.kill_node(name) is not None
@@ -47,7 +47,7 @@ def test_kill_9_of_random_nodes(cluster, seed, log_result):
     load.stop()
     load.verify()
     log_result(f"seed {seed}, {kills} kills: {load.report()}")
-    assert kills >= KILL_SECONDS / 15, "too few nodes were killed"
+    assert kills >= seconds / 15, "too few nodes were killed"
 
 
 def test_kill_9_of_all_nodes_at_once(cluster, seed, log_result):

@@ -55,7 +55,6 @@ def total_next_version_counts(rides):
     return [sum(one) for one in zip(*(next_version_counts(rides, name) for name in rides.names), strict=True)]
 
 
-@pytest.mark.part("test")
 def test_rollback_works_only_before_version_is_raised(cluster, log_result):
     rides = cluster()
     rides.write(spec("1h"))

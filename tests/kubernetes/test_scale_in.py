@@ -73,7 +73,6 @@ def test_scale_in_waits_for_a_down_node(kind, operator, cluster, log_result):
 
 
 @pytest.mark.kind
-@pytest.mark.part("test")
 def test_scale_in_waits_for_free_space(loop, operator, cluster, log_result):
     rides = cluster(nodes=4, storage={"size": "2Gi", "className": loop}).apply()
     rides.wait_ready()

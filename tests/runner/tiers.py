@@ -19,26 +19,28 @@ ROOT = Path(__file__).resolve().parents[2]
 #: Plain `cargo test` draws new cases.
 FIXED_CASES = {"PROPTEST_RNG_SEED": "7"}
 
-#: With fewer than 200 and 100 seeds, the simulators do not assert that every event was covered.
-TEST_SEEDS = {
-    "SEEDS": "200",
-    "LYING_SEEDS": "24",
-    "GROWTH_SEEDS": "4",
-    "BACKFILL_SEEDS": "24",
-    "BACKUP_SEEDS": "16",
-    "CONTENTION_SEEDS": "6",
-    "SCALE_OUT_SEEDS": "8",
-    "REGIONS_SEEDS": "6",
-    "CAPACITY_SEEDS": "180",
-    "LEADERLESS_SEEDS": "20",
-    "REPLAY_SEEDS": "4",
-    "OPERATOR_SEEDS": "100",
+#: The numbers of seeds in `make test` and in the part `simulation`. Those of `make test` fit into
+#: the CPU time that its other steps leave. Only the full numbers must cover every counted event.
+SEEDS = {
+    "SEEDS": (60, 1000),
+    "LYING_SEEDS": (6, 24),
+    "GROWTH_SEEDS": (2, 4),
+    "BACKFILL_SEEDS": (8, 24),
+    "BACKUP_SEEDS": (8, 200),
+    "CONTENTION_SEEDS": (2, 6),
+    "SCALE_OUT_SEEDS": (2, 8),
+    "REGIONS_SEEDS": (3, 240),
+    "CAPACITY_SEEDS": (63, 180),
+    "LEADERLESS_SEEDS": (8, 300),
+    "REPLAY_SEEDS": (2, 4),
+    "OPERATOR_SEEDS": (32, 100),
 }
-FULL_SEEDS = TEST_SEEDS | {"SEEDS": "1000", "REGIONS_SEEDS": "240", "BACKUP_SEEDS": "200"}
-FULL_SEEDS |= {"LEADERLESS_SEEDS": "300"}
+TEST_SEEDS = {name: str(count) for name, (count, _) in SEEDS.items()}
+FULL_SEEDS = {name: str(count) for name, (_, count) in SEEDS.items()}
 
 #: The names of the simulator tests contain this string.
 SIMULATION = "simulation_"
+OPERATOR_SIMULATION = "simulation_of_the_operator"
 #: An ignored Rust test that only prints measurements.
 MEASUREMENT = "transport_costs"
 #: Features that enable further test targets, which are linted in every run.
@@ -155,7 +157,17 @@ PARTS = {
     ],
     "simulation": [
         cargo_test(
-            "simulation", (*NODE_SIMULATOR, "--test", "simulation"), "--nocapture", env=FULL_SEEDS
+            "simulation (nodes)",
+            (*NODE_SIMULATOR, "--test", "simulation"),
+            "--nocapture",
+            env=FULL_SEEDS,
+        ),
+        cargo_test(
+            "simulation (operator)",
+            (*WORKSPACE, "--test", "simulation"),
+            "--nocapture",
+            OPERATOR_SIMULATION,
+            env=FULL_SEEDS,
         ),
     ],
     "mutants": [
