@@ -23,8 +23,9 @@ SUITES = {
 }
 
 TEST_STEPS = [step for step in tiers.test() if step.counter]
-#: The part `release` repeats tests of `make test`, with other programs.
-OTHER_PARTS = [steps for name, steps in tiers.PARTS.items() if name != "release"]
+#: These parts repeat tests of `make test`, with other programs or with more seeds.
+REPEATING_PARTS = ("release", "simulation")
+OTHER_PARTS = [steps for name, steps in tiers.PARTS.items() if name not in REPEATING_PARTS]
 FULL_STEPS = [step for steps in OTHER_PARTS for step in steps if step.counter]
 
 
