@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | [`reactor`] | The event loop, one per core. It decides which component runs when. |
 //! | `reporting` | Reports of load, size and health to the metadata leader. |
+//! | [`rollback`] | Detects that the node has started from an old copy of its disk. |
 //! | [`leaderless`] | Quorum reads and writes, hints and anti-entropy, for leaderless tables. |
 //! | `replica` | The lifecycle of replicas: splits, snapshots, membership and log truncation. |
 //! | `changefeed` | The consumers of the change log (indexes and streams), and TTL. |
@@ -55,6 +56,7 @@ pub mod read;
 pub mod regions;
 mod replica;
 mod reporting;
+pub mod rollback;
 pub mod scheduler;
 pub mod store;
 pub mod time;

@@ -28,6 +28,8 @@ mutants! {
     CommitsDeposedCommand,
     /// Grants votes right after a restart.
     VotesWithinLeaseAfterRestart,
+    /// Votes and registers without asking any peer whether the disk is an old copy.
+    SkipsStartCheck,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
     SnapshotIndexMismatch,
     /// Truncates the log up to the applied index.

@@ -35,7 +35,7 @@ pub use self::heartbeats::{Heartbeat, HeartbeatFrame, Heartbeats};
 use crate::api;
 use crate::ids::GroupId;
 pub use crate::ids::RequestId;
-use crate::meta::wire::{MetaEvents, MetaRequest, MetaResponse, MetaWatch, NodeReport};
+use crate::meta::wire::{DiskMark, MetaEvents, MetaRequest, MetaResponse, MetaWatch, NodeReport};
 
 /// The newest frame version that this build reads. A node sends frames in the version that its disk
 /// is marked with.
@@ -297,6 +297,10 @@ pub enum PeerMessage {
     FollowerLeaseGrant(FollowerLeaseGrant),
     #[prost(message, tag = "13")]
     Backpressure(Backpressure),
+    #[prost(message, tag = "16")]
+    StartCheck(StartCheck),
+    #[prost(message, tag = "17")]
+    StartCheckResponse(StartCheckResponse),
     #[prost(message, tag = "15")]
     RegionReport(crate::meta::regions::RegionReport),
     #[prost(message, tag = "26")]
@@ -316,9 +320,27 @@ struct Body {
     wall_ms: u64,
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 26, 27, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 26, 27, 28, 29"
     )]
     kind: Option<PeerMessage>,
+}
+
+/// Asks a peer for the latest mark that it knows of the sender. See [`crate::rollback`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct StartCheck {
+    /// Identifies the sender's process.
+    #[prost(fixed64, tag = "1")]
+    pub nonce: u64,
+}
+
+/// The response to a [`StartCheck`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct StartCheckResponse {
+    /// The nonce of the request.
+    #[prost(fixed64, tag = "1")]
+    pub nonce: u64,
+    #[prost(message, optional, tag = "2")]
+    pub known: Option<DiskMark>,
 }
 
 /// Tells a partition's leader that a follower is short of memory for its dedup table and intents.
@@ -478,6 +500,8 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
         (_, Some(12)) => "read-lease",
         (_, Some(13)) => "backpressure",
         (_, Some(15)) => "region-report",
+        (_, Some(16)) => "start-check",
+        (_, Some(17)) => "start-check-response",
         (_, Some(26)) => "capacity-request",
         (_, Some(27)) => "capacity-response",
         (_, Some(28)) => "replica-request",

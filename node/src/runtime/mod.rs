@@ -164,6 +164,7 @@ impl Config {
         reservations: Arc<reactor::RangeReservations>,
         snapshot_bandwidth: Arc<reactor::SnapshotBandwidth>,
         admission: Arc<Controller>,
+        has_synced_writes: Arc<AtomicBool>,
     ) -> reactor::Config {
         reactor::Config {
             node: self.node,
@@ -183,6 +184,7 @@ impl Config {
             reservations,
             snapshot_bandwidth,
             admission,
+            has_synced_writes,
         }
     }
 }
@@ -283,6 +285,7 @@ impl Prepared {
             reactor::RangeReservations::recovered(&*store, &logs).map_err(StartError::Recover)?;
         let reservations = Arc::new(reservations);
         let snapshot_bandwidth = Arc::new(reactor::SnapshotBandwidth::default());
+        let has_synced_writes = Arc::new(AtomicBool::new(false));
         let log_bytes = flush_log_bytes(Memory::detect().usable(), config.reactors);
         let now = mailboxes.clock.now();
         let (mut reactors, mut threads) = (Vec::new(), Vec::new());
@@ -297,6 +300,7 @@ impl Prepared {
                 reservations.clone(),
                 snapshot_bandwidth.clone(),
                 mailboxes.admission.clone(),
+                has_synced_writes.clone(),
             );
             let reactor =
                 Reactor::start(reactor_config, &*store, &logs, now).map_err(StartError::Recover)?;

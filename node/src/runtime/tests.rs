@@ -231,7 +231,14 @@ fn reactor_task(
         ..
     } = prepared;
     let (receiver, notifications) = receivers.remove(0);
-    let reactor_config = config().for_reactor(0, 0, Arc::default(), Arc::default(), Arc::default());
+    let reactor_config = config().for_reactor(
+        0,
+        0,
+        Arc::default(),
+        Arc::default(),
+        Arc::default(),
+        Arc::default(),
+    );
     let now = mailboxes.clock.now();
     reactor_task::ReactorTask {
         reactor: Reactor::start(reactor_config, &*store, &[], now).unwrap(),

@@ -99,6 +99,7 @@ impl Node {
             cluster_id: cluster_id.clone(),
             node_id: node,
             incarnation,
+            nonce,
             wire_version: u32::from(WIRE_VERSION),
             listen: config.listen.peer,
             tls,
@@ -111,6 +112,7 @@ impl Node {
         let transport_metrics = transport_config.metrics.clone();
         let inbound = Arc::new(PeerInbound {
             mailboxes: prepared.mailboxes(),
+            fatal: on_fatal(dir.path()),
         });
         let services = crate::admin::service(&cluster_id, control.clone());
         let services = control.proxies.add_to(services, &cluster_id);

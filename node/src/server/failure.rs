@@ -59,6 +59,9 @@ impl From<FatalError> for Failure {
         };
         let remedy = match &error {
             FatalError::Core(Fatal::DiskRolledBack(_) | Fatal::Inconsistent(_)) => REPLACE,
+            FatalError::Core(Fatal::Diverged(_)) => {
+                "; keep this volume, because it holds acknowledged writes that the cluster lacks"
+            }
             _ => "",
         };
         Failure::new(status, format!("{error}{remedy}"))

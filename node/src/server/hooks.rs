@@ -15,11 +15,13 @@ use crate::transport::Transport;
 pub(super) fn on_fatal(dir: &Path) -> runtime::OnFatal {
     let dir = dir.to_owned();
     Arc::new(move |error| {
-        let is_old_copy = matches!(error, FatalError::Core(Fatal::DiskRolledBack(_)));
+        let has_other_history = matches!(
+            error,
+            FatalError::Core(Fatal::DiskRolledBack(_) | Fatal::Diverged(_))
+        );
         let failure = Failure::from(error);
-        if is_old_copy {
-            // Each start increments the incarnation on disk. After a few more starts, the cluster
-            // would mistake this old copy for the current disk.
+        if has_other_history {
+            // At its next start, the node might meet only peers that cannot tell.
             mark_retired(&dir, &failure);
         } else {
             retire(&dir, &failure);

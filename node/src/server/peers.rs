@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_core::ids::NodeId;
 use kv_core::meta::records::NodeState;
-use kv_core::reactor::Lane as CoreLane;
+use kv_core::reactor::{Fatal, Lane as CoreLane};
 
 use super::failure::{Failure, error_chain, terminate};
 use crate::admin::control::NodeControl;
 use crate::exit::ExitStatus;
 use crate::runtime::mailbox::Mailboxes;
-use crate::runtime::{Network, deliver};
+use crate::runtime::{FatalError, Network, OnFatal, deliver};
 use crate::transport::{
     Admission, Gossip, GossipConfig, Hint, Inbound, Lane, LinkEvent, LinkKind, Reason, Transport,
 };
@@ -55,6 +55,7 @@ impl Network for Peers {
 /// Admits peers and delivers their frames to the reactors.
 pub(super) struct PeerInbound {
     pub(super) mailboxes: Arc<Mailboxes>,
+    pub(super) fatal: OnFatal,
 }
 
 impl Inbound for PeerInbound {
@@ -76,17 +77,23 @@ impl Inbound for PeerInbound {
     }
 
     fn link_event(&self, peer: NodeId, _: LinkKind, event: LinkEvent) {
-        if event == LinkEvent::Rejected(Reason::OldBuild) {
+        let (peer, node) = (peer.0, self.mailboxes.node.0);
+        let message = match event {
             // The cluster version never decreases, so no peer will accept this build again.
-            terminate(&Failure::new(
-                ExitStatus::WrongIdentity,
-                format!(
-                    "node {} reports a cluster version above {}, the highest that this build supports: run a newer build on this node",
-                    peer.0,
-                    kv_core::version::NEWEST
-                ),
-            ));
-        }
+            LinkEvent::Rejected(Reason::OldBuild) => format!(
+                "node {peer} reports a cluster version above {}, the highest that this build supports: run a newer build on this node",
+                kv_core::version::NEWEST
+            ),
+            LinkEvent::Rejected(Reason::Copy) => format!(
+                "node {peer} has found another process at the address of node {node}, so this one runs on a copy of its disk: stop it, or adopt the copy as a cluster of its own"
+            ),
+            LinkEvent::Rejected(Reason::LowerIncarnation) => {
+                let why = format!("node {peer} knows of a later start of node {node}");
+                return (self.fatal)(FatalError::Core(Fatal::DiskRolledBack(why)));
+            }
+            _ => return,
+        };
+        terminate(&Failure::new(ExitStatus::WrongIdentity, message));
     }
 }
 

@@ -235,6 +235,7 @@ impl Link {
                 cluster_id: shared.cluster_id.clone(),
                 node_id: shared.node_id.0,
                 incarnation: shared.incarnation,
+                nonce: shared.nonce,
                 wire_version: shared.written_wire_version(),
                 link: self.kind.to_wire().into(),
                 to_node: self.peer.0,

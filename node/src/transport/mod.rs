@@ -11,14 +11,15 @@
 //!   `Small` and `Gossip`) and another for `Bulk`, so that a snapshot never delays a heartbeat.
 //! - Delivery is at most once, and in order within a lane. Messages in flight are lost when a
 //!   connection breaks, and messages for an unreachable peer are dropped.
-//! - A peer may act only as the cluster and node id in its certificate. A removed id, an older
-//!   incarnation or a newer wire version is rejected with a [`Reason`].
+//! - A peer may act only as the cluster and node id in its certificate. A removed id, a copy of
+//!   a node, an older incarnation or a newer wire version is rejected with a [`Reason`].
 //! - Every queue is bounded ([`Limits`]). When one is full, `send` returns [`SendError::Full`].
 //!
 //! Modules:
 //! - Sending: `outbox` (queues), `link` (the connection's lifecycle) and `connect` (dialing).
 //! - Receiving: `listen` (TLS handshakes), `connections` (open connections), `serve` (the gRPC
-//!   service), `sessions` (open streams) and `rejection` (rejection reasons).
+//!   service), `identify` (copies of nodes), `sessions` (open streams) and `rejection` (rejection
+//!   reasons).
 //! - `tls`: loads and reloads certificates.
 //! - `dialer`: the connections of a proxy to the nodes.
 //! - `gossip`: failure detection and hints.
@@ -28,6 +29,7 @@ mod connect;
 mod connections;
 mod dialer;
 mod gossip;
+mod identify;
 mod link;
 mod listen;
 mod metrics;
@@ -76,6 +78,7 @@ pub use tls::{Credentials, Fingerprint, IdentityError, TlsError, TlsFiles, ident
 
 use crate::telemetry::DropLog;
 use connections::Connections;
+use identify::Processes;
 use link::Link;
 use metrics::LaneMetrics;
 use serve::PeerService;
@@ -194,6 +197,8 @@ pub struct Config {
     pub node_id: NodeId,
     /// Increases with every start of the node.
     pub incarnation: u64,
+    /// A random number that identifies this process.
+    pub nonce: u64,
     /// The newest wire version that this build can read. It is also the version that is written
     /// until [`Transport::set_wire_version`] is called.
     pub wire_version: u32,
@@ -273,6 +278,7 @@ pub(crate) struct Shared {
     cluster_id: String,
     node_id: NodeId,
     incarnation: u64,
+    nonce: u64,
     /// The newest wire version that this node can read.
     wire_version: u32,
     written_wire_version: AtomicU32,
@@ -284,6 +290,7 @@ pub(crate) struct Shared {
     /// One log per [`DropReason`], so that frequent drops do not hide rare ones.
     drop_logs: [DropLog; 4],
     sessions: Sessions,
+    processes: Processes,
     connections: Arc<Connections>,
     gossip: ArcSwapOption<mpsc::Sender<(NodeId, Bytes)>>,
     stop: CancellationToken,
@@ -373,6 +380,7 @@ impl Transport {
             cluster_id: config.cluster_id,
             node_id: config.node_id,
             incarnation: config.incarnation,
+            nonce: config.nonce,
             wire_version: config.wire_version,
             written_wire_version: AtomicU32::new(config.wire_version),
             limits: config.limits,
@@ -382,6 +390,7 @@ impl Transport {
             metrics: config.metrics,
             drop_logs: Default::default(),
             sessions: Sessions::default(),
+            processes: Processes::default(),
             connections: Arc::default(),
             gossip: ArcSwapOption::empty(),
             stop: CancellationToken::new(),
@@ -465,6 +474,7 @@ impl Transport {
     /// queues. This node's own entry is ignored.
     pub fn set_peers(&self, addresses: HashMap<NodeId, String>) {
         let _changing = self.changing.lock();
+        self.shared.processes.set_addresses(&addresses);
         let previous = self.peers.load_full();
         let mut peers = HashMap::with_capacity(addresses.len());
         for (id, address) in addresses {

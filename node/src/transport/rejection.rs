@@ -30,6 +30,10 @@ pub enum Rejection {
     },
     #[error("node {} was removed from the cluster; its id is never used again: start it with an empty disk under a new id", node.0)]
     Removed { node: NodeId },
+    #[error("another process serves as node {} at {address}, so the sender is a copy of that node: stop the copy", node.0)]
+    Copy { node: NodeId, address: String },
+    #[error("node {} does not respond at {address}, so the sender may be a copy of it: check that name and the network", node.0)]
+    Unreachable { node: NodeId, address: String },
     #[error("incarnation {presented} of node {} is older than {known}, the latest known: its disk was rolled back or cloned; replace the node", node.0)]
     LowerIncarnation {
         node: NodeId,
@@ -59,6 +63,8 @@ pub enum Reason {
     WrongNode,
     ForeignIdentity,
     Removed,
+    Copy,
+    Unreachable,
     LowerIncarnation,
     NewerWireVersion,
     OldBuild,
@@ -68,11 +74,13 @@ pub enum Reason {
 }
 
 impl Reason {
-    pub const ALL: [Reason; 9] = [
+    pub const ALL: [Reason; 11] = [
         Reason::OtherCluster,
         Reason::WrongNode,
         Reason::ForeignIdentity,
         Reason::Removed,
+        Reason::Copy,
+        Reason::Unreachable,
         Reason::LowerIncarnation,
         Reason::NewerWireVersion,
         Reason::OldBuild,
@@ -87,6 +95,8 @@ impl Reason {
             Reason::WrongNode => "wrong-node",
             Reason::ForeignIdentity => "foreign-identity",
             Reason::Removed => "removed",
+            Reason::Copy => "copy",
+            Reason::Unreachable => "unreachable",
             Reason::LowerIncarnation => "lower-incarnation",
             Reason::NewerWireVersion => "newer-wire-version",
             Reason::OldBuild => "old-build",
@@ -117,6 +127,8 @@ impl Rejection {
             Rejection::WrongNode { .. } => Reason::WrongNode,
             Rejection::ForeignIdentity { .. } => Reason::ForeignIdentity,
             Rejection::Removed { .. } => Reason::Removed,
+            Rejection::Copy { .. } => Reason::Copy,
+            Rejection::Unreachable { .. } => Reason::Unreachable,
             Rejection::LowerIncarnation { .. } => Reason::LowerIncarnation,
             Rejection::NewerWireVersion { .. } => Reason::NewerWireVersion,
             Rejection::OldBuild { .. } => Reason::OldBuild,

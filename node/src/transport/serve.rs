@@ -11,7 +11,7 @@ use std::time::Duration;
 use kv_core::ids::NodeId;
 use kv_proto::identity::{Identity, Role};
 use kv_proto::peer::peer_server::Peer;
-use kv_proto::peer::{self, Frame, Hello, Welcome, frame};
+use kv_proto::peer::{self, Frame, Hello, IdentifyRequest, IdentifyResponse, Welcome, frame};
 use tokio::time::timeout;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::listen::Caller;
 use super::rejection::Rejection;
 use super::sessions::Session;
-use super::{Admission, Lane, LinkKind, Shared};
+use super::{Admission, Lane, LinkKind, Shared, identify};
 
 /// The timeout from the opening of a stream to its Hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -34,6 +34,14 @@ pub(super) struct PeerService {
 impl Peer for PeerService {
     type OpenStream = Incoming;
 
+    async fn identify(
+        &self,
+        _: Request<IdentifyRequest>,
+    ) -> Result<Response<IdentifyResponse>, Status> {
+        let nonce = self.shared.nonce;
+        Ok(Response::new(IdentifyResponse { nonce }))
+    }
+
     async fn open(&self, request: Request<Streaming<Frame>>) -> Result<Response<Incoming>, Status> {
         let caller = request
             .extensions()
@@ -46,7 +54,7 @@ impl Peer for PeerService {
             Err(_) => return Err(Status::deadline_exceeded("timed out waiting for a Hello")),
         };
         let session = match hello {
-            Some(frame::Kind::Hello(hello)) => self.admit(&caller, &hello),
+            Some(frame::Kind::Hello(hello)) => self.admit(&caller, &hello).await,
             _ => Err(Rejection::Malformed("the first frame is not a Hello")),
         };
         match session {
@@ -68,7 +76,7 @@ impl Peer for PeerService {
 }
 
 impl PeerService {
-    fn admit(&self, caller: &Caller, hello: &Hello) -> Result<Arc<Session>, Rejection> {
+    async fn admit(&self, caller: &Caller, hello: &Hello) -> Result<Arc<Session>, Rejection> {
         let shared = &self.shared;
         let claimed = NodeId(hello.node_id);
         if hello.cluster_id != shared.cluster_id {
@@ -107,14 +115,14 @@ impl PeerService {
             });
         }
         let kind = LinkKind::from_wire(hello.link).ok_or(Rejection::Malformed("unknown link"))?;
-        if let Some(rejection) = rejection_for(
-            claimed,
-            hello.incarnation,
-            shared.inbound.peer_state(claimed, hello.incarnation),
-        ) {
-            return Err(rejection);
+        // A copy must learn that it is one, and not that its incarnation is too low. A removed node
+        // has no address, and passes.
+        identify::verify(shared, claimed, hello.nonce).await?;
+        let admission = shared.inbound.peer_state(claimed, hello.incarnation);
+        match rejection_for(claimed, hello.incarnation, admission) {
+            Some(rejection) => Err(rejection),
+            None => Ok(shared.sessions.begin(claimed, kind, hello.incarnation)),
         }
-        shared.sessions.begin(claimed, kind, hello.incarnation)
     }
 }
 

@@ -34,27 +34,9 @@ struct State {
 }
 
 impl Sessions {
-    /// Starts a session and ends the peer's previous one, whose connection may be half-open. Fails
-    /// if a newer incarnation of the peer is connected.
-    pub(super) fn begin(
-        &self,
-        from: NodeId,
-        kind: LinkKind,
-        incarnation: u64,
-    ) -> Result<Arc<Session>, Rejection> {
+    /// Starts a session and ends the peer's previous one, whose connection may be half-open.
+    pub(super) fn begin(&self, from: NodeId, kind: LinkKind, incarnation: u64) -> Arc<Session> {
         let mut open = self.open.lock();
-        let known = [LinkKind::Small, LinkKind::Bulk]
-            .into_iter()
-            .filter_map(|kind| open.get(&(from, kind)))
-            .map(|session| session.incarnation)
-            .max();
-        if let Some(known) = known.filter(|known| *known > incarnation) {
-            return Err(Rejection::LowerIncarnation {
-                node: from,
-                presented: incarnation,
-                known,
-            });
-        }
         let session = Arc::new(Session {
             from,
             kind,
@@ -65,7 +47,7 @@ impl Sessions {
         if let Some(previous) = open.insert((from, kind), session.clone()) {
             previous.end(None);
         }
-        Ok(session)
+        session
     }
 
     /// Removes a session whose stream was dropped.
@@ -136,44 +118,21 @@ mod tests {
     }
 
     #[test]
-    fn new_stream_replaces_the_old_unless_its_incarnation_is_lower() {
+    fn new_stream_replaces_the_old_one_of_its_link() {
         let sessions = Sessions::default();
-        let first = sessions
-            .begin(NodeId(1), LinkKind::Small, 5)
-            .expect("first");
-        let bulk = sessions
-            .begin(NodeId(1), LinkKind::Bulk, 5)
-            .expect("another link");
-        let second = sessions
-            .begin(NodeId(1), LinkKind::Small, 5)
-            .expect("same incarnation");
+        let first = sessions.begin(NodeId(1), LinkKind::Small, 5);
+        let bulk = sessions.begin(NodeId(1), LinkKind::Bulk, 5);
+        let second = sessions.begin(NodeId(1), LinkKind::Small, 5);
         assert_eq!(ended(&first), Poll::Ready(None));
         assert_eq!(ended(&second), Poll::Pending);
         assert_eq!(ended(&bulk), Poll::Pending);
-
-        let rejection = sessions
-            .begin(NodeId(1), LinkKind::Small, 4)
-            .expect_err("older incarnation");
-        assert_eq!(
-            rejection,
-            Rejection::LowerIncarnation {
-                node: NodeId(1),
-                presented: 4,
-                known: 5
-            }
-        );
-        assert_eq!(ended(&second), Poll::Pending);
     }
 
     #[test]
     fn forgetting_an_ended_stream_keeps_its_successor() {
         let sessions = Sessions::default();
-        let first = sessions
-            .begin(NodeId(1), LinkKind::Small, 1)
-            .expect("first");
-        let second = sessions
-            .begin(NodeId(1), LinkKind::Small, 1)
-            .expect("second");
+        let first = sessions.begin(NodeId(1), LinkKind::Small, 1);
+        let second = sessions.begin(NodeId(1), LinkKind::Small, 1);
         sessions.forget(&first);
         sessions.recheck(|node, _| Some(Rejection::Removed { node }));
         assert_eq!(

@@ -148,6 +148,7 @@ impl TestNode {
             cluster_id: CLUSTER.to_owned(),
             node_id: NodeId(id),
             incarnation: 10,
+            nonce: uuid::Uuid::new_v4().as_u64_pair().1,
             wire_version: WIRE_VERSION,
             listen,
             tls,

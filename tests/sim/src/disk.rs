@@ -144,6 +144,18 @@ impl Disk {
         self.store.crash(random.next_u64());
     }
 
+    /// Returns a snapshot of the disk, which holds what a power failure would leave at least.
+    pub fn copy(&self) -> Disk {
+        Disk {
+            store: self.store.copy(),
+            log: self.log.copy(),
+            incarnation: self.incarnation,
+            nonce: self.nonce,
+            version: self.version,
+            ..Disk::default()
+        }
+    }
+
     /// Corrupts one key-value pair of the engine: the one at index `choice` modulo the number of
     /// pairs.
     pub fn corrupt_block(&mut self, choice: u64) -> Result<()> {

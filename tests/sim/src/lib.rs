@@ -11,7 +11,7 @@
 //!
 //! - Event loop: [`World`], [`random`], [`trace`] and [`counts`].
 //! - Environment: [`node`], [`clock`], [`disk`], [`network`] and `bootstrap`.
-//! - Faults: [`schedule`] plans them, and `faults` injects them.
+//! - Faults: [`schedule`] plans them, and `faults` injects them. `copies` runs copies of disks.
 //! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
 //!   metadata reads.
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
@@ -28,6 +28,7 @@ mod bootstrap;
 mod capacity;
 pub mod clock;
 mod contention;
+mod copies;
 pub mod counts;
 pub mod disk;
 mod faults;

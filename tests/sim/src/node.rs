@@ -174,6 +174,7 @@ impl Node {
         let reservations = Arc::new(reservations);
         let admission = Arc::new(kv_core::admission::Controller::default());
         let snapshot_bandwidth = Arc::new(SnapshotBandwidth::default());
+        let has_synced_writes = Arc::default();
         for reactor in 0..REACTORS {
             let config = Config {
                 node: NodeId(self.id),
@@ -190,6 +191,7 @@ impl Node {
                 reservations: reservations.clone(),
                 snapshot_bandwidth: snapshot_bandwidth.clone(),
                 admission: admission.clone(),
+                has_synced_writes: Arc::clone(&has_synced_writes),
             };
             let reactor =
                 Reactor::start(config, &self.disk.store, &logs, now).map_err(StartError::Core)?;

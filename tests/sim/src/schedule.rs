@@ -34,7 +34,16 @@ pub enum Fault {
     Start {
         node: u64,
     },
-    /// The node loses its disk and never returns.
+    /// Takes a snapshot of the node's disk.
+    CopyDisk {
+        node: u64,
+    },
+    /// Runs a second process of the node for a while, on a copy of its disk.
+    RunCopy {
+        node: u64,
+    },
+    /// The node loses its disk and never returns. If the disk has a snapshot, a process starts from
+    /// that.
     LoseDisk {
         node: u64,
     },
@@ -276,6 +285,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         true => repair_after_ms(seed, nodes, is_lost, &mut faults),
         false => 0,
     };
+    add_copies(seed, nodes, &mut faults);
     faults.retain(|(at, _)| *at < FAULTS_END_US);
     faults.push((FAULTS_END_US, Fault::Heal));
     faults.sort_by_key(|(at, _)| *at);
@@ -356,6 +366,23 @@ fn repair_after_ms(seed: u64, nodes: u64, is_lost: bool, faults: &mut Vec<(u64, 
         faults.push((at, Fault::LoseDisk { node }));
     }
     REPAIR_AFTER_MS
+}
+
+/// Takes a snapshot some time before each loss of a disk, and sometimes runs a copy beside a node.
+/// It uses a separate generator.
+fn add_copies(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
+    let mut random = Random::new(seed ^ 0x636f_7069_6573);
+    for (at, fault) in faults.clone() {
+        if let Fault::LoseDisk { node } = fault {
+            let age = random.between(6 * SECOND, 12 * SECOND);
+            faults.push((at.saturating_sub(age), Fault::CopyDisk { node }));
+        }
+    }
+    if random.chance(300) {
+        let node = 1 + random.below(nodes);
+        let at = random.between(BOOTSTRAPPED_US, FAULTS_END_US - 4 * SECOND);
+        faults.push((at, Fault::RunCopy { node }));
+    }
 }
 
 /// Returns faults that correct all wall clocks in quick succession.

@@ -1,6 +1,7 @@
 //! The configuration of a reactor.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use super::reservations::RangeReservations;
 use crate::admission::Controller;
@@ -40,6 +41,8 @@ pub struct Config {
     pub snapshot_bandwidth: Arc<SnapshotBandwidth>,
     /// The node's admission controller, shared by all its reactors.
     pub admission: Arc<Controller>,
+    /// Whether any reactor of the node has synced a write since the node's last mark.
+    pub has_synced_writes: Arc<AtomicBool>,
 }
 
 /// Sizes, intervals and thresholds. The defaults suit production. The simulator lowers them, so

@@ -164,6 +164,9 @@ pub enum Fatal {
     /// The cluster knows of a later state of this node than the disk records.
     #[error("the disk is an old copy: {0}")]
     DiskRolledBack(String),
+    /// The node has applied entries that a majority of their group has lost.
+    #[error("the other nodes have lost data that this node has: {0}")]
+    Diverged(String),
     /// The node was removed from the cluster.
     #[error("{0}")]
     Removed(String),

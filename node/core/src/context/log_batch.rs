@@ -21,6 +21,12 @@ pub struct LogBatch {
     /// The groups that must be told when this batch is durable.
     groups: BTreeSet<GroupId>,
     sync: bool,
+    /// Whether the batch holds the marks of the rollback check, which are always synced.
+    has_marks: bool,
+    /// The number of the last append that needed a sync for anything but marks.
+    last_with_data: u64,
+    /// The number of the last append that has completed.
+    appended: u64,
     /// The number of the last append.
     last: u64,
     /// By append number: the groups that wait for that append to become durable.
@@ -46,6 +52,22 @@ impl LogBatch {
         self.sync = true;
     }
 
+    /// Adds a synced write that does not count for [`Self::has_pending_data`].
+    pub fn push_marks(&mut self, write: LogWrite) {
+        self.push(write);
+        self.has_marks = true;
+    }
+
+    /// Whether an append that needs a sync for anything but marks has not completed yet.
+    pub fn has_pending_data(&self) -> bool {
+        self.last_with_data > self.appended
+    }
+
+    /// Whether the append with this number has completed.
+    pub fn is_appended(&self, number: u64) -> bool {
+        number <= self.appended
+    }
+
     /// Adds a write that must be synced, and that `group` waits for.
     pub fn push_for(&mut self, group: GroupId, write: LogWrite) {
         self.push_synced(write);
@@ -66,17 +88,21 @@ impl LogBatch {
             return None;
         }
         self.last += 1;
+        if self.sync {
+            self.last_with_data = self.last;
+        }
         self.waiting
             .insert(self.last, std::mem::take(&mut self.groups));
         Some(Output::Append {
             number: self.last,
             writes: std::mem::take(&mut self.writes),
-            sync: std::mem::take(&mut self.sync),
+            sync: std::mem::take(&mut self.sync) | std::mem::take(&mut self.has_marks),
         })
     }
 
     /// Returns the groups that waited for the appends up to `number`, which are now durable.
     pub fn on_appended(&mut self, number: u64) -> BTreeSet<GroupId> {
+        self.appended = self.appended.max(number);
         let later = self.waiting.split_off(&(number + 1));
         let done = std::mem::replace(&mut self.waiting, later);
         done.into_values().flatten().collect()

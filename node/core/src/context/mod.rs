@@ -49,6 +49,7 @@ use crate::gateway::Gateway;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, TRANSACTIONS_TABLE, TableState};
+use crate::mutants::{Mutant, active};
 use crate::time::Now;
 use crate::wire::reactor_of;
 
@@ -64,6 +65,8 @@ pub struct Context {
     pub view: Arc<View>,
     /// Whether the metadata has registered this start of the node.
     pub registered: bool,
+    /// The peers that know no later state of this node's disk than it had at the start.
+    pub confirmed_by: BTreeSet<NodeId>,
 
     pub replicas: BTreeMap<GroupId, Replica>,
     /// The groups that the reactor drives before the current step ends.
@@ -98,6 +101,7 @@ impl Context {
             steps: 0,
             view: Arc::default(),
             registered: false,
+            confirmed_by: BTreeSet::new(),
             replicas: BTreeMap::new(),
             dirty: BTreeSet::new(),
             tick_sets: TickSets::default(),
@@ -129,6 +133,14 @@ impl Context {
     /// registered.
     pub fn is_active(&self, group: GroupId) -> bool {
         group == GroupId::META || self.registered
+    }
+
+    /// Whether this node may vote with `peer`, or ask it for the registration.
+    pub fn is_confirmed_by(&self, peer: NodeId) -> bool {
+        self.registered
+            || peer == self.config.node
+            || self.confirmed_by.contains(&peer)
+            || active(Mutant::SkipsStartCheck)
     }
 
     /// A prefix that makes transfer and stage ids unique across reactors and restarts.

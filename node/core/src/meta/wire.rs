@@ -594,6 +594,28 @@ pub struct MetaEvents {
     pub replaces: Option<Cursor>,
 }
 
+/// A point in the history of a node's disk. See [`crate::rollback`].
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct DiskMark {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    /// With `nonce`, the start of the node that wrote the mark.
+    #[prost(uint64, tag = "2")]
+    pub incarnation: u64,
+    #[prost(fixed64, tag = "3")]
+    pub nonce: u64,
+    /// The number of marks that the disk has had.
+    #[prost(uint64, tag = "4")]
+    pub count: u64,
+}
+
+impl DiskMark {
+    /// Whether a disk that has only the mark `other` lacks writes that preceded this one.
+    pub fn is_after(&self, other: &DiskMark) -> bool {
+        (self.incarnation, self.count) > (other.incarnation, other.count)
+    }
+}
+
 /// A node's heartbeat to the metadata leader, with the state of the groups that it leads. It is
 /// sent at least once per second.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -648,6 +670,9 @@ pub struct NodeReport {
     /// The ID of the reporting node if it is draining and `reactor` holds no hints. Otherwise 0.
     #[prost(uint64, tag = "32")]
     pub hintless_node: u64,
+    /// The node's mark and, if it is a metadata voter, the marks that it knows of other nodes.
+    #[prost(message, repeated, tag = "33")]
+    pub marks: Vec<DiskMark>,
     /// With `hintless_node`, the revision of that reactor's view.
     #[prost(uint64, tag = "33")]
     pub hintless_revision: u64,

@@ -121,6 +121,12 @@ impl MetadataClient {
         };
         pending.tries = pending.tries.wrapping_add(1);
         pending.next_at = now + META_TIMEOUT_US;
+        let is_registration = matches!(pending.request.change, Some(Change::Register(_)));
+        if is_registration && target.is_some_and(|to| !cx.is_confirmed_by(to)) {
+            // The next tick tries again, with this node or with another one.
+            pending.next_at = now;
+            return;
+        }
         let request = pending.request.clone();
         if let Some(to) = target {
             cx.send(

@@ -26,6 +26,7 @@ pub fn config() -> Config {
         },
         reservations: Arc::default(),
         snapshot_bandwidth: Arc::default(),
+        has_synced_writes: Arc::default(),
         admission: Arc::default(),
     }
 }

@@ -26,6 +26,14 @@ impl Reactor {
         }
         let (reactor, reactors) = (self.cx.config.reactor, self.cx.config.reactors);
         match wire::decode(frame, |group| reactor_of(group, reactors) == reactor) {
+            Ok(
+                Frame::Raft { .. }
+                | Frame::Heartbeats { .. }
+                | Frame::Message {
+                    kind: PeerMessage::SnapshotChunk(_),
+                    ..
+                },
+            ) if !self.rollback.admits(&self.cx, from) => {}
             Ok(Frame::Raft { wall_ms, messages }) => {
                 let echo = messages.iter().map(|message| message.echo).max();
                 self.cx.note_clock(from, wall_ms, echo.unwrap_or(0));
@@ -99,7 +107,14 @@ impl Reactor {
             PeerMessage::Backpressure(message) => {
                 on_backpressure(&mut self.cx, GroupId(message.group))
             }
-            PeerMessage::NodeReport(report) => on_node_report(&mut self.cx, report),
+            PeerMessage::StartCheck(check) => self.rollback.on_check(&mut self.cx, from, check),
+            PeerMessage::StartCheckResponse(response) => {
+                self.rollback.on_response(&mut self.cx, from, response)
+            }
+            PeerMessage::NodeReport(report) => {
+                self.rollback.on_report(&self.cx, &report.marks);
+                on_node_report(&mut self.cx, report)
+            }
             PeerMessage::RegionReport(report) => self.regions.on_report(&self.cx, report),
             PeerMessage::CapacityRequest(request) => self.on_capacity_request(from, &request),
             PeerMessage::CapacityResponse(response) => self.on_capacity_response(&response),

@@ -55,6 +55,7 @@ use crate::replica::lifecycle::Lifecycle;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::catch_up::delete_catch_up_logs;
 use crate::reporting::Reporter;
+use crate::rollback::RollbackCheck;
 use crate::store::{Reader, RecoveredLog};
 use crate::time::Now;
 use crate::transactions::coordinator::Coordinator;
@@ -73,6 +74,7 @@ pub struct Reactor {
     pub(crate) leaderless: Leaderless,
     pub(crate) meta_client: MetadataClient,
     pub(crate) reporter: Reporter,
+    rollback: RollbackCheck,
     replays: ReplayFilter,
     /// When the last tick ran, in monotonic µs.
     last_tick: u64,
@@ -93,6 +95,10 @@ impl Reactor {
         now: Now,
     ) -> Result<Reactor, RecoverError> {
         let mut reactor = Reactor {
+            rollback: match config.reactor {
+                0 => RollbackCheck::recover(config.node, logs)?,
+                _ => RollbackCheck::default(),
+            },
             cx: Context::new(config, now),
             lifecycle: Lifecycle::new(now),
             snapshots: Snapshots::default(),

@@ -1,5 +1,7 @@
 //! The Raft ready loop: turns each group's ready state into appends, applied entries and messages.
 
+use std::sync::atomic::Ordering;
+
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::Reactor;
@@ -242,6 +244,11 @@ impl Reactor {
     }
 
     pub(crate) fn on_appended(&mut self, number: u64) {
+        let has_synced_writes = &self.cx.config.has_synced_writes;
+        // Reading first keeps the reactors from competing for the cache line.
+        if self.cx.log.has_pending_data() && !has_synced_writes.load(Ordering::Relaxed) {
+            has_synced_writes.store(true, Ordering::Relaxed);
+        }
         self.leaderless.replicas.on_appended(&mut self.cx, number);
         for id in self.cx.log.on_appended(number) {
             let Some(replica) = self.cx.replicas.get_mut(&id) else {

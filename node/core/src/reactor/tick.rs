@@ -82,13 +82,15 @@ impl Reactor {
             } else {
                 self.meta_client.tick_watch(&mut self.cx);
             }
+            self.rollback.tick(&mut self.cx, &self.meta_client);
             self.meta_client.register(&mut self.cx);
         }
         report_pending_tables(&mut self.cx, &self.meta_client);
         if self.cx.ticks % REPORT_TICKS == 1 {
             self.lifecycle.expire_replica_tombstones(&mut self.cx);
+            let marks = self.rollback.to_report(&self.cx);
             self.reporter
-                .report(&mut self.cx, &self.snapshots, &self.meta_client);
+                .report(&mut self.cx, &self.snapshots, &self.meta_client, marks);
         }
     }
 

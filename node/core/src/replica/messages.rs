@@ -57,6 +57,13 @@ impl Lifecycle {
             cx.outbox.push(Output::Fatal(fatal));
             return;
         }
+        if replica.group.has_diverged(&message.message) {
+            cx.outbox.push(Output::Fatal(Fatal::Diverged(format!(
+                "node {from} leads group {id} without entries that this node has applied, so its \
+                 volume and others were restored from older snapshots"
+            ))));
+            return;
+        }
         cx.counts.votes_held += u64::from(
             is_vote(message.message.get_msg_type()) && replica.group.withholds_vote(cx.now),
         );

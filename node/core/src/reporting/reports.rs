@@ -9,7 +9,7 @@ use crate::context::io::Lane;
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::TableState;
-use crate::meta::wire::{ConsumerReport, GroupReport, NodeReport};
+use crate::meta::wire::{ConsumerReport, DiskMark, GroupReport, NodeReport};
 use crate::meta_client::MetadataClient;
 use crate::partition::membership::{highest_replica, members};
 use crate::replica::snapshot::Snapshots;
@@ -43,6 +43,7 @@ impl Reporter {
         cx: &mut Context,
         snapshots: &Snapshots,
         meta_client: &MetadataClient,
+        mut marks: Vec<DiskMark>,
     ) {
         if !cx.registered {
             return;
@@ -53,7 +54,7 @@ impl Reporter {
             self.note_heat_reported(GroupId(group.group));
         }
         for page in report_pages(&groups) {
-            self.send_report(cx, meta_client, page);
+            self.send_report(cx, meta_client, page, &std::mem::take(&mut marks));
         }
     }
 
@@ -69,7 +70,7 @@ impl Reporter {
             return;
         };
         let report = self.report_of(cx, snapshots, replica);
-        self.send_report(cx, meta_client, &[report]);
+        self.send_report(cx, meta_client, &[report], &[]);
     }
 
     fn report_of(&self, cx: &Context, snapshots: &Snapshots, replica: &Replica) -> GroupReport {
@@ -108,6 +109,7 @@ impl Reporter {
         cx: &mut Context,
         meta_client: &MetadataClient,
         groups: &[GroupReport],
+        marks: &[DiskMark],
     ) {
         let low_space = cx.low_space_backoff.is_in_effect(cx.now.mono_us);
         for to in meta_client.leader_candidates(cx) {
@@ -117,6 +119,7 @@ impl Reporter {
                 reactor: cx.config.reactor,
                 reactors: cx.config.reactors,
                 groups: groups.to_vec(),
+                marks: marks.to_vec(),
                 cpu_us: self.cpu_us,
                 evicts_leaders: cx.is_shutting_down
                     || cx.admission.reject_writes

@@ -235,6 +235,9 @@ pub const CANCELLED: (u64, u64) = (1 << 62, 1);
 /// those of the replicas' root partition.
 pub const JOURNAL_BIT: u64 = 1 << 60;
 
+/// The log that holds the marks of the [rollback check](crate::rollback).
+pub const MARKS_LOG: ReplicaId = ReplicaId(1 << 61);
+
 /// Returns the root partition of a journal, or `None` for a Raft log.
 pub fn root_of_log(log: ReplicaId) -> Option<u64> {
     (log.0 & JOURNAL_BIT != 0).then_some(log.0 & !JOURNAL_BIT)

@@ -27,6 +27,7 @@ fn hello() -> Hello {
         cluster_id: CLUSTER.to_owned(),
         node_id: 2,
         incarnation: 10,
+        nonce: 1,
         wire_version: WIRE_VERSION,
         link: Link::Small.into(),
         to_node: 1,
@@ -194,24 +195,41 @@ async fn reports_each_rejection_reason() {
         assert!(status.message().contains(message_part), "{status}");
         assert_eq!(server.metrics.rejected(reason), before + 1);
     }
-    open(&server, two.clone(), vec![hello_frame(hello())])
+    open(&server, two, vec![hello_frame(hello())])
         .await
         .expect("a valid Hello is accepted");
-    let older = Hello {
-        incarnation: 9,
-        ..hello()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_a_node_is_rejected_whether_or_not_the_original_runs() {
+    let authority = Authority::new();
+    let mut server = TestNode::start(&authority, 1).await;
+    let original = TestNode::start(&authority, 2).await;
+    let copy = TestNode::start(&authority, 2).await;
+    introduce(&[&server, &original]);
+    let addresses = [(server.id, server.address())];
+    copy.transport.set_peers(addresses.into());
+    let send = |from: &TestNode, text: &'static str| {
+        let sent = from.transport.send(NodeId(1), Lane::Small, text.into());
+        sent.expect("queued");
     };
-    let (_, _kept) = open(&server, two.clone(), vec![hello_frame(hello())])
-        .await
-        .expect("accepted");
-    let status = open(&server, two, vec![hello_frame(older)])
-        .await
-        .expect_err("an older incarnation of a connected peer");
-    assert_eq!(
-        Reason::of(&status),
-        Some(Reason::LowerIncarnation),
-        "{status}"
-    );
+
+    send(&original, "first");
+    assert_eq!(server.next().await.2, "first");
+    send(&copy, "copy");
+    let is_told = || copy.saw(LinkEvent::Rejected(Reason::Copy));
+    eventually("the copy is told what it is", is_told).await;
+    send(&original, "second");
+    assert_eq!(server.next().await.2, "second");
+    assert!(!original.saw(LinkEvent::Down));
+
+    original.transport.shutdown().await;
+    eventually("the copy is rejected without the original", || {
+        send(&copy, "copy");
+        copy.saw(LinkEvent::Rejected(Reason::Unreachable))
+    })
+    .await;
+    assert!(server.received.try_recv().is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,7 +10,7 @@ use futures::stream;
 use kv_proto::client::{ClientTls, endpoint};
 use kv_proto::peer::peer_client::PeerClient;
 use kv_proto::peer::peer_server::{Peer, PeerServer};
-use kv_proto::peer::{Frame, Messages, frame};
+use kv_proto::peer::{Frame, IdentifyRequest, IdentifyResponse, Messages, frame};
 use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 use tonic::transport::server::TcpIncoming;
@@ -29,6 +29,13 @@ struct Sink(PathBuf);
 #[tonic::async_trait]
 impl Peer for Sink {
     type OpenStream = stream::Empty<Result<Frame, Status>>;
+
+    async fn identify(
+        &self,
+        _: Request<IdentifyRequest>,
+    ) -> Result<Response<IdentifyResponse>, Status> {
+        Err(Status::unimplemented("the benchmark only opens streams"))
+    }
 
     async fn open(
         &self,

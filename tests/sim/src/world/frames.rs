@@ -12,7 +12,7 @@ use kv_core::version;
 use kv_core::wire;
 
 impl World {
-    pub(super) fn send(&mut self, from: u64, to: NodeId, frame: Bytes) {
+    pub(crate) fn send(&mut self, from: u64, to: NodeId, frame: Bytes) {
         let sum = crc32fast::hash(&frame);
         self.trace
             .note(self.at_us, &[7, from, to.0, u64::from(sum)], || {
@@ -89,7 +89,7 @@ impl World {
 
     pub(super) fn arrive(&mut self, node: u64, from: u64, frame: Bytes) {
         if !self.node(node).is_running() {
-            return;
+            return self.deliver_to_copy(node, from, frame);
         }
         let Ok(receivers) = wire::receivers(&frame, REACTORS) else {
             return self.fail(format!("node {from} sent an undecodable frame"));

@@ -26,6 +26,7 @@ use super::schedule::plan;
 use crate::backfill;
 use crate::backup::{BackupEvent, Backups};
 use crate::clock::Clock;
+use crate::copies::Copies;
 use crate::counts::Counts;
 use crate::disk::RETRY_US;
 use crate::growth;
@@ -147,6 +148,8 @@ pub(super) enum Event {
     TransactionClient(usize),
     TransactionTimeout(u64),
     Fault(Fault),
+    /// The process that runs on a copy of this node's disk takes a step.
+    StepCopy(u64),
     Tables,
     Nodes,
     Splits,
@@ -177,6 +180,7 @@ pub struct World {
     pub(super) sequence: u64,
     queue: EventQueue<Event>,
     pub(super) nodes: Vec<Node>,
+    pub(super) copies: Copies,
     /// The deferred events of suspended nodes.
     parked: BTreeMap<u64, Vec<LocalEvent>>,
     pub(super) network: Network,
@@ -280,6 +284,7 @@ impl World {
             queue: EventQueue::default(),
             nodes,
             parked: BTreeMap::new(),
+            copies: Copies::default(),
             network: Network::default(),
             workload,
             ledger,
@@ -504,6 +509,7 @@ impl World {
             Event::TransactionClient(client) => self.begin_transaction(client),
             Event::TransactionTimeout(token) => self.abandon_transaction(token),
             Event::Fault(fault) => self.inject(fault),
+            Event::StepCopy(node) => self.step_copy(node),
             Event::Tables => self.change_tables(),
             Event::Nodes => self.change_drains(),
             Event::Splits => self.request_random_split(),

@@ -500,6 +500,22 @@ impl RaftGroup {
             && message.commit > self.last_index()
     }
 
+    /// Whether an append shows that the leader lacks entries that this replica has applied, which
+    /// means that the disks of a majority were rolled back. raft-rs would acknowledge the append.
+    ///
+    /// Terms never decrease along a log (Raft §5.3), so an entry up to the applied index cannot
+    /// have a later term than the applied entry.
+    pub fn has_diverged(&self, message: &Message) -> bool {
+        let (applied_index, applied_term) = self.log().applied();
+        let entries = message.entries.iter().map(|it| (it.index, it.term));
+        message.get_msg_type() == MessageType::MsgAppend
+            && message.term >= self.term()
+            && std::iter::once((message.index, message.log_term))
+                .chain(entries)
+                .take_while(|(index, _)| *index <= applied_index)
+                .any(|(_, term)| term > applied_term)
+    }
+
     pub fn step(&mut self, from: NodeId, incoming: RaftMessage, now: Now) {
         let RaftMessage {
             sent_at,

@@ -61,6 +61,20 @@ impl MemoryLog {
         disk.crashed = true;
     }
 
+    /// Returns another disk with the durable part of this one, like a snapshot of a volume.
+    pub fn copy(&self) -> MemoryLog {
+        let disk = self.disk.lock();
+        let copy = Disk {
+            bytes: disk.bytes[..disk.synced].to_vec(),
+            synced: disk.synced,
+            crashed: true,
+            ..Disk::default()
+        };
+        MemoryLog {
+            disk: Arc::new(Mutex::new(copy)),
+        }
+    }
+
     pub fn set_fault(&self, fault: Fault) {
         self.disk.lock().fault = fault;
     }

@@ -53,6 +53,19 @@ impl MemoryStore {
         disk.current = disk.durable.clone();
     }
 
+    /// Returns another disk with the durable part of this one, like a snapshot of a volume.
+    pub fn copy(&self) -> MemoryStore {
+        let durable = self.disk.lock().durable.clone();
+        let disk = Disk {
+            current: durable.clone(),
+            durable,
+            ..Disk::default()
+        };
+        MemoryStore {
+            disk: Arc::new(Mutex::new(disk)),
+        }
+    }
+
     pub fn set_fault(&self, fault: Fault) {
         self.disk.lock().fault = fault;
     }

@@ -1,0 +1,333 @@
+//! Detects that a node has started from an old copy of its disk.
+//!
+//! ```text
+//!   log writes ─► the node syncs a new mark ─► node report ─► each metadata voter stores the mark
+//!
+//!   start ─► StartCheck ─► voter ─► the latest mark that it knows ─┬─ later: the node retires
+//!                                                                  └─ otherwise: confirmed
+//! ```
+//!
+//! A *mark* is a counter in the node's log. It advances only while the node is registered and its
+//! log changes. An idle node therefore writes nothing, and restarts cannot make an old copy look
+//! current. The marks are not part of the metadata, because they must be checked before the
+//! metadata group has a leader.
+//!
+//! Invariants:
+//! - A node reports a mark only after it is durable, so an intact disk is never rejected.
+//! - Until a node is registered, it takes part in Raft only with peers that have confirmed its
+//!   disk, and asks only those peers to register it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+
+use prost::Message as _;
+use raft::eraftpb::Entry;
+
+use crate::context::Context;
+use crate::context::io::{Fatal, Lane, Output};
+use crate::ids::NodeId;
+use crate::meta::wire::DiskMark;
+use crate::meta_client::MetadataClient;
+use crate::store::{LogWrite, MARKS_LOG, RecoveredLog};
+use crate::wire::{PeerMessage, StartCheck, StartCheckResponse, Target};
+
+/// Ticks between two marks. A mark is reported one interval after it was written, so that copies of
+/// all volumes that were made at nearly the same moment do not reject each other.
+const MARK_TICKS: u64 = 20;
+/// Ticks between two writes of the other nodes' marks.
+const STORE_TICKS: u64 = 10;
+/// The term of all entries in the log of marks.
+const TERM: u64 = 1;
+
+/// The only entry in the log of marks.
+#[derive(Clone, PartialEq, prost::Message)]
+struct StoredMarks {
+    /// The node's own mark, and the latest one that it has heard of for each other node.
+    #[prost(message, repeated, tag = "1")]
+    marks: Vec<DiskMark>,
+}
+
+/// Returns the marks that the logs of a node hold, by node ID.
+///
+/// # Errors
+/// Fails if the entry cannot be decoded.
+pub fn stored_marks(logs: &[RecoveredLog]) -> Result<BTreeMap<u64, DiskMark>, prost::DecodeError> {
+    let Some(entry) = last_entry(logs) else {
+        return Ok(BTreeMap::new());
+    };
+    let marks = StoredMarks::decode(entry.data.clone())?.marks;
+    Ok(marks.into_iter().map(|mark| (mark.node, mark)).collect())
+}
+
+fn last_entry(logs: &[RecoveredLog]) -> Option<&Entry> {
+    let log = logs.iter().find(|log| log.replica == MARKS_LOG)?;
+    log.entries.last()
+}
+
+/// The marks of a node. Only reactor 0 uses them.
+#[derive(Debug, Default)]
+pub(crate) struct RollbackCheck {
+    /// The mark that the disk had at the start.
+    at_start: DiskMark,
+    /// The latest mark of this node, which may not be durable yet.
+    own: DiskMark,
+    /// The number of the append that holds `own`.
+    own_append: u64,
+    /// The durable mark that this node reports.
+    reported: Option<DiskMark>,
+    /// The latest known mark of each other node, by node ID.
+    others: BTreeMap<u64, DiskMark>,
+    /// Whether a mark has changed since the last write.
+    is_changed: bool,
+    /// The index of the last entry in the log of marks.
+    index: u64,
+    /// The unconfirmed peers whose frames were dropped since the last tick.
+    ignored: BTreeSet<NodeId>,
+}
+
+impl RollbackCheck {
+    pub fn recover(node: NodeId, logs: &[RecoveredLog]) -> Result<Self, prost::DecodeError> {
+        let mut others = stored_marks(logs)?;
+        let own = others.remove(&node.0).unwrap_or_default();
+        Ok(RollbackCheck {
+            at_start: own,
+            own,
+            others,
+            index: last_entry(logs).map_or(0, |entry| entry.index),
+            ..RollbackCheck::default()
+        })
+    }
+
+    /// Returns whether Raft messages and snapshots from `peer` may be processed.
+    pub fn admits(&mut self, cx: &Context, peer: NodeId) -> bool {
+        // The other reactors host only partitions, which wait for the registration anyway.
+        let is_admitted = cx.config.reactor != 0 || cx.is_confirmed_by(peer);
+        if !is_admitted {
+            self.ignored.insert(peer);
+        }
+        is_admitted
+    }
+
+    pub fn tick(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
+        if !cx.registered {
+            self.ask_peers(cx, meta_client);
+        } else if cx.ticks.is_multiple_of(MARK_TICKS) {
+            self.advance(cx);
+        }
+        if self.is_changed && cx.ticks.is_multiple_of(STORE_TICKS) {
+            self.store(cx);
+        }
+    }
+
+    fn ask_peers(&mut self, cx: &mut Context, meta_client: &MetadataClient) {
+        let mut peers = meta_client.leader_candidates(cx);
+        if !cx.view.state.is_loaded() {
+            peers.extend(&cx.config.seeds);
+        }
+        peers.append(&mut self.ignored);
+        peers.retain(|peer| !cx.is_confirmed_by(*peer));
+        for peer in peers {
+            let nonce = cx.config.nonce;
+            let check = PeerMessage::StartCheck(StartCheck { nonce });
+            cx.send(peer, Target::Reactor(0), Lane::Small, check);
+        }
+    }
+
+    /// Begins to report the current mark, and replaces it if the log has changed since.
+    fn advance(&mut self, cx: &mut Context) {
+        if !cx.log.is_appended(self.own_append) {
+            return;
+        }
+        self.reported = Some(self.own).filter(|mark| mark.count > 0);
+        if cx.config.has_synced_writes.swap(false, Ordering::Relaxed) {
+            self.own = DiskMark {
+                node: cx.config.node.0,
+                incarnation: cx.config.incarnation,
+                nonce: cx.config.nonce,
+                count: self.own.count + 1,
+            };
+            self.own_append = cx.log.next_number();
+            self.store(cx);
+        }
+    }
+
+    fn store(&mut self, cx: &mut Context) {
+        self.is_changed = false;
+        self.others.retain(|id, _| !cx.view.is_removed(NodeId(*id)));
+        let own = Some(self.own).filter(|mark| mark.count > 0);
+        let marks = own.into_iter().chain(self.others.values().copied());
+        let stored = StoredMarks {
+            marks: marks.collect(),
+        };
+        let truncate = (self.index > 0).then_some((self.index, TERM));
+        self.index += 1;
+        cx.log.push_marks(LogWrite {
+            replica: MARKS_LOG,
+            entries: vec![Entry {
+                index: self.index,
+                term: TERM,
+                data: stored.encode_to_vec().into(),
+                ..Default::default()
+            }],
+            truncate,
+            ..Default::default()
+        });
+    }
+
+    /// Returns the marks for this node's report. Metadata voters share all that they know, so that
+    /// a new voter also learns of the nodes that are down.
+    pub fn to_report(&self, cx: &Context) -> Vec<DiskMark> {
+        let is_voter = cx.view.meta_replicas().contains(&cx.config.node);
+        let others = self.others.values().copied().filter(|_| is_voter);
+        self.reported.into_iter().chain(others).collect()
+    }
+
+    /// Records the marks in a report from another node.
+    pub fn on_report(&mut self, cx: &Context, marks: &[DiskMark]) {
+        for mark in marks {
+            let node = NodeId(mark.node);
+            let is_member = cx.view.node(node).is_some() && !cx.view.is_removed(node);
+            let known = self.others.get(&mark.node);
+            if is_member && node != cx.config.node && known.is_none_or(|it| mark.is_after(it)) {
+                self.others.insert(mark.node, *mark);
+                self.is_changed = true;
+            }
+        }
+    }
+
+    pub fn on_check(&self, cx: &mut Context, from: NodeId, check: StartCheck) {
+        let response = PeerMessage::StartCheckResponse(StartCheckResponse {
+            nonce: check.nonce,
+            known: self.others.get(&from.0).copied(),
+        });
+        cx.send(from, Target::Reactor(0), Lane::Small, response);
+    }
+
+    pub fn on_response(&self, cx: &mut Context, from: NodeId, response: StartCheckResponse) {
+        // The response is for an earlier start, or for a copy of this node that runs elsewhere.
+        if response.nonce != cx.config.nonce {
+            return;
+        }
+        let known = response.known.filter(|it| it.nonce != cx.config.nonce);
+        match known.filter(|known| known.is_after(&self.at_start)) {
+            None => drop(cx.confirmed_by.insert(from)),
+            Some(known) => cx.outbox.push(Output::Fatal(Fatal::DiskRolledBack(format!(
+                "node {from} has seen mark {} of node {}, from its start {}, but the disk has only \
+                 mark {}, from start {}",
+                known.count,
+                known.node,
+                known.incarnation,
+                self.at_start.count,
+                self.at_start.incarnation
+            )))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reactor::fixtures::config;
+    use crate::store::LogStore as _;
+    use crate::store::memory::MemoryLog;
+    use crate::time::Now;
+
+    const PEER: NodeId = NodeId(9);
+
+    struct Node {
+        cx: Context,
+        check: RollbackCheck,
+        log: MemoryLog,
+    }
+
+    impl Node {
+        fn start(log: MemoryLog, incarnation: u64, nonce: u64) -> Node {
+            let mut cx = Context::new(config(), Now::default());
+            (cx.config.incarnation, cx.config.nonce) = (incarnation, nonce);
+            let check = RollbackCheck::recover(cx.config.node, &log.recover().unwrap()).unwrap();
+            Node { cx, check, log }
+        }
+
+        /// Runs for some intervals, and returns the number of appends.
+        fn run(&mut self, intervals: u64, is_busy: bool) -> u64 {
+            let mut appends = 0;
+            for _ in 0..intervals * MARK_TICKS {
+                self.cx.ticks += 1;
+                let has_writes = &self.cx.config.has_synced_writes;
+                has_writes.fetch_or(is_busy, Ordering::Relaxed);
+                self.check.tick(&mut self.cx, &MetadataClient::default());
+                if let Some(Output::Append { number, writes, .. }) = self.cx.log.finish() {
+                    self.log.append(&writes, true).unwrap();
+                    self.cx.log.on_appended(number);
+                    appends += 1;
+                }
+            }
+            appends
+        }
+
+        /// Returns whether a peer that knows the node's mark `known` confirms it.
+        fn is_confirmed(&mut self, known: Option<DiskMark>) -> bool {
+            let nonce = self.cx.config.nonce;
+            let response = StartCheckResponse { nonce, known };
+            self.check.on_response(&mut self.cx, PEER, response);
+            let last = self.cx.outbox.outputs.pop();
+            let is_fatal = matches!(last, Some(Output::Fatal(Fatal::DiskRolledBack(_))));
+            assert_ne!(is_fatal, self.check.admits(&self.cx, PEER));
+            !is_fatal
+        }
+    }
+
+    #[test]
+    fn rejects_an_old_copy_however_often_it_restarts() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        node.cx.registered = true;
+        node.run(3, true);
+        let copy = node.log.copy();
+        node.run(1, true);
+        let early = node.check.reported;
+        node.run(1, true);
+        let late = node.check.reported;
+
+        assert!(Node::start(node.log.copy(), 2, 12).is_confirmed(late));
+        assert!(Node::start(copy.copy(), 2, 12).is_confirmed(early));
+        for incarnation in 2..5 {
+            let mut restored = Node::start(copy.clone(), incarnation, 20 + incarnation);
+            assert_eq!(restored.run(5, true), 0, "it is not registered");
+            assert!(!restored.is_confirmed(late));
+        }
+        assert!(!Node::start(MemoryLog::default(), 1, 13).is_confirmed(late));
+    }
+
+    #[test]
+    fn an_idle_node_writes_no_marks() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        node.cx.registered = true;
+        assert_eq!(node.run(2, true), 2);
+        assert_eq!(node.run(10, false), 0);
+        assert_eq!(node.check.reported, Some(node.check.own));
+    }
+
+    #[test]
+    fn a_mark_is_not_reported_before_it_is_durable() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        node.cx.registered = true;
+        for _ in 0..5 {
+            let has_writes = &node.cx.config.has_synced_writes;
+            has_writes.store(true, Ordering::Relaxed);
+            node.check.advance(&mut node.cx);
+            node.cx.log.finish();
+        }
+        assert_eq!(node.check.reported, None);
+    }
+
+    #[test]
+    fn ignores_a_response_to_another_process() {
+        let mut node = Node::start(MemoryLog::default(), 1, 11);
+        let response = StartCheckResponse {
+            nonce: 12,
+            known: None,
+        };
+        node.check.on_response(&mut node.cx, PEER, response);
+        assert!(!node.check.admits(&node.cx, PEER));
+    }
+}
