@@ -34,6 +34,9 @@ pub struct ForwardedCall {
     /// The request in JSON.
     #[prost(bytes = "bytes", tag = "4")]
     pub body: Bytes,
+    /// The encoded `RegionHistory` of the forwarding region. [`GlobalTables::forward`] sets it.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub history: Bytes,
 }
 
 /// The HTTP response to a [`ForwardedCall`].

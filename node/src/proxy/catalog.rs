@@ -16,7 +16,7 @@ use kv_api::{Caller, Error};
 use kv_cache::{Freshness, Keyspace, Partition};
 use kv_core::meta::records::{GroupRecord, Role};
 use kv_proto::cache_config::{CacheConfig, WritePolicy};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -116,6 +116,18 @@ impl Catalog {
         }
     }
 
+    /// Locks the revision. After an outage of all nodes, it first forgets the revision and all
+    /// tables. Their partitions then start without cursors, which invalidates their entries.
+    fn lock_revision(&self) -> MutexGuard<'_, u64> {
+        let mut revision = self.revision.lock();
+        if self.pool.outages.take() {
+            tracing::info!("all nodes may have restarted, so the cache starts afresh");
+            self.snapshot.store(Arc::default());
+            *revision = 0;
+        }
+        revision
+    }
+
     pub fn routes(&self, keyspace: u64) -> Option<Arc<Routes>> {
         self.snapshot.load().routes.get(&keyspace).cloned()
     }
@@ -178,7 +190,7 @@ impl Catalog {
         };
         let query = CatalogQuery {
             tables: vec![table],
-            revision_min: *self.revision.lock(),
+            revision_min: *self.lock_revision(),
             needs_confirmation: true,
             ..CatalogQuery::default()
         };
@@ -236,7 +248,7 @@ impl Catalog {
     }
 
     fn query_all(&self) -> CatalogQuery {
-        let revision = self.revision.lock();
+        let revision = self.lock_revision();
         let tables = self.tables();
         let revisions = tables.iter().map(|t| t.revision.load(Ordering::Relaxed));
         let known = |followed: &Arc<Followed>| KnownTable {
@@ -267,7 +279,7 @@ impl Catalog {
 
     /// Applies the reply to a query. Replies may arrive in any order.
     fn apply(&self, query: &CatalogQuery, changes: &CatalogChanges, sent_us: u64) {
-        let mut revision = self.revision.lock();
+        let mut revision = self.lock_revision();
         if changes.revision >= *revision && !changes.nodes.is_empty() {
             self.pool.set_nodes(&changes.nodes);
         }

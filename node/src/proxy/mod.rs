@@ -15,6 +15,7 @@
 //! - `catalog`: the tables in use, and the routes to their partitions.
 //! - `feed`: polls the nodes for changes.
 //! - `pool`: the connections to the nodes, and the rules for retries.
+//! - `outages`: notices when the cluster may have returned with an older state.
 //! - `control`: heartbeats, and the commands that arrive with their responses.
 //! - `warming`: loads entries before clients ask for them.
 //! - `metrics`: the `ringkv_cache_` metrics.
@@ -23,6 +24,7 @@ mod catalog;
 mod control;
 mod feed;
 mod metrics;
+mod outages;
 mod pool;
 mod reads;
 mod session;

@@ -21,6 +21,8 @@ use tokio::time::{sleep, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::now_us;
+use super::outages::Outages;
 use crate::proxy_service::wire::{FRAME_BYTES_MAX, ProxyCall, ProxyReply, ProxyReplyKind};
 use crate::transport::Dialer;
 
@@ -66,6 +68,7 @@ pub(super) struct Link {
     health: watch::Sender<Health>,
     /// A heartbeat is in flight.
     pub is_beating: AtomicBool,
+    outages: Arc<Outages>,
 }
 
 fn clients(dialer: &Arc<Dialer>, address: &str) -> Arc<Vec<ProxyClient<Channel>>> {
@@ -75,7 +78,7 @@ fn clients(dialer: &Arc<Dialer>, address: &str) -> Arc<Vec<ProxyClient<Channel>>
 }
 
 impl Link {
-    fn new(dialer: &Arc<Dialer>, node: u64, address: &str) -> Arc<Link> {
+    fn new(dialer: &Arc<Dialer>, outages: &Arc<Outages>, node: u64, address: &str) -> Arc<Link> {
         Arc::new(Link {
             node,
             address: address.to_owned(),
@@ -84,6 +87,7 @@ impl Link {
             slots: Arc::new(Semaphore::new(SLOTS)),
             health: watch::Sender::new(Health::Down),
             is_beating: AtomicBool::new(false),
+            outages: outages.clone(),
         })
     }
 
@@ -166,8 +170,10 @@ impl Link {
         frame: ProxyFrame,
         deadline: Instant,
     ) -> Result<ProxyReply, Failure> {
+        let sent_us = now_us();
         match timeout_at((deadline + REPLY_GRACE).into(), client.call(frame)).await {
             Ok(Ok(frame)) => ProxyReply::decode(frame.into_inner().payload)
+                .inspect(|reply| self.outages.on_reply(sent_us, now_us(), reply.uptime_us))
                 .map_err(|error| Failure::Lost(error.to_string())),
             Ok(Err(status)) => Err(self.on_failure(&status)),
             Err(_) => Err(Failure::Lost("it did not respond in time".into())),
@@ -217,6 +223,7 @@ pub(super) fn unexpected_reply() -> Error {
 /// The links to all nodes.
 pub(super) struct Pool {
     pub dialer: Arc<Dialer>,
+    pub outages: Arc<Outages>,
     seeds: Vec<Arc<Link>>,
     nodes: ArcSwap<BTreeMap<u64, Arc<Link>>>,
     next_link: AtomicUsize,
@@ -225,14 +232,16 @@ pub(super) struct Pool {
 impl Pool {
     pub fn new(dialer: Dialer, seeds: &[String]) -> Pool {
         let dialer = Arc::new(dialer);
+        let outages = Arc::default();
         Pool {
             seeds: seeds
                 .iter()
-                .map(|seed| Link::new(&dialer, 0, seed))
+                .map(|seed| Link::new(&dialer, &outages, 0, seed))
                 .collect(),
             nodes: ArcSwap::default(),
             next_link: AtomicUsize::new(0),
             dialer,
+            outages,
         }
     }
 
@@ -246,7 +255,7 @@ impl Pool {
                 .cloned();
             (
                 node,
-                link.unwrap_or_else(|| Link::new(&self.dialer, node, address)),
+                link.unwrap_or_else(|| Link::new(&self.dialer, &self.outages, node, address)),
             )
         });
         self.nodes.store(Arc::new(links.collect()));

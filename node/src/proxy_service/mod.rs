@@ -53,6 +53,8 @@ pub struct Backend {
     /// The memory for requests, which the node's own clients share.
     pub limits: Arc<Limits>,
     pub is_stopping: Arc<AtomicBool>,
+    /// When the node began to serve, in monotonic µs.
+    pub started_us: u64,
 }
 
 /// The node's side of the cache tier.
@@ -154,6 +156,7 @@ impl Proxy for ProxyService {
         let reply = ProxyReply {
             leader: leader.map_or(0, |node| node.0),
             revision: view.revision(),
+            uptime_us: backend.mailboxes.clock.mono_us() - backend.started_us,
             kind: Some(replies::charge(&memory, kind, is_read)),
         };
         let payload = reply.encode_to_vec().into();

@@ -70,6 +70,9 @@ pub struct ProxyReply {
     /// The revision of the node's metadata after the call.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
+    /// How long the node has been serving, in µs.
+    #[prost(uint64, tag = "3")]
+    pub uptime_us: u64,
     #[prost(oneof = "ProxyReplyKind", tags = "9, 10, 11, 12, 13, 15, 16, 17, 18")]
     pub kind: Option<ProxyReplyKind>,
 }

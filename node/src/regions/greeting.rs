@@ -21,7 +21,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kv_api::Database;
-use kv_core::meta::regions::{LearnCa, RegionChange};
+use kv_core::meta::regions::{LearnCa, RegionChange, RegionHistory};
 use parking_lot::Mutex;
 use prost::Message;
 use rustls::pki_types::CertificateDer;
@@ -44,6 +44,8 @@ struct Greeting {
     /// The CAs of the sender's cluster in PEM, or empty if the sender does not announce them.
     #[prost(string, tag = "1")]
     ca_bundle: String,
+    #[prost(message, optional, tag = "2")]
+    history: Option<RegionHistory>,
 }
 
 /// The response to a [`Greeting`].
@@ -101,7 +103,9 @@ impl Regions {
 
     async fn greet(&self, peer: &str) -> Result<Welcome, Error> {
         let mut greeting = Greeting::default();
-        if self.mailboxes.view.load().meta_leader == Some(self.mailboxes.node) {
+        let view = self.mailboxes.view();
+        if view.meta_leader == Some(self.mailboxes.node) {
+            greeting.history = view.state.regions.history_for(peer);
             greeting.ca_bundle = to_pem(&self.network.credentials().cas);
         }
         let body = greeting.encode_to_vec().into();
@@ -114,14 +118,18 @@ impl Regions {
 
     /// Handles the greeting of the peer `from`.
     pub(super) async fn welcome(&self, from: &str, body: Bytes) -> Result<Bytes, Rejection> {
-        let Greeting { ca_bundle } = decode(body)?;
+        let Greeting { ca_bundle, history } = decode(body)?;
         let deadline = Instant::now() + METADATA_TIMEOUT;
         let failed = |error: kv_api::Error| Rejection::Failed(error.to_string());
         let authenticated = self.current_trust(from)?;
         self.client.catch_up(deadline).await.map_err(failed)?;
         let mut trust = self.current_trust(from)?;
         // If the trust has just changed, the sender may no longer be entitled to replace it.
-        if !ca_bundle.is_empty() && trust == authenticated {
+        // Neither is a copy of the peer, which could lock the original out.
+        if !ca_bundle.is_empty()
+            && trust == authenticated
+            && self.check_sender(from, history).is_ok()
+        {
             let announced = parse_bundle(ca_bundle.as_bytes());
             let announced = announced.and_then(|cas| Trust::new(trust.cluster_id(), cas));
             let announced = announced.map_err(|error| Rejection::Invalid(error.to_string()))?;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use kv_api::Database;
 use kv_api::global_tables::ForwardedCall;
+use kv_core::meta::regions::RegionHistory;
 use kv_core::regions::REQUEST_TIMEOUT_US;
 use prost::Message as _;
 use tokio::sync::oneshot;
@@ -34,6 +35,21 @@ impl Handler for Regions {
 }
 
 impl Regions {
+    /// Checks that a request does not come from a copy or an older state of the peer `from`.
+    pub(super) fn check_sender(
+        &self,
+        from: &str,
+        history: Option<RegionHistory>,
+    ) -> Result<(), Rejection> {
+        let regions = self.mailboxes.view.load().state.regions.clone();
+        let history = history.unwrap_or_default();
+        let checked = regions
+            .peer(from)
+            .map(|peer| regions.check_sender(peer, &history));
+        let checked = checked.unwrap_or(Ok(()));
+        checked.map_err(|error| Rejection::Invalid(error.to_string()))
+    }
+
     async fn replicate(&self, from: &str, payload: Bytes) -> Result<Bytes, Rejection> {
         let (reply, response) = oneshot::channel();
         let event = Event::RegionRequest {
@@ -56,6 +72,8 @@ impl Regions {
     async fn run_forwarded(&self, from: &str, body: Bytes) -> Result<Bytes, Rejection> {
         let call = ForwardedCall::decode(body);
         let call = call.map_err(|error| Rejection::Invalid(error.to_string()))?;
+        let history = RegionHistory::decode(call.history.clone());
+        self.check_sender(from, history.ok())?;
         let database: Arc<dyn Database> = self.client.clone();
         let (deadline, memory) = (
             Instant::now() + FORWARDED_CALL_TIMEOUT,

@@ -24,6 +24,7 @@ type Counters = Family<Labels, Counter>;
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     up: Gauges,
+    diverged: Gauges,
     lag: Gauges,
     backlog: Gauges,
     clock_offset: Gauges,
@@ -67,6 +68,11 @@ impl Metrics {
             "region_up",
             "Whether a peer region answers heartbeats, on the metadata leader",
             self.up.clone(),
+        );
+        registry.register(
+            "region_diverged",
+            "Whether this region or a peer has started from older volumes, on the metadata leader",
+            self.diverged.clone(),
         );
         registry.register_with_unit(
             "region_lag",
@@ -158,9 +164,10 @@ impl Metrics {
         }
     }
 
-    fn gauges(&self) -> [&Gauges; 5] {
+    fn gauges(&self) -> [&Gauges; 6] {
         [
             &self.up,
+            &self.diverged,
             &self.lag,
             &self.backlog,
             &self.clock_offset,
@@ -184,6 +191,7 @@ impl Metrics {
         for peer in all.filter(|peer| peers.contains(&peer.name)) {
             let values = [
                 f64::from(u8::from(peer.state == PeerState::Up)),
+                f64::from(u8::from(peer.state == PeerState::Diverged)),
                 seconds(peer.lag_ms),
                 peer.backlog_bytes as f64,
                 peer.clock_offset_ms as f64 / 1000.0,

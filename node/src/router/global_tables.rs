@@ -58,10 +58,12 @@ impl GlobalTables for Client {
     async fn forward(
         &self,
         region: &str,
-        call: ForwardedCall,
+        mut call: ForwardedCall,
         deadline: Instant,
     ) -> Result<ForwardedResponse, Error> {
         let limit = deadline.saturating_duration_since(Instant::now());
+        let history = self.mailboxes.view.load().state.regions.history_for(region);
+        call.history = history.unwrap_or_default().encode_to_vec().into();
         let body = call.encode_to_vec().into();
         let response = match self.mailboxes.region_network.get() {
             Some(network) => network.call(region, Method::Forward, body, limit).await,

@@ -193,6 +193,7 @@ impl Parts {
             mailboxes: runtime.mailboxes.clone(),
             limits: limits.clone(),
             is_stopping: is_stopping.clone(),
+            started_us: runtime.mailboxes.clock.mono_us(),
         });
         let config = kv_dynamo::Config {
             access,

@@ -88,8 +88,9 @@ pub struct PeerStatus {
     /// Name of the region.
     pub name: String,
     /// State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable.
-    /// `Suspended`: no changes are retained for it, and it catches up by a scan. `Unconfigured`:
-    /// its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.
+    /// `Suspended`: no changes are retained for it, and it catches up by a scan. `Diverged`: it
+    /// or this region has started from older volumes. `Unconfigured`: its address or its CA is
+    /// unknown. `Unknown`: the nodes of this cluster have not reported.
     pub state: String,
     /// Number of tables that have a replica in the region.
     pub tables: u64,

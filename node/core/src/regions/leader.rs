@@ -22,7 +22,8 @@ use crate::events::{Event, Kind, Reason};
 use crate::meta::MetaState;
 use crate::meta::records::TRANSACTIONS_ACCOUNT;
 use crate::meta::regions::{
-    GlobalTable, GlobalUpdates, Link, Peer, PeerSilence, ReconcileSchema, RegionChange,
+    AdvanceHistories, GlobalTable, GlobalUpdates, Link, Peer, PeerMarks, PeerSilence,
+    ReconcileSchema, RegionChange, RegionMark,
 };
 use crate::meta::wire::Change;
 use crate::meta_client::MetadataClient;
@@ -41,6 +42,8 @@ const ROUND_MAX_US: u64 = 2_000_000;
 const DOWN_US: u64 = 3_000_000;
 /// The silence is stored whenever it has grown by this much, in ms.
 const SILENCE_STEP_MS: u64 = 60_000;
+/// The interval between two marks, in µs. A rollback by less than about twice this is not noticed.
+const MARK_INTERVAL_US: u64 = 2_000_000;
 
 /// The state of a peer, as the metadata leader sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,6 +55,8 @@ pub enum PeerState {
     Down,
     /// No changes are retained for the peer. It catches up by a scan.
     Suspended,
+    /// This region or the peer has started from older volumes, or is a copy.
+    Diverged,
 }
 
 impl PeerState {
@@ -61,6 +66,7 @@ impl PeerState {
             PeerState::Up => "Up",
             PeerState::Down => "Down",
             PeerState::Suspended => "Suspended",
+            PeerState::Diverged => "Diverged",
         }
     }
 }
@@ -107,6 +113,12 @@ struct Contact {
     next_table: u64,
     error: String,
     silent_us: u64,
+    /// Whether the last heartbeat has failed because the histories of the regions differ.
+    is_diverged: bool,
+    /// The peer's latest mark and the mark that it has stored of this region, from the last
+    /// heartbeat if that has succeeded.
+    shown: Option<RegionMark>,
+    acknowledged: Option<RegionMark>,
     /// The part of the silence that this leader has seen while the peer shared a table.
     shared_silent_us: u64,
     removal: Removal,
@@ -126,6 +138,8 @@ pub(super) struct Leader {
     /// The times of the last round and of the next update of the timestamps, in monotonic µs.
     round_at_us: Option<u64>,
     due_at_us: u64,
+    /// The time of the next mark, in monotonic µs.
+    mark_at_us: u64,
 }
 
 fn propose(cx: &mut Context, meta_client: &mut MetadataClient, change: impl Into<Change>) {
@@ -184,6 +198,7 @@ impl Leader {
             verdicts.insert(peer.name.clone(), contact.verdict(cx, &peer.name, &load));
             contact.send_heartbeat(cx, &peer.name);
         }
+        self.advance_histories(cx, meta_client);
         self.update_tables(cx, meta_client, &verdicts);
         let has_conflict_table = state
             .table_named(TRANSACTIONS_ACCOUNT, conflicts::TABLE)
@@ -191,6 +206,39 @@ impl Leader {
         if !has_conflict_table && !self.summary.resolved.is_empty() {
             let table = conflicts::create_table(cx.now.wall_ms);
             propose(cx, meta_client, Change::CreateTable(table));
+        }
+    }
+
+    /// Commits a new mark for each peer that shares a table, with the marks that it has shown.
+    fn advance_histories(&mut self, cx: &mut Context, meta_client: &mut MetadataClient) {
+        let state = cx.view.state.clone();
+        let (mut peers, mut is_due) = (Vec::new(), false);
+        let is_time = cx.now.mono_us >= self.mark_at_us;
+        for peer in &state.regions.peers {
+            let seen = peer.history.as_ref().and_then(|history| history.seen);
+            let contact = self.contacts.get(&peer.name);
+            let Some(contact) = contact.filter(|_| self.summary.peers.contains_key(&peer.name))
+            else {
+                // The command forgets the mark of a peer that shares no table.
+                is_due |= is_time && seen.is_some();
+                continue;
+            };
+            // The peer's rows are refused until the mark of its new leader is stored.
+            let is_new_era = |shown: RegionMark| {
+                seen.is_none_or(|seen| seen.writer != shown.writer && seen.count < shown.count)
+            };
+            is_due |= is_time || contact.shown.is_some_and(is_new_era);
+            peers.push(PeerMarks {
+                region: peer.name.clone(),
+                shown: contact.shown,
+                acknowledged: contact.acknowledged,
+            });
+        }
+        if is_due {
+            self.mark_at_us = cx.now.mono_us + MARK_INTERVAL_US;
+            let writer = cx.config.nonce;
+            let change = RegionChange::AdvanceHistories(AdvanceHistories { writer, peers });
+            propose(cx, meta_client, change);
         }
     }
 
@@ -277,10 +325,19 @@ impl Leader {
         let Some(heartbeat) = contact.heartbeat.take() else {
             return;
         };
-        let Ok(Response::Status(Status { wall_ms, tables })) = result else {
-            contact.error = result.err().unwrap_or_else(Failure::unexpected).message;
+        let Ok(Response::Status(Status {
+            wall_ms,
+            tables,
+            latest,
+            seen,
+        })) = result
+        else {
+            let failure = result.err().unwrap_or_else(Failure::unexpected);
+            (contact.error, contact.is_diverged) = (failure.message, failure.is_diverged);
+            (contact.shown, contact.acknowledged) = (None, None);
             return;
         };
+        (contact.shown, contact.acknowledged, contact.is_diverged) = (latest, seen, false);
         if contact.state == PeerState::Down || contact.silent_us >= DOWN_US {
             emit(cx, Kind::RegionUp, Reason::Reachable, region, None);
         }
@@ -323,6 +380,9 @@ impl Leader {
             PeerStatus {
                 name: peer.name.clone(),
                 state: match links().any(|(_, link)| link.is_suspended) {
+                    _ if contact.is_diverged && contact.state == PeerState::Down => {
+                        PeerState::Diverged
+                    }
                     true => PeerState::Suspended,
                     false => contact.state,
                 },

@@ -52,7 +52,7 @@ use self::leader::Leader;
 use self::progress::Resolver;
 use self::receiver::Receiver;
 use self::replicas::ReplicaChanges;
-use self::responder::Responder;
+use self::responder::{PeerRequest, Responder};
 use self::sender::Sender;
 use self::wire::{Failure, Request, Response};
 use crate::api;
@@ -140,14 +140,35 @@ impl Replicator {
         payload: Bytes,
     ) {
         let bytes = payload.len();
-        let result = wire::decode_request(payload).and_then(|request| match request {
-            _ if cx.view.state.regions.peer(&region).is_none() => Err(Failure::new(format!(
-                "the region {region} is not a peer of the cluster that it contacted: add it to \
-                 spec.regions.peers there"
-            ))),
-            Request::Rows(rows) => self.receiver.on_rows(cx, token, region, rows, bytes),
-            Request::Compare(range) => self.receiver.on_compare(cx, token, region, range, bytes),
-            other => (self.responder).on_request(cx, meta_client, token, region, other, bytes),
+        let regions = cx.view.state.regions.clone();
+        let result = wire::decode_request(payload).and_then(|(request, history)| {
+            let Some(peer) = regions.peer(&region) else {
+                return Err(Failure::new(format!(
+                    "the region {region} is not a peer of the cluster that it contacted: add it to \
+                     spec.regions.peers there"
+                )));
+            };
+            let history = history.unwrap_or_default();
+            // A heartbeat is checked once the view is current, because its result is shown.
+            if !matches!(request, Request::Status(_) | Request::CheckPeer(_)) {
+                regions.check_sender(peer, &history)?;
+            }
+            match request {
+                Request::Rows(rows) => self.receiver.on_rows(cx, token, region, rows, bytes),
+                Request::Compare(range) => {
+                    self.receiver.on_compare(cx, token, region, range, bytes)
+                }
+                request => {
+                    let request = PeerRequest {
+                        token,
+                        region,
+                        request,
+                        history,
+                        bytes,
+                    };
+                    self.responder.on_request(cx, meta_client, request)
+                }
+            }
         });
         if let Err(failure) = result {
             respond(cx, token, Response::Failure(failure));
@@ -228,10 +249,11 @@ fn next_token(cx: &mut Context) -> u64 {
 /// Sends a request to a peer, and returns its token.
 fn send(cx: &mut Context, region: &str, request: Request) -> u64 {
     let token = next_token(cx);
+    let history = cx.view.state.regions.history_for(region);
     cx.outbox.push(Output::RegionRequest {
         token,
         region: region.to_owned(),
-        payload: wire::encode_request(request),
+        payload: wire::encode_request(request, history),
     });
     token
 }

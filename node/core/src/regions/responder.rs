@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::context::io::MetaError;
 use crate::meta::MetaState;
 use crate::meta::records::TableState;
-use crate::meta::regions::{CreateReplica, Leave, RegionChange};
+use crate::meta::regions::{CreateReplica, Leave, RegionChange, RegionHistory};
 use crate::meta::wire::{Change, MetaRejection, Outcome};
 use crate::meta_client::MetadataClient;
 
@@ -26,11 +26,21 @@ const ID_BYTES_MAX: usize = 64;
 /// A status ends with the table that reaches this size, in bytes.
 const STATUS_BYTES: usize = 64 << 10;
 
+/// A request of the peer `region`, whose encoding has `bytes` bytes.
+pub(super) struct PeerRequest {
+    pub token: u64,
+    pub region: String,
+    pub request: Request,
+    pub history: RegionHistory,
+    pub bytes: usize,
+}
+
 #[derive(Debug)]
 struct Pending {
     token: u64,
     region: String,
     request: Request,
+    history: RegionHistory,
     deadline_us: u64,
     /// The result of the barrier, whose revision the view must reach.
     barrier: Option<u64>,
@@ -49,11 +59,15 @@ impl Responder {
         &mut self,
         cx: &mut Context,
         meta_client: &mut MetadataClient,
-        token: u64,
-        region: String,
-        request: Request,
-        bytes: usize,
+        request: PeerRequest,
     ) -> Result<(), Failure> {
+        let PeerRequest {
+            token,
+            region,
+            request,
+            history,
+            bytes,
+        } = request;
         let earlier = || self.pending.values().filter(|p| p.region == region);
         let used: usize = earlier().map(|pending| pending.bytes).sum();
         if earlier().count() >= REQUESTS_MAX || used >= peer_bytes_max(cx) / 4 {
@@ -65,6 +79,7 @@ impl Responder {
             token,
             region,
             request,
+            history,
             deadline_us,
             barrier: None,
             is_changing: change.is_some(),
@@ -188,6 +203,9 @@ fn read(cx: &Context, pending: &Pending) -> Result<Response, Failure> {
     match &pending.request {
         Request::CheckPeer(region) => check_peer(state, region).map(|()| Response::Done(0)),
         Request::Status(request) => {
+            if let Some(peer) = state.regions.peer(&pending.region) {
+                state.regions.check_history(peer, &pending.history)?;
+            }
             let (mut tables, mut bytes) = (Vec::new(), 0);
             for query in &request.tables {
                 let status = status_of(state, &pending.region, query);
@@ -197,8 +215,14 @@ fn read(cx: &Context, pending: &Pending) -> Result<Response, Failure> {
                     break;
                 }
             }
-            let wall_ms = cx.now.wall_ms;
-            Ok(Response::Status(Status { wall_ms, tables }))
+            let history = state.regions.history_for(&pending.region);
+            let history = history.unwrap_or_default();
+            Ok(Response::Status(Status {
+                wall_ms: cx.now.wall_ms,
+                tables,
+                latest: history.latest(),
+                seen: history.seen,
+            }))
         }
         _ => Err(Failure::new("the request does not concern the metadata")),
     }

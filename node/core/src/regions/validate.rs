@@ -213,6 +213,7 @@ mod tests {
             rejection: 0,
             message: format!("a\u{1b}[2J\n{}", "x".repeat(100_000)),
             is_refusal: false,
+            is_diverged: false,
         };
         let decoded = decode_response(encode_response(Response::Failure(failure)));
         let message = decoded.err().map(|failure| failure.message).unwrap();

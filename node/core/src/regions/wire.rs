@@ -15,7 +15,10 @@ use super::PAYLOAD_BYTES_MAX;
 use crate::api::Row;
 use crate::meta::MetaState;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, Table};
-use crate::meta::regions::{CreateReplica, GlobalTable, SchemaRegister, TableMember};
+use crate::meta::regions::{
+    CreateReplica, GlobalTable, HistoryError, RegionHistory, RegionMark, SchemaRegister,
+    TableMember,
+};
 use crate::meta::wire::MetaRejection;
 
 /// The version of the protocol between regions.
@@ -181,6 +184,9 @@ pub struct Failure {
     /// Whether the receiver took a valid request, but its partitions did not process it in time.
     #[prost(bool, tag = "3")]
     pub is_refusal: bool,
+    /// Whether one of the two regions has started from older volumes, or is a copy.
+    #[prost(bool, tag = "4")]
+    pub is_diverged: bool,
 }
 
 impl Failure {
@@ -198,6 +204,7 @@ impl Failure {
             rejection: rejection as i32,
             message: message.chars().take(MESSAGE_CHARS_MAX).map(plain).collect(),
             is_refusal: false,
+            is_diverged: false,
         }
     }
 
@@ -217,6 +224,15 @@ impl Failure {
     }
 }
 
+impl From<HistoryError> for Failure {
+    fn from(error: HistoryError) -> Failure {
+        Failure {
+            is_diverged: matches!(error, HistoryError::Diverged { .. }),
+            ..Failure::new(error.to_string())
+        }
+    }
+}
+
 #[derive(Clone, PartialEq, Message)]
 pub struct Status {
     /// The responder's wall clock, in ms since the Unix epoch.
@@ -225,6 +241,12 @@ pub struct Status {
     /// The tables of the request in order. The last ones are omitted if the response is large.
     #[prost(message, repeated, tag = "2")]
     pub tables: Vec<TableStatus>,
+    /// The responder's latest mark.
+    #[prost(message, optional, tag = "3")]
+    pub latest: Option<RegionMark>,
+    /// The mark of the asking region that the responder has stored.
+    #[prost(message, optional, tag = "4")]
+    pub seen: Option<RegionMark>,
 }
 
 /// A member's committed state. It is empty if the member has nothing to tell the sender yet.
@@ -249,6 +271,8 @@ pub struct TableStatus {
 struct RequestBody {
     #[prost(oneof = "Request", tags = "1, 2, 3, 4, 5, 6")]
     kind: Option<Request>,
+    #[prost(message, optional, tag = "15")]
+    history: Option<RegionHistory>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -318,9 +342,11 @@ fn unsupported() -> Failure {
     Failure::new("the regions use different protocols: upgrade the older one")
 }
 
-pub fn encode_request(request: Request) -> Bytes {
+/// Encodes a request, with the sender's history for its receiver.
+pub fn encode_request(request: Request, history: Option<RegionHistory>) -> Bytes {
     encode(&RequestBody {
         kind: Some(request),
+        history,
     })
 }
 
@@ -330,12 +356,13 @@ pub fn encode_response(response: Response) -> Bytes {
     })
 }
 
-/// Decodes a peer's request.
+/// Decodes a peer's request and its history.
 ///
 /// # Errors
 /// Fails if the payload is malformed, too large, or of an unknown version or kind.
-pub fn decode_request(payload: Bytes) -> Result<Request, Failure> {
-    decode::<RequestBody>(payload)?.kind.ok_or_else(unsupported)
+pub fn decode_request(payload: Bytes) -> Result<(Request, Option<RegionHistory>), Failure> {
+    let RequestBody { kind, history } = decode(payload)?;
+    Ok((kind.ok_or_else(unsupported)?, history))
 }
 
 /// Decodes a peer's response.
@@ -346,6 +373,7 @@ pub fn decode_response(payload: Bytes) -> Result<Response, Failure> {
     match decode::<ResponseBody>(payload)?.kind {
         Some(Response::Failure(failure)) => Err(Failure {
             is_refusal: failure.is_refusal,
+            is_diverged: failure.is_diverged,
             ..Failure::rejected(failure.rejection(), failure.message)
         }),
         Some(response) => Ok(response),
@@ -410,12 +438,12 @@ mod tests {
             is_scan: true,
             repair_horizon: 2,
         });
-        let payload = encode_request(request.clone());
+        let payload = encode_request(request.clone(), None);
         assert_eq!(
             hex::encode(&payload),
             "010a1a0a0c12017429010000000000000012060a016b12017618012002"
         );
-        assert_eq!(decode_request(payload), Ok(request));
+        assert_eq!(decode_request(payload), Ok((request, None)));
     }
 
     #[test]
@@ -427,8 +455,8 @@ mod tests {
             };
             let tables = vec![table];
             decode_response(encode_response(Response::Status(Status {
-                wall_ms: 1,
                 tables,
+                ..Default::default()
             })))
         };
         assert!(status(1000).is_ok());

@@ -130,6 +130,7 @@ pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
         caller: context.caller.clone(),
         is_root: context.permissions.is_admin(),
         body: Bytes::copy_from_slice(body),
+        history: Bytes::new(),
     };
     let response = global.forward(context.region, call, context.deadline).await;
     let ForwardedResponse { status, body } = response.map_err(|error| match error {

@@ -125,9 +125,12 @@ pub fn metadata(bytes: &[u8]) {
 /// The input is the body of a request from another region, or of its response.
 pub fn region(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
-    if let Ok(request) = regions::wire::decode_request(bytes.clone()) {
-        let encoded = regions::wire::encode_request(request.clone());
-        assert_eq!(regions::wire::decode_request(encoded), Ok(request));
+    if let Ok((request, history)) = regions::wire::decode_request(bytes.clone()) {
+        let encoded = regions::wire::encode_request(request.clone(), history.clone());
+        assert_eq!(
+            regions::wire::decode_request(encoded),
+            Ok((request, history))
+        );
     }
     if let Ok(response) = regions::wire::decode_response(bytes.clone()) {
         let encoded = regions::wire::encode_response(response.clone());

@@ -111,7 +111,8 @@ impl Globe {
     ) -> Result<(), String> {
         let to = NAMES.iter().position(|name| *name == region);
         let to = to.ok_or_else(|| format!("a request is for the unknown region {region}"))?;
-        let request = wire::decode_request(payload.clone()).map_err(|failure| failure.message)?;
+        let (request, _) =
+            wire::decode_request(payload.clone()).map_err(|failure| failure.message)?;
         let batch = match &request {
             Request::Rows(batch) => Some(batch),
             _ => None,

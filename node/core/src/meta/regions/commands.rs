@@ -2,7 +2,9 @@
 
 use prost::Message;
 
-use super::{GlobalTable, MemberState, PEERS_MAX, Regions, SchemaRegister, TableMember};
+use super::{
+    AdvanceHistories, GlobalTable, MemberState, PEERS_MAX, Regions, SchemaRegister, TableMember,
+};
 use crate::meta::indexes::prune_index_settings;
 use crate::meta::records::{AutoScaling, Record, Table, TableState};
 use crate::meta::state::{Edit, Result, reject};
@@ -10,7 +12,7 @@ use crate::meta::wire::{Change, CreateTable, MetaRejection, SetAutoScaling};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionCommand {
-    #[prost(oneof = "RegionChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "RegionChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub kind: Option<RegionChange>,
 }
 
@@ -36,6 +38,8 @@ pub enum RegionChange {
     Update(GlobalUpdates),
     #[prost(message, tag = "9")]
     ReconcileSchema(ReconcileSchema),
+    #[prost(message, tag = "10")]
+    AdvanceHistories(AdvanceHistories),
 }
 
 impl From<RegionChange> for Change {
@@ -152,6 +156,10 @@ impl Edit<'_> {
                 Ok(0)
             }
             Some(RegionChange::ReconcileSchema(reconcile)) => self.reconcile_schema(*reconcile),
+            Some(RegionChange::AdvanceHistories(advance)) => {
+                self.advance_histories(advance);
+                Ok(0)
+            }
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the command for regions: upgrade all nodes first",
@@ -193,6 +201,7 @@ impl Edit<'_> {
             let known = current.peer(&peer.name);
             let known = known.filter(|known| known.cluster_id == peer.cluster_id);
             peer.silent_ms = known.map_or(0, |known| known.silent_ms);
+            peer.history = known.and_then(|known| known.history.clone());
             let known = known.filter(|known| known.ca_bundle == peer.ca_bundle);
             peer.learned_ca = known.map_or_else(String::new, |known| known.learned_ca.clone());
         }
@@ -200,6 +209,26 @@ impl Edit<'_> {
             self.set(Record::Regions(regions));
         }
         Ok(0)
+    }
+
+    /// A peer without shared tables is not checked, so that it can be seeded again.
+    fn advance_histories(&mut self, advance: &AdvanceHistories) {
+        let mut regions = Regions::clone(&self.state.regions);
+        for peer in &mut regions.peers {
+            let marks = advance.peers.iter().find(|it| it.region == peer.name);
+            let is_shared = self.tables_shared_with(&peer.name).next().is_some();
+            match (marks, &mut peer.history) {
+                (Some(marks), history) if is_shared => {
+                    let history = history.get_or_insert_default();
+                    history.advance(advance.writer, marks);
+                }
+                (_, Some(history)) if !is_shared => history.seen = None,
+                _ => {}
+            }
+        }
+        if regions != *self.state.regions {
+            self.set(Record::Regions(regions));
+        }
     }
 
     fn tables_shared_with(&self, region: &str) -> impl Iterator<Item = &Table> {
@@ -231,6 +260,7 @@ impl Edit<'_> {
             }
             self.set_global(table, global);
         }
+        self.advance_histories(&AdvanceHistories::default());
         Ok(0)
     }
 

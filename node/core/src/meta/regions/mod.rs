@@ -6,9 +6,11 @@
 //! | `membership` | How members are added, merged and removed, and which scans that causes. |
 //! | `schema` | The registers through which indexes, TTL and streams follow a table. |
 //! | `commands` | The commands that change these records. |
+//! | `history` | The marks by which regions notice a rollback or a copy. |
 //! | `reports` | What partition leaders report about their replication. |
 
 mod commands;
+mod history;
 mod membership;
 mod records;
 mod reports;
@@ -20,6 +22,7 @@ pub use commands::{
     CreateReplica, GlobalUpdate, GlobalUpdates, LearnCa, Leave, MergeMember, PeerSilence,
     ReconcileSchema, RegionChange, RegionCommand,
 };
+pub use history::{AdvanceHistories, HistoryError, PeerMarks, RegionHistory, RegionMark};
 pub use records::{
     CONFLICTS_TABLE, GlobalTable, Link, MEMBERS_MAX, MemberState, PEERS_MAX, Peer, Regions,
     TableMember,

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::SchemaRegister;
+use super::{RegionHistory, SchemaRegister};
 use crate::api::regions::{Replica, ReplicaStatus};
 use crate::meta::records::{Table, TableState};
 
@@ -51,6 +51,9 @@ pub struct Peer {
     /// which this cluster was down does not count.
     #[prost(uint64, tag = "6")]
     pub silent_ms: u64,
+    /// `None` until the two regions have shared a table.
+    #[prost(message, optional, tag = "7")]
+    pub history: Option<RegionHistory>,
 }
 
 impl Regions {
