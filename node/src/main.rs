@@ -233,6 +233,10 @@ fn main() -> ExitCode {
         telemetry::log_exit(error);
         return ExitCode::from(ExitStatus::Config.code());
     }
+    if let Err(error) = kv_probes::namespace::check() {
+        telemetry::log_exit(error);
+        return ExitCode::from(ExitStatus::WrongIdentity.code());
+    }
     // A panic may leave shared state inconsistent, so it must abort the whole process. `panic =
     // "abort"` in the profile would do that too, but tests must unwind, and would then share no
     // compiled crates with the release build.

@@ -156,6 +156,8 @@ enum Error {
     System(#[source] io::Error),
     #[error(transparent)]
     Problem(#[from] Problem),
+    #[error(transparent)]
+    CopiedPod(#[from] kv_probes::namespace::CopiedPod),
 }
 
 impl Error {
@@ -168,6 +170,7 @@ impl Error {
             Error::Listen(..) => 68,
             Error::Problem(_) => 69,
             Error::System(_) => 71,
+            Error::CopiedPod(_) => 76,
             Error::Client(_) => 78,
         }
     }
@@ -295,6 +298,7 @@ pub fn main() -> ExitCode {
 }
 
 async fn execute(command: Command) -> Result<(), Error> {
+    kv_probes::namespace::check()?;
     let text = match command {
         Command::Run(options) => return run(options).await,
         Command::Status { target, json } => commands::status(&target.open()?, json).await?,

@@ -244,7 +244,7 @@ def test_rejects_disk_restored_from_old_copy(cluster):
     copy.rename(data)
     rides.start(wait=False)
     rides.operator.wait_for_line("rides-2 terminated: exit status: 76", 60)
-    assert "it is an old copy" in rides.operator.output(), rides.operator.output()
+    assert "is an old copy" in rides.operator.output(), rides.operator.output()
     # Each restart increments the start count on the copy. The cluster must still not mistake it for
     # the original disk.
     rides.operator.wait_for_line("is retired", 60)

@@ -8,9 +8,11 @@
 //! Kubernetes kills a pod whose probes time out, so a new connection never waits for old ones. When
 //! too many connections are open, the oldest is closed.
 //!
-//! [`bind`], in the module `listen`, opens the listeners of all programs.
+//! [`bind`], in the module `listen`, opens the listeners of all programs. [`namespace`] stops a
+//! program whose pod was copied.
 
 mod listen;
+pub mod namespace;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -32,7 +32,12 @@ impl Host for Service {
     }
 
     fn view(&self) -> Arc<View> {
-        self.mailboxes.view()
+        let view = self.mailboxes.view();
+        // A copy must not continue the original's work in the bucket.
+        match self.mailboxes.describes_original(&view) {
+            true => Arc::default(),
+            false => view,
+        }
     }
 
     fn settings(&self) -> Settings {

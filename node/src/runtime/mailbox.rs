@@ -13,6 +13,7 @@ use kv_core::api::regions::ReplicaChange;
 use kv_core::api::{Caller, Error, Operation, Response};
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
+use kv_core::meta::adoption::AdoptCopy;
 use kv_core::meta::wire::{Change, Outcome, TableName};
 use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactError, TransactRead, TransactResult, TransactWrite};
@@ -122,6 +123,8 @@ pub struct Mailboxes {
     pub rings: kv_cache::Rings,
     /// The connections to other regions. A single-node cluster has none.
     pub region_network: OnceLock<Arc<region_transport::Network>>,
+    /// The command that completes the adoption, if the cluster is a copy.
+    pub adoption: OnceLock<AdoptCopy>,
 }
 
 impl std::fmt::Debug for Mailboxes {
@@ -169,6 +172,13 @@ impl Mailboxes {
 
     pub fn view(&self) -> Arc<View> {
         self.view.load_full()
+    }
+
+    /// Whether this cluster is a copy, and `view` still has the addresses and the backups of the
+    /// original.
+    pub fn describes_original(&self, view: &View) -> bool {
+        let own = self.adoption.get().map(|adoption| &adoption.cluster_id);
+        view.state.is_loaded() && own.is_some_and(|own| *own != view.state.cluster.cluster_id)
     }
 
     /// Sends an input that must not be dropped: the completion of work that the reactor requested,

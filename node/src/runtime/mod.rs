@@ -245,6 +245,7 @@ impl Prepared {
             reject_entries: AtomicBool::new(false),
             rings: invalidations::rings(Memory::detect().usable()),
             region_network: Default::default(),
+            adoption: Default::default(),
         });
         Prepared {
             mailboxes,

@@ -635,7 +635,9 @@ impl ReactorTask {
             .filter(|id| *id != self.mailboxes.node && !view.is_removed(*id))
             .filter_map(|id| Some((id, view.address(id, "peer")?.to_owned())))
             .collect();
-        self.network.set_peers(addresses);
+        if !self.mailboxes.describes_original(view) {
+            self.network.set_peers(addresses);
+        }
         self.seen = view.clone();
         self.mailboxes.view.store(view.clone());
         // The other reactors load the new view when they wake.

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_core::ids::NodeId;
+use kv_core::meta::adoption::AdoptCopy;
 use kv_core::reactor::Tuning;
 use kv_core::wire::WIRE_VERSION;
 
@@ -43,7 +44,7 @@ impl Node {
             version,
             buffer_scale,
             ..
-        } = open_dir(config.data_dir.clone(), Some(identity))?;
+        } = open_dir(config.data_dir.clone(), Some(identity), config.copied_from)?;
         let disk = Disk::open(dir, space, buffer_scale)?;
         let listener = listen(config.listen.dynamo).await?;
         let kv_listener = listen(config.listen.kv).await?;
@@ -74,6 +75,13 @@ impl Node {
             space,
         } = disk;
         let cluster_id = config.cluster_id.to_string();
+        if config.copied_from.is_some() {
+            let seeds = config.seeds.iter();
+            let _ = prepared.mailboxes().adoption.set(AdoptCopy {
+                cluster_id: cluster_id.clone(),
+                peer_addresses: seeds.map(|seed| (seed.id, seed.address.clone())).collect(),
+            });
+        }
         let control = Arc::new(NodeControl {
             cluster_id: cluster_id.clone(),
             node,

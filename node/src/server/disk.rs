@@ -14,7 +14,7 @@ use super::failure::{Failure, retire};
 use crate::exit::ExitStatus;
 use crate::machine::Memory;
 use crate::storage::space::file_system_space;
-use crate::storage::{DataDir, EngineLog, LogConfig, RocksStore, SpaceMonitor, buffers};
+use crate::storage::{DataDir, EngineLog, LogConfig, OpenError, RocksStore, SpaceMonitor, buffers};
 
 /// An open data directory whose identity is verified and whose incarnation has been incremented.
 pub(super) struct Opened {
@@ -30,9 +30,18 @@ pub(super) struct Opened {
 }
 
 /// Opens a data directory. `identity` is the expected cluster id and node id, or `None` for a
-/// single-node cluster.
-pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<Opened, Failure> {
-    let mut dir = DataDir::open(path, identity)?;
+/// single-node cluster. A directory of the cluster `copied_from` is adopted.
+pub(super) fn open_dir(
+    path: PathBuf,
+    identity: Option<(Uuid, u64)>,
+    copied_from: Option<Uuid>,
+) -> Result<Opened, Failure> {
+    let mut dir = match DataDir::open(&path, identity) {
+        Err(OpenError::OtherCluster { found, .. }) if copied_from == Some(found) => {
+            DataDir::open(path, identity.map(|(_, node)| (found, node)))?
+        }
+        opened => opened?,
+    };
     if let (Some(found), None) = (dir.identity(), identity)
         && found.cluster.get_version() != Some(Version::Custom)
     {
@@ -48,10 +57,11 @@ pub(super) fn open_dir(path: PathBuf, identity: Option<(Uuid, u64)>) -> Result<O
     // This comes before any write, because on a full disk it releases the ballast to make space.
     let space = SpaceMonitor::open(dir.path(), buffers::space(buffer_scale))?;
     let (cluster, node) = match (dir.identity(), identity) {
-        (Some(found), _) => (found.cluster, found.node),
-        (None, Some(expected)) => expected,
+        (_, Some(expected)) => expected,
+        (Some(found), None) => (found.cluster, found.node),
         (None, None) => (new_single_node_cluster_id(), 1),
     };
+    dir.adopt(cluster)?;
     dir.claim(cluster, node)?;
     let next = dir.next_incarnation()?;
     let (counter, nonce) = next.map_or((1, 0), |g| (g.counter, g.nonce));
@@ -113,17 +123,17 @@ mod tests {
     #[test]
     fn dev_node_rejects_the_directory_of_a_cluster_node() {
         let own = tempfile::tempdir().unwrap();
-        let first = open_dir(own.path().to_owned(), None).unwrap();
+        let first = open_dir(own.path().to_owned(), None, None).unwrap();
         let cluster = first.cluster;
         drop(first);
-        let again = open_dir(own.path().to_owned(), None).unwrap();
+        let again = open_dir(own.path().to_owned(), None, None).unwrap();
         assert_eq!((again.cluster, again.incarnation), (cluster, 2));
 
         let other = tempfile::tempdir().unwrap();
         let cluster = Uuid::new_v4();
-        drop(open_dir(other.path().to_owned(), Some((cluster, 1))).unwrap());
+        drop(open_dir(other.path().to_owned(), Some((cluster, 1)), None).unwrap());
         let before = std::fs::read(other.path().join("identity")).unwrap();
-        let rejected = open_dir(other.path().to_owned(), None).err().unwrap();
+        let rejected = open_dir(other.path().to_owned(), None, None).err().unwrap();
         assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
         assert!(
             rejected.message.contains(&cluster.to_string()),
@@ -131,5 +141,20 @@ mod tests {
         );
         let after = std::fs::read(other.path().join("identity")).unwrap();
         assert_eq!(before, after, "the incarnation must not change");
+    }
+
+    #[test]
+    fn only_a_declared_copy_changes_its_cluster() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |cluster, node, from| open_dir(dir.path().into(), Some((cluster, node)), from);
+        let [original, copy, other] = [(); 3].map(|()| Uuid::new_v4());
+        drop(open(original, 1, None).unwrap());
+        for (node, from) in [(1, None), (1, Some(other)), (2, Some(original))] {
+            let rejected = open(copy, node, from).err().unwrap();
+            assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
+        }
+        assert_eq!(open(copy, 1, Some(original)).unwrap().incarnation, 2);
+        assert_eq!(open(copy, 1, Some(original)).unwrap().incarnation, 3);
+        assert!(open(original, 1, None).is_err());
     }
 }

@@ -3,12 +3,14 @@
 //! - `cluster` and `dev`: start a cluster node and a single-node cluster.
 //! - `cache`: starts and stops a proxy of the cache tier, which has no storage.
 //! - `disk`: opens the data directory, the log and the engine.
+//! - `adoption`: makes the metadata of an adopted copy its own.
 //! - `peers`: connects the runtime to the transport and to gossip.
 //! - `serve`: starts the APIs, the probes and the periodic monitor.
 //! - `bounds`: divides open files and memory among clients and peers.
 //! - `hooks`: the runtime's callbacks for node-wide events.
 //! - `failure`: maps fatal errors to exit statuses.
 
+mod adoption;
 mod bounds;
 mod cache;
 mod cluster;

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::Node;
+use super::adoption::adopt;
 use super::bounds::Bounds;
 use super::failure::{Failure, error_chain, terminate};
 use super::hooks::{apply_write_mode, on_fatal};
@@ -157,6 +158,15 @@ impl Parts {
         let limits = Arc::new(Limits::new(bounds.clients));
         metrics.register(|registry| limits.register(registry));
         let mut frontend_tasks = Vec::new();
+        if let Some(command) = runtime.mailboxes.adoption.get() {
+            let adopting = adopt(client.clone(), runtime.mailboxes.clone(), command.clone());
+            let adopting = frontend_shutdown
+                .clone()
+                .run_until_cancelled_owned(adopting);
+            frontend_tasks.push(tokio::spawn(async move {
+                adopting.await;
+            }));
+        }
         let access = control.access.clone();
         metrics.register(|registry| access.register(registry));
         let reloading = access.clone().run();

@@ -179,6 +179,17 @@ impl DataDir {
         }
     }
 
+    /// Durably assigns the directory to another cluster, because it is an adopted copy.
+    ///
+    /// # Errors
+    /// Fails if the identity cannot be written.
+    pub fn adopt(&mut self, cluster: Uuid) -> Result<(), OpenError> {
+        if let Some(found) = self.identity.filter(|found| found.cluster != cluster) {
+            self.write(Identity { cluster, ..found })?;
+        }
+        Ok(())
+    }
+
     /// Durably starts a new incarnation, with the next counter and a new random nonce. Returns
     /// `None` if the directory is not assigned to a node yet.
     pub fn next_incarnation(&mut self) -> Result<Option<Incarnation>, OpenError> {

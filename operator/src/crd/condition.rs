@@ -146,6 +146,8 @@ reasons! {
     IdentityMissing,
     /// Degraded: volumes of an earlier cluster of the same name were retained.
     OrphanedVolumes,
+    /// Degraded: the volumes were copied from another namespace, and are not adopted.
+    CopiedVolumes,
     /// Degraded: nodes have failed permanently and are being replaced.
     NodesLost,
     /// Degraded: partitions have no quorum.
@@ -224,6 +226,8 @@ reasons! {
     PipelinePaused,
     /// Ready (pipeline): the workers are being started or replaced.
     WorkersStarting,
+    /// Ready (pipeline): the cluster is a copy that may not use the sinks of its original.
+    CopyNotConnected,
     /// Ready (pipeline): the workers cannot start, or do not respond to the operator.
     WorkersUnavailable,
     /// Ready (pipeline): the sink does not accept records.

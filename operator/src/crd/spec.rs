@@ -565,10 +565,22 @@ pub struct Storage {
     #[schemars(length(max = 253))]
     pub class_name: Option<String>,
     /// ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts
-    /// those volumes with all their data. At most 64 characters. Kubernetes only. Default: unset.
+    /// those volumes with all their data. It can also be the ID of a cluster whose volumes were
+    /// copied. At most 64 characters. Default: unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub adopt: Option<String>,
+    /// Adopts the volumes as a copy: the cluster gets a new ID, CA and addresses, and keeps none of
+    /// the original's backups and peer regions. Volumes from another namespace are always adopted
+    /// in this way. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopt_as_copy: Option<bool>,
+    /// ID of this cluster, if it is an adopted copy. Until it is set, the copy does not use
+    /// `spec.backup` and `spec.regions.peers`, and runs no pipelines. At most 64 characters.
+    /// Default: unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub connect_copy: Option<String>,
     /// Additional labels for each PersistentVolumeClaim, at most 64. Keys must not start with
     /// `ringkv.dev/`. Kubernetes only. Default: none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -114,6 +114,10 @@ pub struct Inventory {
     pub nodes: BTreeMap<NodeId, NodeObject>,
     /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
     pub orphaned: Option<String>,
+    /// The namespace from which the orphaned disks were copied, if they were.
+    pub copied_from_namespace: Option<String>,
+    /// Whether the spec adopts the orphaned disks as a copy, which needs a new identity.
+    pub adopts_copy: bool,
     /// The access configuration of the nodes.
     pub access: AccessState,
     /// The backup configuration of the nodes.

@@ -48,7 +48,8 @@ pub enum Stale {
 /// An idempotent write to a supporting resource. Nothing is sent if the resource is up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceStep {
-    /// Recreates or adopts the identity Secret, and sets its owner by the storage policy.
+    /// Recreates or adopts the identity Secret, and sets its owner by the storage policy. An
+    /// adopted copy gets a new identity.
     RepairIdentity,
     /// Recreates the generated credentials Secret, and sets its owner by the storage policy.
     RepairCredentials,

@@ -47,6 +47,10 @@ pub struct Workload {
     pub class_name: Option<String>,
     /// The ID of an earlier cluster whose volumes this cluster adopts.
     pub adopt: Option<String>,
+    /// Whether the adopted volumes are a copy, wherever they come from.
+    pub adopts_as_copy: bool,
+    /// The ID of a copy that may use its bucket, its peer regions and the sinks of its pipelines.
+    pub connected_copy: Option<String>,
 }
 
 impl Workload {
@@ -81,6 +85,8 @@ impl Workload {
             growth: storage.growth.as_ref().map(Growth::of),
             class_name: storage.class_name,
             adopt: storage.adopt,
+            adopts_as_copy: storage.adopt_as_copy == Some(true),
+            connected_copy: storage.connect_copy,
         }
     }
 }

@@ -27,6 +27,12 @@ pub struct ResourcePlan {
 /// Plans the supporting resources.
 #[must_use]
 pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
+    if input.inventory.adopts_copy {
+        return ResourcePlan {
+            steps: vec![ResourceStep::RepairIdentity],
+            ..ResourcePlan::default()
+        };
+    }
     let Some(resources) = &input.inventory.resources else {
         let mut steps = access::steps(input);
         steps.extend(backup_config(input));

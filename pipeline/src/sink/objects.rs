@@ -79,7 +79,7 @@ impl Draft {
             .finish()
             .expect("writing to a vector cannot fail");
         (
-            format!("{table}/date={day}/{shard}-{first:032}-{last:032}.jsonl.gz"),
+            format!("{table}/date={day}/{shard}-{first:039}-{last:039}.jsonl.gz"),
             content.into(),
         )
     }

@@ -8,12 +8,14 @@
 //! - [`regions`] holds the records and commands of global tables.
 //! - [`leaderless`] has those of leaderless tables.
 //! - [`backup`] has the records and commands of backups and restores.
+//! - [`adoption`] turns a copy into a cluster of its own.
 //! - [`capacity`] limits the number of replicas per node.
 //! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
 //! - [`view`] is the immutable snapshot that routing uses.
 //! - [`shared`] is the map that lets revisions share their records.
 
+pub mod adoption;
 mod auto_scaling;
 pub mod backup;
 pub mod capacity;

@@ -391,6 +391,7 @@ impl MetaState {
             Some(Change::ScaleUnits(c)) => edit.scale_units(c),
             Some(Change::FinishMove(c)) => edit.finish_move(c),
             Some(Change::RequestRepair(c)) => edit.request_repair(c),
+            Some(Change::AdoptCopy(c)) => edit.atomically(|edit| edit.adopt_copy(c)),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the metadata command: upgrade all nodes first",

@@ -84,6 +84,8 @@ pub enum Change {
     /// Starts a round of anti-entropy in every replica of a leaderless table.
     #[prost(message, tag = "143")]
     RequestRepair(TableName),
+    #[prost(message, tag = "144")]
+    AdoptCopy(super::adoption::AdoptCopy),
 }
 
 /// Reserves a node id for a name. Repeating the command returns the same id.
@@ -331,7 +333,7 @@ pub struct MetaRequest {
     pub proposed_by: u64,
     #[prost(
         oneof = "Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80, 84, 85, 141, 142, 143"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80, 84, 85, 141, 142, 143, 144"
     )]
     pub change: Option<Change>,
 }

@@ -156,6 +156,9 @@ impl NodeControl {
         if !view.state.is_loaded() {
             return Some("this node has not received the cluster metadata yet");
         }
+        if self.mailboxes.describes_original(&view) {
+            return Some("the adoption of this copy is not complete yet");
+        }
         match view.node(self.node) {
             Some(node) if node.incarnation == self.incarnation => None,
             _ => Some("this node has not registered its latest start with the metadata leader yet"),

@@ -128,6 +128,7 @@ pub fn deployment(
     }
     let image = cluster.spec.image.as_ref().unwrap_or(&defaults.image);
     let mut template = template(cache, &pod, image, &config(cache, cluster_id))?;
+    pod_settings::bind_to_namespace(&mut template, &cache.namespace().unwrap_or_default());
     pod_settings::apply(&mut template, &pod, &selector(cache));
     let mut metadata = metadata(cache, &cache.name_any());
     let generation = cache.metadata.generation.unwrap_or_default().to_string();

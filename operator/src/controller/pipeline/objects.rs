@@ -142,6 +142,7 @@ pub fn deployment(
         pod.image_pull_secrets = Some(names.map(|name| PullSecret { name }).collect());
     }
     let mut template = template(pipeline, access, &defaults.image)?;
+    pod_settings::bind_to_namespace(&mut template, &pipeline.namespace().unwrap_or_default());
     pod_settings::apply(&mut template, &pod, &selector(pipeline));
     let replicas = if access.hibernates {
         0

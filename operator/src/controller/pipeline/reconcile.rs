@@ -15,11 +15,13 @@ use kv_pipeline_spec::status::Status;
 use super::objects::{self, Access, CA_ENTRY, EVENTS_PORT};
 use super::report;
 use crate::controller::backup::{Context, Health, NodeClient, Progress, Reconciled, Report};
+use crate::crd::KvCluster;
 use crate::crd::condition::Reason;
 use crate::crd::pipeline::{KvPipeline, KvPipelineStatus};
 use crate::error_chain::chain;
 use crate::platform::kubernetes::api::{Kind, Reader, Writer, call};
 use crate::platform::kubernetes::error::Class;
+use crate::platform::kubernetes::identity::IdentitySecret;
 use crate::platform::kubernetes::names::port;
 use crate::platform::kubernetes::{Error, names};
 
@@ -82,7 +84,9 @@ impl Reconciled for KvPipeline {
         let report = blocker
             .unwrap_or_else(|| report::of(&deployment, reported.as_ref().map_err(Clone::clone)));
         progress.interval = Some(match report.reason {
-            Reason::WorkersStarting | Reason::ClusterMissing => SHORT_INTERVAL,
+            Reason::WorkersStarting | Reason::ClusterMissing | Reason::CopyNotConnected => {
+                SHORT_INTERVAL
+            }
             _ => INTERVAL,
         });
         Ok(report)
@@ -113,6 +117,12 @@ async fn apply<D: NodeClient>(
     let mut access = Access::of(pipeline, &cluster);
     let namespace = pipeline.namespace().unwrap_or_default();
     let mut writer = Writer::new(context.client.clone(), &namespace, context.metrics.clone());
+    if let Some(message) = isolation(&writer.reader(), &cluster).await? {
+        stop_workers(pipeline, context).await?;
+        return Ok(Some(
+            Health::Stalled.because(Reason::CopyNotConnected, message),
+        ));
+    }
     let missing = missing_secret(&writer.reader(), pipeline, &access).await;
     if missing
         .as_ref()
@@ -156,6 +166,24 @@ async fn apply<D: NodeClient>(
     Ok(access.hibernates.then_some(hibernated))
 }
 
+/// Returns why no workers may run, if the cluster is a copy. They would deliver its changes to the
+/// sinks of the original.
+async fn isolation(reader: &Reader, cluster: &KvCluster) -> Result<Option<String>, Error> {
+    let name = cluster.name_any();
+    let identity = reader.secret(&names::identity(&name)).await?;
+    let Some(identity) = identity.map(IdentitySecret::read).transpose()? else {
+        return Ok(None);
+    };
+    let storage = cluster.spec.storage.clone().unwrap_or_default();
+    let is_adopted = cluster.metadata.uid.as_ref() == Some(&identity.owner_uid);
+    if !is_adopted || identity.copied_from_namespace().is_some() {
+        return Ok(Some(format!(
+            "KvCluster {name} has not adopted its volumes yet"
+        )));
+    }
+    Ok(identity.file.isolation(storage.connect_copy.as_deref()))
+}
+
 /// Checks that the pipeline may use the Secrets of its workers, and returns one that is missing.
 /// The workers send what they read to an address of the author's choice, so the cluster's own key
 /// is checked like any Secret that the spec names.
@@ -182,7 +210,7 @@ async fn missing_secret(
     Ok(missing)
 }
 
-/// Stops the workers, which may have mounted a Secret that the pipeline must no longer use.
+/// Stops the workers, because they use a Secret or a sink that the pipeline must not use.
 async fn stop_workers<D: NodeClient>(
     pipeline: &KvPipeline,
     context: &Context<D>,

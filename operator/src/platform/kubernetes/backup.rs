@@ -81,7 +81,8 @@ impl Observer {
             Err(error) if error.class() == Class::Rejected => Err(error.to_string()),
             Err(error) => return Err(error),
         };
-        let desired = unshared_directory(policy).map_or(desired, Err);
+        let obstacle = self.isolation().or_else(|| unshared_directory(policy));
+        let desired = obstacle.map_or(desired, Err);
         let name = names::backup_config(&self.desired.name);
         let existing = self.reader.secret(&name).await?;
         // The Secret of an earlier `KvCluster` of this name is about to be garbage collected.

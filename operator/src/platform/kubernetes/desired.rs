@@ -72,6 +72,10 @@ pub struct Desired {
     pub deletes_volumes: bool,
     /// The ID of an earlier cluster whose volumes this cluster adopts.
     pub adopt: Option<String>,
+    /// Whether the adopted volumes are a copy, wherever they come from.
+    pub adopts_as_copy: bool,
+    /// The ID of a copy that may use its bucket and its peer regions.
+    pub connected_copy: Option<String>,
     /// The zones of the Kubernetes nodes, if the spec names any.
     zones: Option<Vec<String>>,
     /// How long a node keeps serving after it is told to stop.
@@ -105,6 +109,8 @@ impl Desired {
             growth: _,
             class_name,
             adopt,
+            adopts_as_copy,
+            connected_copy,
         } = cluster.workload.clone();
         let named = pod.image_pull_secrets.iter().flatten();
         let named_pull_secrets = named.map(|secret| secret.name.clone()).collect();
@@ -138,6 +144,8 @@ impl Desired {
             class_name,
             deletes_volumes: cluster.deletes_disks,
             adopt,
+            adopts_as_copy,
+            connected_copy,
             zones: cluster.names_zones.then(|| cluster.zones.clone()),
             drain_seconds: cluster.drain_seconds,
             tls: cluster.tls.clone(),

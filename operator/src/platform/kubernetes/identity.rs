@@ -30,6 +30,7 @@ const ROTATION: &str = "rotation.json";
 const OPERATOR_CERT: &str = "operator.crt";
 const OPERATOR_KEY: &str = "operator.key";
 const SALT: &str = "salt";
+const NAMESPACE: &str = "namespace";
 
 /// The parsed content of the identity Secret.
 #[derive(Clone, Debug)]
@@ -47,6 +48,8 @@ pub struct IdentitySecret {
     /// A random, constant salt that protects digests of secrets against guessing. Secrets from
     /// earlier operators have none.
     pub salt: Option<String>,
+    /// The namespace for which the identity was created. Secrets from earlier operators have none.
+    namespace: Option<String>,
 }
 
 /// The progress of a CA rotation. Secrets from releases without rotation lack it.
@@ -77,6 +80,7 @@ pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Resu
         name: desired.name.clone(),
         is_formed: false,
         initial_members: BTreeSet::new(),
+        copied_from: None,
     };
     let mut secret = Secret {
         metadata: objects::retained_meta(desired, names::identity(&desired.name), file.is_formed),
@@ -92,6 +96,8 @@ pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Resu
     write_file(data, &file)?;
     let salt = uuid::Uuid::new_v4().to_string();
     data.insert(SALT.to_owned(), ByteString(salt.into_bytes()));
+    let namespace = desired.namespace.clone().into_bytes();
+    data.insert(NAMESPACE.to_owned(), ByteString(namespace));
     Ok(secret)
 }
 
@@ -198,6 +204,7 @@ impl IdentitySecret {
         };
         let operator = pair(OPERATOR_CERT, OPERATOR_KEY)?;
         let salt = has(SALT).then(|| text(SALT)).transpose()?;
+        let namespace = has(NAMESPACE).then(|| text(NAMESPACE)).transpose()?;
         let trust = authorities.trust(&operator);
         let trust = trust.map_err(|error| damaged(format!("{CA_CERT}: {error}")))?;
         let owner_uid = names::annotation(&secret.metadata, names::CLUSTER_UID);
@@ -208,6 +215,7 @@ impl IdentitySecret {
             operator,
             trust,
             salt,
+            namespace,
             secret,
         })
     }
@@ -357,6 +365,36 @@ impl IdentitySecret {
     ) -> Result<Secret, Error> {
         let mut secret = make(desired, cluster_id, offered)?;
         secret.metadata.resource_version = self.secret.metadata.resource_version.clone();
+        Ok(secret)
+    }
+
+    /// Returns the namespace of the original, if the Secret was copied from another one.
+    #[must_use]
+    pub fn copied_from_namespace(&self) -> Option<&str> {
+        let own = self.secret.metadata.namespace.as_deref();
+        self.namespace.as_deref().filter(|it| Some(*it) != own)
+    }
+
+    /// Whether the Secret belongs to the original of a copy, so that the cluster must not use it.
+    #[must_use]
+    pub fn is_of_original(&self, desired: &Desired) -> bool {
+        let is_declared = desired.adopts_as_copy
+            && self.owner_uid != desired.uid
+            && desired.adopt.as_ref() == Some(&self.file.cluster_id);
+        is_declared || self.copied_from_namespace().is_some()
+    }
+
+    /// Returns the Secret of an adopted copy, with a new ID and a new CA. The result keeps the
+    /// resource version that was read, so that it replaces this Secret.
+    ///
+    /// # Errors
+    /// The certificates could not be generated.
+    pub fn for_copy(&self, desired: &Desired, offered: Option<&Pair>) -> Result<Secret, Error> {
+        let file = self.file.for_copy();
+        let mut secret = self.reinitialized(desired, &file.cluster_id, offered)?;
+        let meta = objects::retained_meta(desired, names::identity(&desired.name), file.is_formed);
+        secret.metadata.owner_references = meta.owner_references;
+        write_file(secret.data.get_or_insert_default(), &file)?;
         Ok(secret)
     }
 

@@ -27,6 +27,8 @@ impl Observer {
             let file = &stored.file;
             if self.own().is_err() {
                 inventory.orphaned = Some(file.cluster_id.clone());
+                inventory.copied_from_namespace = stored.copied_from_namespace().map(str::to_owned);
+                inventory.adopts_copy = self.copy_to_adopt().is_some();
                 inventory.resources = Some(self.resources(&inventory));
                 return inventory;
             }
@@ -136,9 +138,15 @@ impl Observer {
 
     /// Returns the nodes that have a `StatefulSet` or a volume that is not retired.
     pub(super) fn members(&self) -> BTreeMap<NodeId, NodeRef> {
-        let ours = self
-            .stored_identity()
-            .map(|stored| stored.file.cluster_id.as_str());
+        let ours = self.stored_identity().map(|stored| &stored.file);
+        // The volumes of an adopted copy have the original's ID until they are next written.
+        let is_ours = |meta: &ObjectMeta| {
+            let id = names::annotation(meta, names::CLUSTER_ID);
+            ours.is_none_or(|file| {
+                let mut ids = std::iter::once(&file.cluster_id).chain(&file.copied_from);
+                ids.any(|it| id == Some(it.as_str()))
+            })
+        };
         // Deleting a volume can take long. Without a `StatefulSet` or a pod, it is no longer a
         // node.
         let has_more = |meta: &ObjectMeta| {
@@ -155,7 +163,7 @@ impl Observer {
                 // Volumes of a cluster that was never bootstrapped are deleted with their
                 // `KvCluster`, and do not belong to a new one.
                 && (meta.deletion_timestamp.is_none() || (ours.is_some() && has_more(meta)))
-                && (ours.is_none() || names::annotation(meta, names::CLUSTER_ID) == ours)
+                && is_ours(meta)
         });
         let mut sets = self.all(&self.caches.stateful_sets);
         sets.retain(|set| {

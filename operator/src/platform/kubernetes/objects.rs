@@ -467,6 +467,7 @@ fn bare_template(
     };
     mount_backups(desired, &mut template);
     let selector = names::pod_selector(&desired.name);
+    pod_settings::bind_to_namespace(&mut template, &desired.namespace);
     pod_settings::apply(&mut template, &desired.pod, &selector);
     template
 }

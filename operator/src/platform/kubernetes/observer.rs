@@ -195,13 +195,28 @@ impl Observer {
     /// Returns the identity if it belongs to this `KvCluster` or the spec adopts it.
     pub(super) fn own(&self) -> Result<&IdentitySecret, Error> {
         let is_ours = |stored: &&IdentitySecret| {
-            stored.owner_uid == self.desired.uid
-                || self.desired.adopt.as_ref() == Some(&stored.file.cluster_id)
+            let is_named = stored.owner_uid == self.desired.uid
+                || self.desired.adopt.as_ref() == Some(&stored.file.cluster_id);
+            is_named && !stored.is_of_original(&self.desired)
         };
         let missing = || Error::IdentityMissing {
             name: names::identity(&self.desired.name),
         };
         self.stored_identity().filter(is_ours).ok_or_else(missing)
+    }
+
+    /// Returns the identity of the original, if the spec adopts a copy that has none of its own.
+    pub(super) fn copy_to_adopt(&self) -> Option<&IdentitySecret> {
+        self.stored_identity().filter(|stored| {
+            stored.is_of_original(&self.desired)
+                && self.desired.adopt.as_ref() == Some(&stored.file.cluster_id)
+        })
+    }
+
+    /// Returns why the cluster must not use its bucket and its peer regions, if it is a copy.
+    pub(super) fn isolation(&self) -> Option<String> {
+        let connected = self.desired.connected_copy.as_deref();
+        self.own().ok()?.file.isolation(connected)
     }
 
     /// Returns the operator's client certificate, once the cluster has an identity.
@@ -218,16 +233,16 @@ impl Observer {
         cache.of_cluster(&self.desired.namespace, &self.desired.name)
     }
 
-    fn belongs(&self, meta: &ObjectMeta) -> bool {
+    /// Whether the operator created an object for this cluster.
+    pub(super) fn is_managed(&self, meta: &ObjectMeta) -> bool {
         meta.namespace.as_deref() == Some(&self.desired.namespace)
             && names::label(meta, names::CLUSTER) == Some(&self.desired.name)
+            && names::label(meta, names::MANAGED_BY) == Some(names::OPERATOR)
     }
 
     /// Whether the operator created a Secret for this node.
     pub(super) fn is_of_node(&self, secret: &Secret, member: &NodeRef) -> bool {
         let meta = &secret.metadata;
-        self.belongs(meta)
-            && names::label(meta, names::MANAGED_BY) == Some(names::OPERATOR)
-            && id_of(meta) == Some(member.id)
+        self.is_managed(meta) && id_of(meta) == Some(member.id)
     }
 }

@@ -63,7 +63,11 @@ impl Observer {
     pub(super) fn resolved_peers(&self) -> Option<ResolvedPeers> {
         self.desired.regions.as_ref()?;
         let lookups = self.peers.iter();
-        let peers = lookups.map(|(region, (_, lookup))| (region.clone(), lookup.clone()));
+        let isolation = self.isolation();
+        let peers = lookups.map(|(region, (_, lookup))| {
+            let lookup = isolation.clone().map_or_else(|| lookup.clone(), Err);
+            (region.clone(), lookup)
+        });
         Some(peers.collect())
     }
 

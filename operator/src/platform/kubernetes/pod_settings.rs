@@ -67,6 +67,33 @@ pub fn apply(template: &mut PodTemplateSpec, pod: &Pod, selector: &BTreeMap<Stri
     }
 }
 
+/// Tells the program of a template for which namespace it is meant, so that a copy of the pod in
+/// another namespace exits at once. Call it before [`apply`].
+pub fn bind_to_namespace(template: &mut PodTemplateSpec, namespace: &str) {
+    use k8s_openapi::api::core::v1::{EnvVar, EnvVarSource, ObjectFieldSelector};
+    use kv_probes::namespace::{ACTUAL_VARIABLE, INTENDED_VARIABLE};
+    let intended = EnvVar {
+        name: INTENDED_VARIABLE.to_owned(),
+        value: Some(namespace.to_owned()),
+        value_from: None,
+    };
+    let field = ObjectFieldSelector {
+        api_version: Some("v1".to_owned()),
+        field_path: "metadata.namespace".to_owned(),
+    };
+    let actual = EnvVar {
+        name: ACTUAL_VARIABLE.to_owned(),
+        value: None,
+        value_from: Some(EnvVarSource {
+            field_ref: Some(field),
+            ..EnvVarSource::default()
+        }),
+    };
+    if let Some(main) = template.spec.get_or_insert_default().containers.first_mut() {
+        main.env.get_or_insert_default().extend([intended, actual]);
+    }
+}
+
 /// Checks that a spec may use all Secrets that its containers can read. An optional Secret must
 /// exist too, because Kubernetes would later mount it without this check.
 ///

@@ -26,6 +26,36 @@ pub struct IdentityFile {
     /// The initial members in the `Bootstrap` call. Empty before that call, and in format 1.
     #[serde(default)]
     pub initial_members: BTreeSet<u64>,
+    /// The ID of the original, if the cluster is an adopted copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_from: Option<String>,
+}
+
+impl IdentityFile {
+    /// Returns the identity that a copy of this cluster gets when it is adopted.
+    #[must_use]
+    pub fn for_copy(&self) -> Self {
+        Self {
+            cluster_id: uuid::Uuid::new_v4().to_string(),
+            copied_from: Some(self.cluster_id.clone()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns why the cluster must not use its bucket, its peer regions or a pipeline's sink, if
+    /// it is a copy. `connected` is the value of `spec.storage.connectCopy`. It must be the copy's
+    /// own ID, so that a copy of the copy does not inherit the permission.
+    #[must_use]
+    pub fn isolation(&self, connected: Option<&str>) -> Option<String> {
+        let (original, id) = (self.copied_from.as_ref()?, &self.cluster_id);
+        (connected != Some(id.as_str())).then(|| {
+            format!(
+                "this cluster is a copy of cluster {original}; check that its backup location, \
+                 peer regions and pipelines are meant for it, and then set \
+                 spec.storage.connectCopy: {id}"
+            )
+        })
+    }
 }
 
 #[derive(Deserialize)]
@@ -88,6 +118,7 @@ mod tests {
             name: "rides".into(),
             is_formed: true,
             initial_members: BTreeSet::new(),
+            copied_from: None,
         };
         assert_eq!(read(&path).expect("read"), Some(identity));
     }
@@ -103,6 +134,7 @@ mod tests {
             name: "rides".into(),
             is_formed: true,
             initial_members: [1, 3].into(),
+            copied_from: None,
         };
         write(&path, &identity).expect("written");
         assert_eq!(std::fs::read_to_string(&path).expect("read"), text);

@@ -65,6 +65,13 @@ impl Options {
     }
 }
 
+/// Which ports the nodes that already have some get when they are prepared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PortChoice {
+    Keep,
+    New,
+}
+
 /// The platform of a local cluster. It is read-only unless it has [`Options`].
 #[derive(Debug)]
 pub struct LocalPlatform {
@@ -77,6 +84,10 @@ pub struct LocalPlatform {
     groups: Vec<GroupSettings>,
     /// The cluster's name and its regions, if the spec has any.
     regions: Option<(ClusterName, Regions)>,
+    /// The ID of the cluster of which this directory is a copy that is to be adopted.
+    adopted_copy: Option<String>,
+    /// The ID of a copy that may use its bucket and its peer regions.
+    connected_copy: Option<String>,
     supervisors: BTreeMap<NodeId, Supervisor>,
     events: Vec<Event>,
 }
@@ -94,6 +105,8 @@ impl LocalPlatform {
             backup: None,
             groups: Vec::new(),
             regions: None,
+            adopted_copy: None,
+            connected_copy: None,
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
@@ -111,6 +124,8 @@ impl LocalPlatform {
             backup: None,
             groups: Vec::new(),
             regions: None,
+            adopted_copy: None,
+            connected_copy: None,
             supervisors: BTreeMap::new(),
             events: Vec::new(),
         }
@@ -136,6 +151,9 @@ impl LocalPlatform {
         self.policy = Some(cluster.tls.clone());
         self.backup.clone_from(&cluster.backup);
         self.groups.clone_from(&cluster.groups);
+        let workload = &cluster.workload;
+        self.adopted_copy = workload.adopt.clone().filter(|_| workload.adopts_as_copy);
+        self.connected_copy.clone_from(&workload.connected_copy);
         let own = ClusterName {
             namespace: cluster.workload.namespace.clone(),
             name: cluster.name.clone(),
@@ -233,6 +251,7 @@ impl LocalPlatform {
                         name: name.to_owned(),
                         is_formed: false,
                         initial_members: BTreeSet::new(),
+                        copied_from: None,
                     },
                 )
             }
@@ -260,9 +279,34 @@ impl LocalPlatform {
                 cluster_id,
                 is_formed: false,
                 initial_members: BTreeSet::new(),
+                copied_from: None,
                 ..old
             },
         )
+    }
+
+    /// Gives a copy of a cluster's directory new ports, a new CA and a new ID. The identity is
+    /// replaced last, so an interrupted call is repeated.
+    fn adopt_copy(&mut self, options: &Options) -> Result<(), Error> {
+        let path = self.dir.identity();
+        let original =
+            identity::read(&path)?.ok_or(Error::IdentityMissing { path: path.clone() })?;
+        let copy = original.for_copy();
+        dir::remove_if_exists(&self.dir.backup_config())?;
+        dir::remove_if_exists(&self.dir.tls())?;
+        let mut members = Vec::new();
+        for (id, config) in self.configs()? {
+            let group = NodeMeta::read(&self.dir.node(&config.name).meta())?.group;
+            let NodeConfig { name, zone, .. } = config;
+            members.push(DesiredMember {
+                id,
+                name,
+                zone,
+                group,
+            });
+        }
+        self.prepare(&copy.cluster_id, &members, options, PortChoice::New)?;
+        identity::write(&path, &copy)
     }
 
     fn certify(&self, step: &RotationStep) -> Result<(), Error> {
@@ -339,13 +383,14 @@ impl LocalPlatform {
         )
     }
 
-    /// Creates the members' certificates and configurations. Existing nodes keep their ports. Paths
-    /// are recomputed, in case the directory was moved.
+    /// Creates the members' certificates and configurations. Paths are recomputed, in case the
+    /// directory was moved.
     fn prepare(
         &mut self,
         cluster_id: &str,
         members: &[DesiredMember],
         options: &Options,
+        choice: PortChoice,
     ) -> Result<(), Error> {
         let nodes = members.iter().map(|member| {
             (
@@ -357,7 +402,10 @@ impl LocalPlatform {
         if tls::ensure_all(&self.dir, cluster_id, &self.policy(), nodes)? {
             self.events.push(Event::CertificatesCreated);
         }
-        let existing = self.configs()?;
+        let existing = match choice {
+            PortChoice::Keep => self.configs()?,
+            PortChoice::New => BTreeMap::new(),
+        };
         let mut taken = self.taken_ports(options)?;
         let mut ports = BTreeMap::new();
         for member in members {
@@ -392,6 +440,7 @@ impl LocalPlatform {
             let node = self.dir.node(&member.name);
             let config = NodeConfig {
                 cluster_id: cluster_id.to_owned(),
+                copied_from: None,
                 node_id: member.id.0,
                 name: member.name.clone(),
                 zone: member.zone.clone(),
@@ -482,6 +531,7 @@ impl LocalPlatform {
         if !supervisor.may_start(Instant::now()) {
             return Ok(());
         }
+        config.copied_from = identity::read(&self.dir.identity())?.and_then(|it| it.copied_from);
         // The directory may have been moved since.
         config.data_dir = node.data();
         config.access_config = self.dir.access_config();
@@ -581,11 +631,14 @@ impl Observe for LocalPlatform {
 
     async fn observe(&mut self) -> Result<Inventory, Error> {
         let identity = identity::read(&self.dir.identity())?;
+        let connected = self.connected_copy.as_deref();
+        let isolation = identity.as_ref().and_then(|it| it.isolation(connected));
         let mut inventory = Inventory {
             identity: identity.map(
                 |IdentityFile {
                      format: _,
                      name: _,
+                     copied_from: _,
                      cluster_id,
                      is_formed,
                      initial_members,
@@ -597,6 +650,8 @@ impl Observe for LocalPlatform {
             ),
             nodes: BTreeMap::new(),
             orphaned: None,
+            copied_from_namespace: None,
+            adopts_copy: false,
             access: self.observe_access()?,
             backup_config: backup::observe(&self.dir, self.backup.as_ref()),
             trust: tls::trust(&self.dir)?,
@@ -624,6 +679,22 @@ impl Observe for LocalPlatform {
                 .insert(id, Self::node_object(supervisor, &config, meta, phase));
         }
         self.cap_restart_delays(Instant::now());
+        if let Some(why) = isolation {
+            if let Some(revision) = &mut inventory.backup_config.revision {
+                *revision = Err(why.clone());
+                inventory.backup_config.is_outdated = false;
+            }
+            for lookup in inventory.peers.iter_mut().flat_map(BTreeMap::values_mut) {
+                *lookup = Err(why.clone());
+            }
+        }
+        let own_id = inventory.identity.as_ref().map(|it| &it.cluster_id);
+        let mut phases = inventory.nodes.values().map(|node| node.phase);
+        if own_id.is_some_and(|id| self.adopted_copy.as_ref() == Some(id))
+            && phases.all(|phase| phase == Phase::Absent)
+        {
+            (inventory.orphaned, inventory.adopts_copy) = (self.adopted_copy.clone(), true);
+        }
         Ok(inventory)
     }
 }
@@ -640,7 +711,7 @@ impl Platform for LocalPlatform {
             Action::Prepare {
                 cluster_id,
                 members,
-            } => self.prepare(cluster_id, members, &options),
+            } => self.prepare(cluster_id, members, &options, PortChoice::Keep),
             Action::Reinitialize { old_id, cluster_id } => self.reinitialize(old_id, cluster_id),
             Action::Start {
                 id,
@@ -656,10 +727,11 @@ impl Platform for LocalPlatform {
     }
 
     async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
-        let Some(access) = self.access.as_ref().filter(|_| self.options.is_some()) else {
+        let (Some(access), Some(options)) = (&self.access, self.options.clone()) else {
             return Ok(());
         };
         match step {
+            ResourceStep::RepairIdentity => self.adopt_copy(&options),
             ResourceStep::ApplyAccessConfig => access.apply(),
             ResourceStep::PublishClientSecrets => {
                 let address = self.client_address()?;

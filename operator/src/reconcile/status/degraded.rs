@@ -63,6 +63,18 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         return ConditionUpdate::yes(Degraded, Reason::IdentityMissing, message);
     }
     if let Some(Blocked::Orphaned { cluster_id }) = &plan.get().blocked {
+        if observed.inventory().adopts_copy {
+            let message = format!("the copy of cluster {cluster_id} is being adopted");
+            return ConditionUpdate::yes(Degraded, Reason::CopiedVolumes, message);
+        }
+        if let Some(namespace) = &observed.inventory().copied_from_namespace {
+            let message = format!(
+                "the volumes were copied from the namespace {namespace}, so no nodes are started. \
+                 To run them as a cluster of their own, set spec.storage.adopt: {cluster_id}. The \
+                 original is not affected"
+            );
+            return ConditionUpdate::yes(Degraded, Reason::CopiedVolumes, message);
+        }
         let message = format!(
             "volumes of an earlier cluster with this name still exist. To adopt them, set \
              spec.storage.adopt: {cluster_id}. To start without their data, delete them and their \

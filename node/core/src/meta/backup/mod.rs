@@ -22,7 +22,7 @@ pub use self::commands::*;
 pub use self::jobs::{TASKS_MAX, TASKS_PER_TABLE_MAX};
 pub use self::records::*;
 pub use self::status::{JobProgress, RecoveryWindow};
-use super::records::Record;
+use super::records::{Key, Record};
 use super::state::{Edit, Result, reject};
 use super::wire::MetaRejection;
 
@@ -57,6 +57,24 @@ impl Edit<'_> {
                 "this build does not support the backup command: upgrade all nodes first",
             ),
         }
+    }
+
+    /// Removes all jobs and archives, so that nothing writes or deletes their objects. Tables keep
+    /// their recovery settings, and get new archives once the cluster has a location.
+    pub(super) fn forget_backups(&mut self) -> Result<()> {
+        for job in self.state.jobs.clone().values() {
+            // Ending one job may have ended another.
+            if self.state.jobs.get(&job.id).is_some_and(Job::is_running) {
+                self.cancel_job(job.id, job.created_ms)?;
+            }
+        }
+        for archive in self.state.archives.clone().values() {
+            self.discard_archive(archive.id);
+        }
+        for job in self.state.jobs.clone().values() {
+            self.unset(Key::job(job.id));
+        }
+        Ok(())
     }
 
     /// Allocates `count` consecutive IDs, and returns the first.

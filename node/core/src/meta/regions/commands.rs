@@ -264,6 +264,21 @@ impl Edit<'_> {
         Ok(0)
     }
 
+    /// Makes all tables regional and forgets all peers, without telling them.
+    pub(in crate::meta) fn leave_regions(&mut self) {
+        for table in self.state.tables.clone().values() {
+            if let Some(mut global) = table.live_global().cloned() {
+                global.disassociate();
+                self.set_global(table.clone(), global);
+            }
+        }
+        if !self.state.regions.peers.is_empty() {
+            let mut regions = Regions::clone(&self.state.regions);
+            regions.peers.clear();
+            self.set(Record::Regions(regions));
+        }
+    }
+
     /// Stores a table with a new replication state.
     fn set_global(&mut self, mut table: Table, mut global: GlobalTable) {
         let old = table.global.take().unwrap_or_default();

@@ -7,7 +7,7 @@ use kv_api::tables::{Stream, Table, TableStatus};
 use serde::Deserialize;
 
 use super::super::{Context, read};
-use super::{Shard, ShardId, find, logs_of, sequence, shards_of};
+use super::{Shard, ShardId, Tag, find, logs_of, sequence, shards_of};
 use crate::describe::{label, view};
 use crate::error::Error;
 use crate::input::{DESCRIBE_STREAM, Int, Text};
@@ -112,9 +112,9 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
                 output::object(out, |o| {
                     o.string("ShardId", &shard.id.to_string());
                     o.object("SequenceNumberRange", |o| {
-                        o.string("StartingSequenceNumber", &sequence(&shard.began));
+                        o.string("StartingSequenceNumber", &sequence(&shard.began, Tag::NONE));
                         if let Some(ended) = &shard.ended {
-                            o.string("EndingSequenceNumber", &sequence(ended));
+                            o.string("EndingSequenceNumber", &sequence(ended, Tag::NONE));
                         }
                     });
                     if let Some(parent) = shard.parent {

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use kv_api::change_log::ChangeRecord;
-use kv_api::change_log::{ITERATOR_MS, STREAM_VISIBLE_MS, key_at};
+use kv_api::change_log::{ITERATOR_MS, STREAM_VISIBLE_MS, key_after, key_at};
 use kv_api::ids::GroupId;
 use kv_api::time::HlcTimestamp;
 use kv_api::{ChangeLogState, Consistency, RowSource, Rows};
@@ -13,8 +13,8 @@ use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::{
-    Found, POSITION_AT, Shard, ShardId, find, has_partition, log_of, number_of, position_of,
-    shards_of,
+    Found, POSITION_AT, Shard, ShardId, Tag, find, has_partition, log_of, number_of,
+    parse_sequence, position_of, sequence, shards_of,
 };
 use crate::error::Error;
 use crate::input::{GET_SHARD_ITERATOR, Text};
@@ -42,6 +42,8 @@ pub struct Iterator {
     pub shard: ShardId,
     /// The position after which to read. If empty, reading starts at the oldest available record.
     pub after: Bytes,
+    /// The tag of the change at `after`.
+    pub tag: Tag,
     pub created_ms: u64,
 }
 
@@ -51,9 +53,13 @@ impl Iterator {
             arn,
             shard,
             after,
+            tag,
             created_ms,
         } = self;
-        let after = number_of(after).map_or_else(String::new, |number| number.to_string());
+        let after = match after.is_empty() {
+            true => String::new(),
+            false => sequence(after, *tag),
+        };
         let inner = format!("{shard}|{after}|{created_ms}");
         format!("{arn}|1|{}", STANDARD.encode(inner))
     }
@@ -63,15 +69,16 @@ impl Iterator {
         let inner = String::from_utf8(STANDARD.decode(inner).ok()?).ok()?;
         let mut parts = inner.split('|');
         let shard = ShardId::parse(parts.next()?)?;
-        let after = match parts.next()? {
-            "" => Bytes::new(),
-            number => position_of(number.parse().ok()?),
+        let (after, tag) = match parts.next()? {
+            "" => (Bytes::new(), Tag::NONE),
+            text => parse_sequence(text).map(|(number, tag)| (position_of(number), tag))?,
         };
         let created_ms = parts.next()?.parse().ok()?;
         Some(Iterator {
             arn: arn.to_owned(),
             shard,
             after,
+            tag,
             created_ms,
         })
     }
@@ -97,11 +104,12 @@ impl Iterator {
 pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&GET_SHARD_ITERATOR, body)?;
     let found = find(context, &request.stream_arn).await?;
-    let after = start(context, &request, &found).await?;
+    let (after, tag) = start(context, &request, &found).await?;
     let iterator = Iterator {
         arn: found.arn,
         shard: ShardId::parse(&request.shard_id).ok_or_else(no_shard)?,
         after,
+        tag,
         created_ms: context.database.now_ms(),
     };
     output::object(out, |o| o.string("ShardIterator", &iterator.encode()));
@@ -119,17 +127,60 @@ pub fn trimmed() -> Error {
     Error::TrimmedDataAccess(message.into())
 }
 
+/// The error for a position that a rollback of the cluster's volumes has removed.
+pub fn rolled_back() -> Error {
+    let message = "The position in the shard no longer exists, because the cluster was restored \
+                   to an earlier state";
+    Error::TrimmedDataAccess(message.into())
+}
+
+/// Checks that the change at `position` is the one from which `tag` was made, unless it has been
+/// trimmed.
+pub async fn check_tag(
+    context: &Context<'_>,
+    found: &Found,
+    group: GroupId,
+    (position, tag): (&[u8], Tag),
+) -> Result<(), Error> {
+    if tag == Tag::NONE {
+        return Ok(());
+    }
+    let rows = Rows {
+        group: group.0,
+        source: RowSource::ChangeLog as i32,
+        start: key_at(group, position),
+        end: key_after(group, position),
+        max_rows: 1,
+        max_bytes: u64::MAX,
+        consistency: Consistency::Strong as i32,
+        ..Default::default()
+    };
+    let (database, caller) = (context.database, &context.caller);
+    let read = database.rows(caller, rows, context.deadline).await?;
+    let is_same = match read.rows.first() {
+        Some(row) => ChangeRecord::decode(row.value.clone()).is_ok_and(|it| Tag::of(&it) == tag),
+        None => {
+            // The state must be newer than the rows, or the change could be trimmed in between.
+            let log = log_of(&**database, caller, group.0, context.deadline).await?;
+            let mut consumers = log.consumers.iter();
+            let consumer = consumers.find(|consumer| consumer.id == found.stream.id);
+            consumer.is_none_or(|consumer| position <= &consumer.checkpoint[..])
+        }
+    };
+    is_same.then_some(()).ok_or_else(rolled_back)
+}
+
 /// Returns DynamoDB's error for an unknown shard (opensearch-project/data-prepper issue 4401).
 fn no_shard() -> Error {
     Error::ResourceNotFound("Requested resource not found: Shard does not exist".into())
 }
 
-/// Returns the position after which the requested iterator starts.
+/// Returns the position after which the requested iterator starts, and its tag.
 async fn start(
     context: &Context<'_>,
     request: &Request<'_>,
     found: &Found,
-) -> Result<Bytes, Error> {
+) -> Result<(Bytes, Tag), Error> {
     let id = ShardId::parse(&request.shard_id).ok_or_else(no_shard)?;
     if !has_partition(context, &found.table, id.group).await? {
         return Err(no_shard());
@@ -147,7 +198,7 @@ async fn start(
         .find(|shard| shard.id == id)
         .ok_or_else(no_shard)?;
     let sequence = request.sequence_number.as_deref();
-    match (&*request.shard_iterator_type, sequence) {
+    let untagged = match (&*request.shard_iterator_type, sequence) {
         ("AT_TIMESTAMP", Some(_)) => Err(Error::validation(
             "SequenceNumber must not be specified when ShardIteratorType is AT_TIMESTAMP",
         )),
@@ -164,9 +215,8 @@ async fn start(
         )),
         ("LATEST", None) => Ok(shard.ended.unwrap_or(log.applied)),
         (kind, Some(text)) => {
-            let number: u128 = text
-                .parse()
-                .map_err(|_| Error::validation("Invalid SequenceNumber"))?;
+            let (number, tag) =
+                parse_sequence(text).ok_or_else(|| Error::validation("Invalid SequenceNumber"))?;
             let begin = number_of(&shard.began).unwrap_or(0);
             let consumer = log
                 .consumers
@@ -175,18 +225,25 @@ async fn start(
             let trimmed = consumer
                 .and_then(|consumer| number_of(&consumer.checkpoint))
                 .unwrap_or(0);
-            let after = match kind {
-                "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
-                _ => number,
+            let (after, after_tag) = match kind {
+                "AT_SEQUENCE_NUMBER" => (number.saturating_sub(1), Tag::NONE),
+                _ => (number, tag),
             };
             // If the log is trimmed only up to the start of the shard, no record has been lost.
-            if after >= trimmed || trimmed <= begin {
-                return Ok(position_of(after));
+            if after < trimmed && trimmed > begin {
+                return Err(self::trimmed());
             }
-            Err(self::trimmed())
+            // A child shard's consumer may name a record of the parent, which is another log.
+            if number > begin {
+                let position = position_of(number);
+                check_tag(context, found, GroupId(id.group), (&position, tag)).await?;
+                return Ok((position_of(after), after_tag));
+            }
+            Ok(position_of(after))
         }
         _ => Ok(Bytes::new()),
-    }
+    };
+    Ok((untagged?, Tag::NONE))
 }
 
 /// Returns the position before the shard's first visible record that is not older than `from_ms`.
@@ -286,6 +343,7 @@ mod tests {
                 version: 1,
             },
             after: position_of(77),
+            tag: Tag(5),
             created_ms: 1000,
         };
         assert_eq!(

@@ -5,7 +5,7 @@
 //! - A *shard* is one range version of one partition. A split closes the shard and opens two
 //!   children. The changes to an item are in order, and in one shard at a time.
 //! - A *record* is a change in the partition's change log. Its sequence number consists of the
-//!   range version, the log index and an ordinal.
+//!   range version, the log index, an ordinal and a [`Tag`].
 //! - An *iterator* is a position in a shard. It is valid for 15 minutes.
 //!
 //! `list`, `describe`, `iterator` and `records` implement the operations; `record` formats records.
@@ -22,7 +22,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use kv_api::Database;
-use kv_api::change_log::{Consumer, log_position};
+use kv_api::change_log::{ChangeRecord, Consumer, log_position};
 use kv_api::tables::{Stream, Table};
 use kv_api::time::HlcTimestamp;
 use kv_api::{Caller, ChangeLogState, Rows};
@@ -121,9 +121,35 @@ pub fn position_of(number: u128) -> Bytes {
     out.into()
 }
 
+/// Tells two changes at the same position apart. A cluster whose volumes were rolled back uses
+/// positions again, and a consumer that continued at one of them would silently skip changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tag(u16);
+
+impl Tag {
+    /// The tag of a position that is not known to hold a change. It sorts after the others.
+    pub const NONE: Tag = Tag(u16::MAX);
+
+    pub fn of(change: &ChangeRecord) -> Tag {
+        // A prime modulus involves all bits of the timestamp.
+        Tag((change.timestamp % 65_521) as u16 + 1)
+    }
+}
+
 /// Formats a position as a sequence number of at least 21 digits.
-pub fn sequence(position: &[u8]) -> String {
-    format!("{:021}", number_of(position).unwrap_or(0))
+pub fn sequence(position: &[u8], tag: Tag) -> String {
+    let number = number_of(position).unwrap_or(0) << u16::BITS | u128::from(tag.0);
+    format!("{number:021}")
+}
+
+/// Splits a sequence number into the number of its position and its tag.
+fn parse_sequence(text: &str) -> Option<(u128, Tag)> {
+    let number: u128 = text.parse().ok()?;
+    let tag = match number as u16 {
+        0 => Tag::NONE,
+        tag => Tag(tag),
+    };
+    Some((number >> u16::BITS, tag))
 }
 
 fn no_stream(arn: &str) -> Error {
@@ -339,7 +365,11 @@ mod tests {
             let number = number_of(&position).unwrap();
             assert!(number > last);
             assert_eq!(position_of(number), position);
-            assert!((21..=40).contains(&sequence(&position).len()));
+            for tag in [Tag(7), Tag::NONE] {
+                let text = sequence(&position, tag);
+                assert!((21..=40).contains(&text.len()));
+                assert_eq!(parse_sequence(&text), Some((number, tag)));
+            }
             last = number;
         }
     }

@@ -9,7 +9,7 @@ use kv_model::encoding::item;
 use kv_model::encoding::record::Record;
 use sha2::{Digest, Sha256};
 
-use super::{Found, sequence};
+use super::{Found, Tag, sequence};
 use crate::describe::view;
 use crate::{keys, output};
 
@@ -78,7 +78,7 @@ pub fn write(
             if let Some(old) = old {
                 o.value("OldImage", |out| output::item(old, out));
             }
-            o.string("SequenceNumber", &sequence(at));
+            o.string("SequenceNumber", &sequence(at, Tag::of(change)));
             o.number("SizeBytes", size(new) + size(old) + key_size(change, found));
             o.string("StreamViewType", view(shown));
         });

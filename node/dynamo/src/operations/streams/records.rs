@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::super::{Context, read};
 use super::iterator::{self, Iterator};
-use super::{POSITION_AT, find, has_partition, no_stream, record, sequence, shards_of};
+use super::{POSITION_AT, Tag, find, has_partition, no_stream, record, sequence, shards_of};
 use crate::error::Error;
 use crate::input::{GET_RECORDS, Int, Text};
 use crate::memory::ItemWriter;
@@ -24,6 +24,8 @@ use crate::output;
 /// The limits of one response: the number of records, and the bytes of log that are scanned.
 const LIMIT: u32 = 1000;
 const BYTES_MAX: u64 = 1 << 20;
+/// The age from which an iterator can be older than a rollback. Checking it takes another read.
+const CHECKED_AGE_MS: u64 = 1000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -44,6 +46,9 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         return Err(iterator::invalid());
     }
     let (group, version) = (GroupId(iterator.shard.group), iterator.shard.version);
+    if now_ms.abs_diff(iterator.created_ms) >= CHECKED_AGE_MS {
+        iterator::check_tag(context, &found, group, (&iterator.after, iterator.tag)).await?;
+    }
     let limit = request.limit.and_then(|limit| u32::try_from(limit.0).ok());
     let from = match iterator.after.is_empty() {
         true => key_at(group, &log_position(version, 0, 0)),
@@ -95,6 +100,9 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     {
         return Err(iterator::trimmed());
     }
+    if iterator.after > log.applied {
+        return Err(iterator::rolled_back());
+    }
     let (began, ended) = (&shard.began, &shard.ended);
     // The rows may have been read before the log state. A closed shard must be complete, so reread.
     let may_lack = ended.is_some() && read.last.is_none();
@@ -119,9 +127,12 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
             changes.push((at, change));
         }
     }
-    let after = match read.rows.last() {
-        Some(last) => last.key.slice(POSITION_AT..),
-        None => iterator.after.clone(),
+    let (after, tag) = match read.rows.last() {
+        Some(last) => {
+            let tag = ChangeRecord::decode(last.value.clone()).map_or(Tag::NONE, |it| Tag::of(&it));
+            (last.key.slice(POSITION_AT..), tag)
+        }
+        None => (iterator.after.clone(), iterator.tag),
     };
     let is_caught_up = read.last.is_none();
     // An empty `after` stands for the oldest change that the shard still has.
@@ -129,8 +140,10 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         .clone()
         .max(began.clone())
         .max(consumer.checkpoint.clone());
+    let position_tag = if position == after { tag } else { Tag::NONE };
     let next = Iterator {
         after,
+        tag,
         created_ms: now_ms,
         ..iterator
     };
@@ -147,7 +160,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         }
         if request.ringkv_progress {
             o.object("RingkvProgress", |o| {
-                o.string("SequenceNumber", &sequence(&position));
+                o.string("SequenceNumber", &sequence(&position, position_tag));
                 o.bool("CaughtUp", is_caught_up);
                 o.number(
                     "TimeMillis",

@@ -7,6 +7,7 @@ use kv_ring::NodeId;
 
 use super::KubernetesPlatform;
 use crate::platform::kubernetes::identity::{self, IdentitySecret};
+use crate::platform::kubernetes::inventory::id_of;
 use crate::platform::kubernetes::{Error, names};
 
 impl KubernetesPlatform {
@@ -35,6 +36,40 @@ impl KubernetesPlatform {
             self.observer
                 .cache_identity(Some(IdentitySecret::read(replaced)?));
         }
+        Ok(())
+    }
+
+    /// Gives an adopted copy an identity of its own, if the spec asks for that. It first deletes
+    /// the copied objects that hold the original's certificates, addresses and bucket. The identity
+    /// is replaced last, so that an interrupted attempt is repeated.
+    pub(super) async fn adopt_copy(&mut self) -> Result<(), Error> {
+        if self.observer.copy_to_adopt().is_none() {
+            return Ok(());
+        }
+        self.observer.read_supplied_ca().await?;
+        let observer = &self.observer;
+        let Some(original) = observer.copy_to_adopt() else {
+            return Ok(());
+        };
+        let secret = original.for_copy(&observer.desired, observer.supplied_pair())?;
+        for set in observer.all(&observer.caches.stateful_sets) {
+            self.writer.delete(&*set).await?;
+        }
+        let pods = observer.all(&observer.caches.pods);
+        for pod in pods.iter().filter(|pod| id_of(&pod.metadata).is_some()) {
+            self.writer.delete(&**pod).await?;
+        }
+        let cluster = &observer.desired.name;
+        let nodes = observer.members().into_values().map(|member| member.name);
+        for name in nodes.chain([names::backup_config(cluster)]) {
+            let found = observer.reader.secret(&name).await?;
+            if let Some(found) = found.filter(|found| observer.is_managed(&found.metadata)) {
+                self.writer.delete(&found).await?;
+            }
+        }
+        let replaced = self.writer.replace(&secret).await?;
+        self.observer
+            .cache_identity(Some(IdentitySecret::read(replaced)?));
         Ok(())
     }
 

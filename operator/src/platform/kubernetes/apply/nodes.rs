@@ -133,6 +133,7 @@ impl KubernetesPlatform {
         let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
         NodeConfig {
             cluster_id: cluster_id.to_owned(),
+            copied_from: { self.observer.own().ok() }.and_then(|own| own.file.copied_from.clone()),
             node_id: member.id,
             name: member.name.clone(),
             zone: member.zone.clone(),

@@ -179,7 +179,10 @@ impl Platform for KubernetesPlatform {
     async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
         self.before_step = (self.writer.writes(), self.stale_steps);
         match step {
-            ResourceStep::RepairIdentity => self.repair_identity().await,
+            ResourceStep::RepairIdentity => {
+                self.adopt_copy().await?;
+                self.repair_identity().await
+            }
             ResourceStep::RepairCredentials => {
                 let repaired = self.repair_credentials().await;
                 self.settle(repaired)
