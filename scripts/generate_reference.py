@@ -183,7 +183,7 @@ ABSENT_AT_START = (
     ("ringkv_region_backlog_bytes", "region_backlog", "gauge", "peer"),
     ("ringkv_region_clock_offset_seconds", "region_clock_offset", "gauge", "peer"),
     ("ringkv_region_conflicts", "region_conflicts", "counter", "peer"),
-    ("ringkv_region_diverged", "region_diverged", "gauge", "peer"),
+    ("ringkv_region_rolled_back", "region_rolled_back", "gauge", "peer"),
     ("ringkv_region_divergent_items", "region_divergent_items", "counter", "peer"),
     ("ringkv_region_lag_seconds", "region_lag", "gauge", "peer"),
     ("ringkv_region_matched_items", "region_matched_items", "counter", "peer"),

@@ -71,7 +71,7 @@ def copy_of(rides):
 
 def start_node(rides, name, **options):
     """Starts a node without an operator."""
-    command = (binary("kv-node"), "serve", "--config", rides.node_dir(name) / "node.json")
+    command = (binary("kv-node"), "run", "--config", rides.node_dir(name) / "node.json")
     return Process(command, rides.root / f"{name}-{time.monotonic_ns()}.log", **options)
 
 
@@ -313,8 +313,8 @@ def test_region_that_starts_from_older_volumes_is_isolated_and_seeded_again(tmp_
     put_all(west.client(retries=10), TABLE, items("diverged", 10))
     for near, far in (east, west), (west, east):
         near.wait_for_peer(far.name, "Diverged")
-        assert f"the region {west.name} has started from older volumes" in near.wait_for_condition("Degraded", "True", "RegionDiverged")
-        assert max(near.metric("ringkv_region_diverged", far.name)) == 1
+        assert f"the region {west.name} has started from older volumes" in near.wait_for_condition("Degraded", "True", "RegionRolledBack")
+        assert max(near.metric("ringkv_region_rolled_back", far.name)) == 1
     # The restored region counts on, past the state that its peer has seen.
     time.sleep(2 * DETECTION_SECONDS)
     assert east.peer(west.name)["state"] == "Diverged"

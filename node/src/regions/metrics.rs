@@ -70,7 +70,7 @@ impl Metrics {
             self.up.clone(),
         );
         registry.register(
-            "region_diverged",
+            "region_rolled_back",
             "Whether this region or a peer has started from older volumes, on the metadata leader",
             self.diverged.clone(),
         );

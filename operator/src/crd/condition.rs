@@ -257,7 +257,7 @@ reasons! {
     /// RegionsReady and Degraded: a peer region is unreachable, or replication to it is suspended.
     RegionUnreachable,
     /// RegionsReady and Degraded: this region or a peer has started from older volumes.
-    RegionDiverged,
+    RegionRolledBack,
     /// RegionsReady and Degraded: the Secret or the `KvCluster` of a peer region is unusable.
     RegionMisconfigured,
     /// RegionsReady and Degraded: the spec drops or replaces a peer region that has replicas.

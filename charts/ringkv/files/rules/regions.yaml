@@ -15,8 +15,8 @@ groups:
         region catches up by itself when it returns.
       condition: RegionsReady RegionUnreachable
       runbook_url: docs/runbooks/alerts.md#ringkvregiondown
-  - alert: RingkvRegionDiverged
-    expr: max by (namespace, ringkv_cluster, peer) (ringkv_region_diverged) == 1
+  - alert: RingkvRegionRolledBack
+    expr: max by (namespace, ringkv_cluster, peer) (ringkv_region_rolled_back) == 1
     for: 1m
     labels: {severity: critical}
     annotations:
@@ -25,8 +25,8 @@ groups:
         One of them has started from older volumes or is a copy, so they exchange no data until it
         is seeded again. Find out which one with
         `kubectl ringkv regions -n {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}`.
-      condition: RegionsReady RegionDiverged
-      runbook_url: docs/runbooks/alerts.md#ringkvregiondiverged
+      condition: RegionsReady RegionRolledBack
+      runbook_url: docs/runbooks/alerts.md#ringkvregionrolledback
   - alert: RingkvRegionLagHigh
     # The lag of a region that is down only repeats RingkvRegionDown.
     expr: >-

@@ -13,7 +13,7 @@ use crate::plan::regions::PeerProblem;
 
 /// The reasons of a condition that does not hold, most serious first.
 const PROBLEMS: [Reason; 5] = [
-    Reason::RegionDiverged,
+    Reason::RegionRolledBack,
     Reason::RegionMisconfigured,
     Reason::RegionInUse,
     Reason::RegionUnreachable,
@@ -87,7 +87,7 @@ impl Report {
     pub(super) fn degraded(&self) -> Option<ConditionUpdate> {
         let misses_writes = |peer: &PeerStatus| peer.tables > 0 && is_down(&peer.state);
         let is_degraded = match self.ready.reason {
-            Reason::RegionDiverged | Reason::RegionMisconfigured | Reason::RegionInUse => true,
+            Reason::RegionRolledBack | Reason::RegionMisconfigured | Reason::RegionInUse => true,
             Reason::RegionUnreachable => self.peers.iter().any(misses_writes),
             _ => false,
         };
@@ -116,7 +116,7 @@ fn peer_status(
     let (reason, message) = match problem {
         Some(problem) => (Some(problem.reason), Some(problem.message.clone())),
         None if state == "Up" => (None, None),
-        None if state == "Diverged" => (Some(Reason::RegionDiverged), Some(outage(reported))),
+        None if state == "Diverged" => (Some(Reason::RegionRolledBack), Some(outage(reported))),
         None if is_down(state) => (Some(Reason::RegionUnreachable), Some(outage(reported))),
         None => (
             Some(Reason::RegionConnecting),
