@@ -54,6 +54,8 @@ fn inventory(formed: Option<bool>, nodes: impl IntoIterator<Item = NodeObject>) 
         }),
         nodes: nodes.into_iter().map(|node| (node.id, node)).collect(),
         orphaned: None,
+        copied_from_namespace: None,
+        adopts_copy: false,
         access: Default::default(),
         backup_config: Default::default(),
         trust: None,

@@ -673,7 +673,7 @@ pub struct NodeReport {
     #[prost(uint64, tag = "32")]
     pub hintless_node: u64,
     /// The node's mark and, if it is a metadata voter, the marks that it knows of other nodes.
-    #[prost(message, repeated, tag = "33")]
+    #[prost(message, repeated, tag = "34")]
     pub marks: Vec<DiskMark>,
     /// With `hintless_node`, the revision of that reactor's view.
     #[prost(uint64, tag = "33")]
