@@ -308,9 +308,9 @@ def test_damaged_objects_fail_a_restore_and_are_named(cluster, directory):
         for damage, apply in DAMAGES.items():
             apply(path)
             status, out, err = try_command(rides, "restore", "start", *source, "bulk=copy")
-            # The end of a missing log segment is unknown, so its name is given up to its start.
+            # The start of a missing log segment is unknown, so only the first half is named.
             name = str(path.relative_to(directory))
-            name = name.rpartition("-")[0] if damage == "missing" and "/log/" in name else name
+            name = name.rsplit("-", 2)[0] if damage == "missing" and "/log/" in name else name
             assert status != 0 and name in err, (damage, name, out, err)
             assert client.list_tables()["TableNames"] == [BULK]
             status, out, _ = run(binary("kv-node"), "backup", "verify", f"file://{directory}")

@@ -37,4 +37,7 @@ pub struct Uploaded {
     /// No later change has a version at or below this HLC timestamp. 0 if that is unknown.
     #[prost(uint64, tag = "5")]
     pub resolved: u64,
+    /// The digest of the segment, which also covers all earlier segments.
+    #[prost(fixed64, tag = "6")]
+    pub digest: u64,
 }

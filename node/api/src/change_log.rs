@@ -120,6 +120,9 @@ pub struct Consumer {
     /// For an archive: every change with a version at or below this HLC timestamp is uploaded.
     #[prost(uint64, tag = "80")]
     pub resolved: u64,
+    /// For an archive: the digest of the segment that ends at the checkpoint, or 0 at first.
+    #[prost(fixed64, tag = "81")]
+    pub digest: u64,
 }
 
 /// A range version of a partition that a split has closed.

@@ -4,10 +4,10 @@
 //!   <cluster>/catalog/backups/<backup>          the completed job
 //!   <cluster>/catalog/pitr/<archive>            CatalogEntry
 //!   <directory of an archive>/
-//!     log/<group>/<from>-<to>                   a segment: the changes between two log offsets
+//!     log/<group>/<to>-<digest>-<from>-<digest> a segment: the changes between two log offsets
 //!     checkpoints/<resolved>                    Checkpoint
-//!     data/<scan>/<task>-<chunk>-<checksum>     a chunk: scanned rows in key order
-//!     data/<scan>/<task>-index-<checksum>       ChunkIndex
+//!     data/<scan>/<task>-<chunk>-<digest>       a chunk: scanned rows in key order
+//!     data/<scan>/<task>-index-<digest>         ChunkIndex
 //!     data/<scan>/manifest                      ScanManifest
 //!     scans/<begins>-<ends>-<scan>              empty; the scan is verified
 //!
@@ -25,6 +25,7 @@ use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
 use prost::Message;
 use prost::encoding::{self, WireType};
+use sha2::{Digest as _, Sha256};
 
 use crate::{Bucket, Error, Result};
 
@@ -196,6 +197,67 @@ impl ScanMarker {
     }
 }
 
+/// A point in a partition's archived log. The digest tells apart the logs of two histories that
+/// have reached the same offset.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LogPoint {
+    pub offset: u64,
+    pub digest: u64,
+}
+
+impl LogPoint {
+    pub fn of(partition: &PartitionOffset) -> LogPoint {
+        let (offset, digest) = (partition.offset, partition.digest);
+        LogPoint { offset, digest }
+    }
+}
+
+/// A segment, as its name describes it. Segments sort like their names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Segment {
+    pub to: LogPoint,
+    pub from: LogPoint,
+}
+
+impl Segment {
+    /// Describes the segment with the content `rows` that continues a log up to `offset`.
+    pub fn after(from: LogPoint, offset: u64, rows: &[u8]) -> Segment {
+        let digest = digest(&[&from.digest.to_be_bytes(), rows]);
+        let to = LogPoint { offset, digest };
+        Segment { to, from }
+    }
+
+    /// Returns `None` for a foreign object.
+    pub fn parse(name: &str) -> Option<Segment> {
+        let [to, to_digest, from, from_digest] = numbers(name)?;
+        let point = |offset, digest| LogPoint { offset, digest };
+        (from < to).then_some(Segment {
+            to: point(to, to_digest),
+            from: point(from, from_digest),
+        })
+    }
+
+    pub fn name(self, log_prefix: &str) -> String {
+        format!("{log_prefix}{}-{}", self.to, self.from)
+    }
+}
+
+impl std::fmt::Display for LogPoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:016x}-{:016x}", self.offset, self.digest)
+    }
+}
+
+/// Returns the first 64 bits of the SHA-256 hash of the concatenated parts.
+pub(crate) fn digest(parts: &[&[u8]]) -> u64 {
+    let mut hasher = Sha256::new();
+    for part in parts {
+        hasher.update(part);
+    }
+    let hash = hasher.finalize();
+    u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
+}
+
 pub(crate) fn backup_name(cluster: &str, uid: &str) -> String {
     format!("{cluster}/catalog/backups/{uid}")
 }
@@ -208,8 +270,9 @@ pub(crate) fn log_prefix(directory: &str, group: u64) -> String {
     format!("{directory}/log/{group:016x}/")
 }
 
-pub(crate) fn segment_name(directory: &str, group: u64, from: u64, to: u64) -> String {
-    format!("{}{from:016x}-{to:016x}", log_prefix(directory, group))
+/// Returns a name that separates the segments that end at or before `offset` from the later ones.
+pub(crate) fn segments_after(log_prefix: &str, offset: u64) -> String {
+    format!("{log_prefix}{:016x}", offset.saturating_add(1))
 }
 
 pub(crate) fn checkpoint_name(directory: &str, resolved: u64) -> String {

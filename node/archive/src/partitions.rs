@@ -130,11 +130,13 @@ impl Survey {
     /// Returns the offsets up to which an archive has the partitions' logs.
     pub fn offsets(&self, archive: u64) -> Result<Vec<PartitionOffset>> {
         let offsets = self.0.iter().map(|(group, state)| {
+            let consumer = consumer(state, archive)?;
             Ok(PartitionOffset {
                 group: *group,
                 start: key_of(&state.start),
                 end: key_of(&state.end),
-                offset: consumer(state, archive)?.logged_bytes,
+                offset: consumer.logged_bytes,
+                digest: consumer.digest,
             })
         });
         offsets.collect()

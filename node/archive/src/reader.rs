@@ -5,7 +5,7 @@
 //!
 //! Invariant: the reader either returns every row of the range, or fails with the name of an
 //! object. It checks that the scan and the checkpoint cover the table, and that the segments of
-//! each partition's log follow each other without a gap.
+//! each partition's log lead from the scan to the checkpoint, each naming its predecessor.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,10 +15,15 @@ use kv_core::meta::backup::{Job, JobTable, Source, Task};
 use kv_core::mutants::{Mutant, active};
 
 use crate::format::{
-    self, Checkpoint, ChunkIndex, Names, ScanManifest, Version, Versions, covers_table, is_before,
+    self, Checkpoint, ChunkIndex, LogPoint, Names, ScanManifest, Segment, Version, Versions,
+    covers_table, is_before,
 };
 use crate::sort::{Scratch, Sorted, Sorter};
 use crate::{Bucket, Error, Host, Result};
+
+/// The maximum number of segments of one partition between a scan and a checkpoint. Each takes 32
+/// bytes of memory. At the default size they hold 4 TiB, and a scan is due at least daily.
+const SEGMENTS_MAX: usize = 1 << 21;
 
 /// The state of a table at one time, in a bucket.
 #[derive(Clone)]
@@ -273,56 +278,121 @@ async fn replay_all(
                 end: ends.min().cloned().unwrap_or_default(),
                 time: filter.time,
             };
-            let from = if ancestor.group == partition.group {
-                ancestor.offset
-            } else {
-                0
+            let from = match ancestor.group == partition.group {
+                true => LogPoint::of(ancestor),
+                false => LogPoint::default(),
             };
-            replay(
-                snapshot,
-                partition.group,
-                from..partition.offset,
-                &own,
-                sorter,
-            )
-            .await?;
+            let prefix = format::log_prefix(&snapshot.directory, partition.group);
+            let to = LogPoint::of(partition);
+            replay(&*snapshot.bucket, &prefix, from, to, &own, sorter).await?;
         }
     }
     Ok(())
 }
 
-/// Adds the changes between two offsets of a partition's log to `sorter`.
+/// Adds the changes between two points of a partition's log to `sorter`.
 async fn replay(
-    snapshot: &Snapshot,
-    group: u64,
-    offsets: std::ops::Range<u64>,
+    bucket: &dyn Bucket,
+    prefix: &str,
+    from: LogPoint,
+    to: LogPoint,
     filter: &Filter,
     sorter: &mut Sorter,
 ) -> Result<()> {
-    let Snapshot {
-        bucket, directory, ..
-    } = snapshot;
-    let prefix = format::log_prefix(directory, group);
-    let first = format!("{prefix}{:016x}", offsets.start);
-    let mut names = Names::new(&**bucket, prefix, first);
-    let mut at = offsets.start;
-    while at < offsets.end {
-        let missing = |to: u64| Error::Missing(format::segment_name(directory, group, at, to));
-        let name = names.next().await?.ok_or_else(|| missing(offsets.end))?;
-        let Some([from, to]) = format::numbers(&name).filter(|[_, to]| *to > at) else {
-            continue;
-        };
-        if from > at {
-            return Err(missing(from.min(offsets.end)));
-        }
-        let mut segment = Versions::get(&**bucket, name).await?;
+    for segment in find_segments(bucket, prefix, from, to).await? {
+        let mut segment = Versions::get(bucket, segment.name(prefix)).await?;
         while let Some(version) = segment.next()? {
             let is_skipped = version.item.is_none() && active(Mutant::ReplayMissesDeletes);
             if filter.accepts(&version) && !is_skipped {
                 sorter.add(&version).await?;
             }
         }
-        at = to;
     }
     Ok(())
+}
+
+/// Returns the segments that lead from one point of a log to another, in order. The log's directory
+/// may also have segments that the partition never accepted, and those of a copy of the cluster.
+async fn find_segments(
+    bucket: &dyn Bucket,
+    prefix: &str,
+    from: LogPoint,
+    to: LogPoint,
+) -> Result<Vec<Segment>> {
+    let first = format::segments_after(prefix, from.offset);
+    let mut names = Names::new(bucket, prefix.to_owned(), first);
+    let mut segments = Vec::new();
+    while from.offset < to.offset
+        && let Some(name) = names.next().await?
+    {
+        match Segment::parse(&name) {
+            Some(segment) if segment.to > to => break,
+            Some(_) if segments.len() >= SEGMENTS_MAX => {
+                return Err(Error::corrupt(prefix, "the directory has too many objects"));
+            }
+            segment => segments.extend(segment),
+        }
+    }
+    // Each segment names its predecessor, so the search goes backwards.
+    let mut at = to;
+    segments.reverse();
+    segments.retain(|segment| {
+        let is_next = segment.to == at;
+        if is_next {
+            at = segment.from;
+        }
+        is_next
+    });
+    segments.reverse();
+    if at.offset > from.offset {
+        return Err(Error::Missing(format!("{prefix}{at}-*")));
+    }
+    match at == from {
+        true => Ok(segments),
+        false => Err(Error::corrupt(prefix, "the log does not continue the scan")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::MemoryBucket;
+
+    /// Stores a log of segments with ten bytes each.
+    fn upload(bucket: &MemoryBucket, contents: &[&str]) -> Vec<Segment> {
+        let mut at = LogPoint::default();
+        let segments = contents.iter().map(|rows| {
+            let segment = Segment::after(at, at.offset + 10, rows.as_bytes());
+            let name = segment.name("log/");
+            bucket.objects.lock().insert(name, Bytes::new());
+            at = segment.to;
+            segment
+        });
+        segments.collect()
+    }
+
+    #[test]
+    fn logs_of_two_histories_are_never_mixed() {
+        let bucket = MemoryBucket::default();
+        let original = upload(&bucket, &["common", "original", "same"]);
+        let copy = upload(&bucket, &["common", "copy", "same"]);
+        let find = |from, to| {
+            let found = find_segments(&bucket, "log/", from, to);
+            found.now_or_never().unwrap()
+        };
+        for log in [&original, &copy] {
+            assert_eq!(find(log[0].from, log[2].to).unwrap(), log[..]);
+            assert_eq!(find(log[0].to, log[1].to).unwrap(), log[1..2]);
+            assert_eq!(find(log[1].to, log[1].to), Ok(Vec::new()));
+        }
+        for (scan, checkpoint) in [(1, 2), (1, 1), (2, 1)] {
+            let mixed = find(original[scan].to, copy[checkpoint].to);
+            assert!(matches!(mixed, Err(Error::Corrupt { .. })), "{mixed:?}");
+        }
+        bucket.objects.lock().remove(&original[1].name("log/"));
+        let missing = Error::Missing(format!("log/{}-*", original[1].to));
+        assert_eq!(find(original[0].from, original[2].to), Err(missing));
+    }
 }

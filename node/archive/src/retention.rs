@@ -161,13 +161,9 @@ async fn delete_before(host: &dyn Host, archive: &Archive, oldest: u64) -> Resul
     let first_kept = format::scan_prefix(directory, anchor.scan);
     delete_until(bucket, format!("{directory}/data/"), &first_kept).await?;
     for partition in &manifest.partitions {
-        let first_kept = format::segment_name(directory, partition.group, partition.offset, 0);
-        delete_until(
-            bucket,
-            format::log_prefix(directory, partition.group),
-            &first_kept,
-        )
-        .await?;
+        let prefix = format::log_prefix(directory, partition.group);
+        let first_kept = format::segments_after(&prefix, partition.offset);
+        delete_until(bucket, prefix, &first_kept).await?;
     }
     let first_kept = format::checkpoint_name(directory, oldest);
     delete_until(bucket, format!("{directory}/checkpoints/"), &first_kept).await

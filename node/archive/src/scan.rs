@@ -1,8 +1,9 @@
 //! Copies a key range of a live table into chunks.
 //!
 //! The scan is no snapshot: each page shows the rows as they are when it is read. The archived log
-//! corrects that. Names contain a checksum of the content, so two nodes that run the same task do
-//! not overwrite each other's objects. The index in the last accepted report says which count.
+//! corrects that. Names contain a digest of the content, so two nodes or two copies of the cluster
+//! that run the same task do not overwrite each other's objects. The index in the last accepted
+//! report says which count.
 
 use bytes::Bytes;
 use kv_core::api::{Consistency, Operation, Row, RowSource, Rows};
@@ -64,7 +65,7 @@ async fn put_unique(
     stem: &str,
     content: &[u8],
 ) -> Result<String> {
-    let name = format!("{stem}-{:08x}", crc32fast::hash(content));
+    let name = format!("{stem}-{:016x}", format::digest(&[content]));
     format::put(bucket, &format!("{prefix}{name}"), content).await?;
     Ok(name)
 }

@@ -5,7 +5,8 @@
 //!       └ offset and resolved timestamp ───────────► with the segment that reaches the offset
 //! ```
 //! Invariant: a checkpoint advances only from the start of a stored segment to its end. Two nodes
-//! may upload at once. Their segments then overlap, which readers tolerate.
+//! may upload at once, and so may a copy of the cluster. A segment's name depends on its content
+//! and on its predecessor, so they overwrite nothing, and a reader follows the accepted segments.
 
 use bytes::Bytes;
 use kv_core::api::change_log::{ChangeRecord, key_after, log_end};
@@ -17,7 +18,7 @@ use kv_core::meta::backup::Archive;
 use kv_core::mutants::{Mutant, active};
 use prost::Message as _;
 
-use crate::format::{self, TABLE_BYTES, Version};
+use crate::format::{self, LogPoint, Segment, TABLE_BYTES, Version};
 use crate::partitions::{ask, consumer};
 use crate::task::{Delay, POLL};
 use crate::{Error, Host, Result};
@@ -40,10 +41,16 @@ pub(crate) async fn step(host: &dyn Host, archive: &Archive, group: u64) -> Resu
             from: at.logged_bytes,
             to: at.logged_bytes,
             checkpoint: at.checkpoint.clone(),
-            resolved: 0,
+            ..Default::default()
         };
         let rows = read_segment(host, archive, group, &target, &mut uploaded).await?;
-        let name = format::segment_name(&archive.directory, group, uploaded.from, uploaded.to);
+        let from = LogPoint {
+            offset: at.logged_bytes,
+            digest: at.digest,
+        };
+        let segment = Segment::after(from, uploaded.to, &rows);
+        uploaded.digest = segment.to.digest;
+        let name = segment.name(&format::log_prefix(&archive.directory, group));
         let stored = format::put(&*host.bucket(&archive.location)?, &name, &rows).await;
         if !active(Mutant::AdvancesBeforeUpload) {
             stored?;

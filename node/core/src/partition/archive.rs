@@ -123,7 +123,7 @@ impl Partition {
                 && (uploaded.archive, uploaded.from) == (archive.id, archive.logged_bytes)
             {
                 archive.checkpoint = uploaded.checkpoint.clone();
-                archive.logged_bytes = uploaded.to;
+                (archive.logged_bytes, archive.digest) = (uploaded.to, uploaded.digest);
                 archive.resolved = archive.resolved.max(uploaded.resolved);
             }
             if archive.logged_bytes == logged {

@@ -384,7 +384,7 @@ pub fn split(parent: &mut ReplicaState, child: &mut ReplicaState, index: u64, ne
         consumer.started_at = parent.timestamp;
         consumer.checkpoint = Bytes::new();
         consumer.start_position = Bytes::new();
-        consumer.logged_bytes = 0;
+        (consumer.logged_bytes, consumer.digest) = (0, 0);
         consumer.start_version = new_version;
         (consumer.parent_group, consumer.parent_version) = (parent.group, old_version);
         consumer.closed.clear();

@@ -41,7 +41,7 @@ impl Bucket for Contents {
 
     /// Each partition has one log segment.
     async fn list(&self, prefix: &str, after: &str, _: usize) -> Result<Vec<String>> {
-        let segment = format!("{prefix}{:016x}-{:016x}", 0, 100);
+        let segment = format!("{prefix}{:016x}-{1:016x}-{1:016x}-{1:016x}", 100, 0);
         Ok(Vec::from_iter(
             (segment.as_str() > after).then_some(segment),
         ))

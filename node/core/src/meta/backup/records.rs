@@ -292,6 +292,9 @@ pub struct PartitionOffset {
     pub end: Bytes,
     #[prost(uint64, tag = "4")]
     pub offset: u64,
+    /// The digest of the segment that ends at the offset, or 0 if there is none.
+    #[prost(fixed64, tag = "5")]
+    pub digest: u64,
 }
 
 /// The amount of work that was done.
