@@ -2,8 +2,8 @@
 
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    Archive, ArchiveState, BackupCommand, Checkpointed, CloseArchive, EndArchive, Job, JobKind,
-    JobTable, OpenArchive, StartJob,
+    Archive, ArchiveState, BackupCommand, Checkpointed, CloseArchive, EndArchive, FORKED, Job,
+    JobKind, JobTable, OpenArchive, StartJob,
 };
 use kv_core::meta::records::Table;
 use kv_core::time::HlcTimestamp;
@@ -12,6 +12,7 @@ use prost::Message as _;
 use crate::format::{self, CatalogEntry, Checkpoint};
 use crate::partitions::Survey;
 use crate::task::{Delay, POLL};
+use crate::timeline::Fence;
 use crate::{Error, Host, Result};
 
 /// The partitions are asked this often per interval. A checkpoint is that much older than its log.
@@ -33,7 +34,12 @@ pub(crate) async fn close(
 }
 
 /// Advances an open archive. The metadata leader's node runs this.
-pub(crate) async fn step(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<Delay> {
+pub(crate) async fn step(
+    host: &dyn Host,
+    fence: &Fence,
+    state: &MetaState,
+    archive: &Archive,
+) -> Result<Delay> {
     let interrupt = |message: &str| {
         close(
             host,
@@ -49,6 +55,9 @@ pub(crate) async fn step(host: &dyn Host, state: &MetaState, archive: &Archive) 
     if host.has_left(&archive.location) {
         let message = "the backup location has changed";
         return interrupt(message).await;
+    }
+    if state.is_inherited(&archive.directory) {
+        return interrupt(FORKED).await;
     }
     if archive.ends > 0 && archive.resolved >= archive.ends {
         return close(host, archive.id, ArchiveState::TableDeleted, String::new()).await;
@@ -72,6 +81,10 @@ pub(crate) async fn step(host: &dyn Host, state: &MetaState, archive: &Archive) 
     let resolved = survey.resolved(archive.id)?;
     let advanced_ms = HlcTimestamp(resolved.saturating_sub(archive.resolved)).wall_ms();
     if is_urgent && resolved >= archive.wanted || Delay::from_millis(advanced_ms) >= interval / 2 {
+        // The claim must follow the survey, so that it vouches for what the survey has found.
+        fence
+            .check(host, &archive.location, &archive.directory)
+            .await?;
         write_checkpoint(host, state, archive, table, &survey).await?;
     }
     Ok(match is_urgent || table.is_deleted() {
@@ -134,6 +147,7 @@ pub(crate) fn listed_state(state: &MetaState, archive: &Archive) -> ArchiveState
     }
 }
 
+/// The caller must have passed the [`Fence`] since it read `state`.
 pub(crate) async fn write_catalog_entry(
     host: &dyn Host,
     state: &MetaState,
@@ -155,7 +169,7 @@ pub(crate) async fn write_catalog_entry(
         state: listed_state(state, archive) as i32,
         table: table.unwrap_or_default(),
     };
-    let name = format::catalog_entry_name(&state.cluster.cluster_id, archive.id);
+    let name = format::catalog_entry_name(&state.timeline_directory(), archive.id);
     format::put(
         &*host.bucket(&archive.location)?,
         &name,

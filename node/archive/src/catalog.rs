@@ -1,17 +1,18 @@
 //! Finds backups and recovery windows in a bucket. Nothing here needs a cluster, so it also works
 //! after the cluster that wrote them is lost.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use kv_core::meta::backup::{ArchiveState, Job, Source, Totals};
+use kv_core::meta::backup::{ArchiveState, Job, Source, Totals, parse_timeline, timeline_name};
 use kv_core::meta::records::Table;
 
 use crate::format::{self, CatalogEntry, Checkpoint, LIST_NAMES, Names, ScanMarker};
 use crate::{Bucket, Error, Reader, Result, Scratch, Settings, Snapshot, load};
 
-/// The maximum number of clusters, backups, archives or scans that are listed.
+/// The maximum number of timelines, backups, archives or scans that are listed.
 const LISTED_MAX: usize = 100_000;
 /// The number of archives that are examined at once.
 const CONCURRENT_ARCHIVES: usize = 32;
@@ -29,6 +30,8 @@ pub struct Window {
     /// With `latest`, an HLC timestamp. Both are 0 if no time can be restored.
     pub earliest: u64,
     pub latest: u64,
+    /// The time up to which a history that was rolled back has continued the window, or 0.
+    pub continued: u64,
     pub table_bytes: u64,
     /// Why the archive cannot be read. If its catalog entry is damaged, its table has no name.
     pub damage: Option<Error>,
@@ -49,39 +52,70 @@ async fn list(bucket: &dyn Bucket, prefix: String) -> Result<Vec<String>> {
     Ok(all)
 }
 
-/// Returns the IDs of the clusters that have a backup or an archive in the bucket.
+/// A timeline that has a backup or an archive in a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// What the other functions of this module take as `timeline`.
+    pub directory: String,
+    /// The name that selects only this timeline. It is the ID of a cluster that never forked.
+    pub name: String,
+}
+
+impl Listed {
+    pub fn cluster_id(&self) -> &str {
+        parse_timeline(&self.directory).0
+    }
+
+    /// Whether `wanted` is the ID of the timeline's cluster, or the name of the timeline.
+    pub fn matches(&self, wanted: &str) -> bool {
+        let (cluster_id, id) = parse_timeline(&self.directory);
+        wanted == cluster_id || wanted == timeline_name(cluster_id, id)
+    }
+}
+
+/// Returns the timelines of all clusters in the bucket.
 ///
 /// # Errors
 /// [`Error::Bucket`].
-pub async fn clusters(bucket: &dyn Bucket) -> Result<Vec<String>> {
-    let (mut clusters, mut after) = (Vec::new(), String::new());
+pub async fn timelines(bucket: &dyn Bucket) -> Result<Vec<Listed>> {
+    let (mut directories, mut after) = (Vec::new(), String::new());
     for _ in 0..LISTED_MAX {
         let Some(name) = bucket.list("", &after, 1).await?.pop() else {
             break;
         };
-        let Some((cluster, _)) = name.split_once('/') else {
+        let Some((directory, _)) = name.split_once('/') else {
             after = name;
             continue;
         };
-        if !bucket
-            .list(&format!("{cluster}/catalog/"), "", 1)
-            .await?
-            .is_empty()
-        {
-            clusters.push(cluster.to_owned());
+        let catalog = format!("{directory}/catalog/");
+        if !bucket.list(&catalog, "", 1).await?.is_empty() {
+            directories.push(directory.to_owned());
         }
         // No name in the directory is greater than this one.
-        after = format!("{cluster}/{}", char::MAX);
+        after = format!("{directory}/{}", char::MAX);
     }
-    Ok(clusters)
+    let parsed = directories
+        .iter()
+        .map(|directory| parse_timeline(directory));
+    let later = parsed.clone().filter(|(_, id)| *id > 0);
+    let forked: BTreeSet<&str> = later.map(|(cluster_id, _)| cluster_id).collect();
+    let listed = directories.iter().zip(parsed);
+    let listed = listed.map(|(directory, (cluster_id, id))| Listed {
+        directory: directory.clone(),
+        name: match forked.contains(cluster_id) {
+            true => timeline_name(cluster_id, id),
+            false => directory.clone(),
+        },
+    });
+    Ok(listed.collect())
 }
 
-/// Returns the IDs of a cluster's completed backups.
+/// Returns the IDs of a timeline's completed backups.
 ///
 /// # Errors
 /// [`Error::Bucket`].
-pub async fn backup_ids(bucket: &dyn Bucket, cluster_id: &str) -> Result<Vec<String>> {
-    let prefix = format::backup_name(cluster_id, "");
+pub async fn backup_ids(bucket: &dyn Bucket, timeline: &str) -> Result<Vec<String>> {
+    let prefix = format::backup_name(timeline, "");
     let names = list(bucket, prefix.clone()).await?;
     let ids = names.iter().filter_map(|name| name.strip_prefix(&prefix));
     Ok(ids.map(str::to_owned).collect())
@@ -91,8 +125,8 @@ pub async fn backup_ids(bucket: &dyn Bucket, cluster_id: &str) -> Result<Vec<Str
 ///
 /// # Errors
 /// [`Error::BackupNotFound`], [`Error::Corrupt`] or [`Error::Bucket`].
-pub async fn backup(bucket: &dyn Bucket, cluster_id: &str, uid: &str) -> Result<Job> {
-    match format::get_message(bucket, &format::backup_name(cluster_id, uid)).await {
+pub async fn backup(bucket: &dyn Bucket, timeline: &str, uid: &str) -> Result<Job> {
+    match format::get_message(bucket, &format::backup_name(timeline, uid)).await {
         Err(Error::Missing(_)) => Err(Error::BackupNotFound(uid.to_owned())),
         result => result,
     }
@@ -134,21 +168,21 @@ pub async fn locate(bucket: &dyn Bucket, directory: &str, time: u64) -> Result<S
     Err(Error::Missing(format::checkpoint_name(directory, first)))
 }
 
-/// Returns the recovery windows of a cluster's tables, in the order of their archives.
+/// Returns the recovery windows of a timeline's tables, in the order of their archives.
 ///
 /// # Errors
 /// [`Error::Bucket`]. A damaged object affects only its own window.
-pub async fn windows(bucket: &dyn Bucket, cluster_id: &str) -> Result<Vec<Window>> {
-    windows_of(bucket, cluster_id, &|_| true).await
+pub async fn windows(bucket: &dyn Bucket, timeline: &str) -> Result<Vec<Window>> {
+    windows_of(bucket, timeline, &|_| true).await
 }
 
 /// Like [`windows`], but only for the tables that `is_wanted` accepts.
 pub(crate) async fn windows_of(
     bucket: &dyn Bucket,
-    cluster_id: &str,
+    timeline: &str,
     is_wanted: &(dyn Fn(&Table) -> bool + Sync),
 ) -> Result<Vec<Window>> {
-    let names = list(bucket, format!("{cluster_id}/catalog/pitr/")).await?;
+    let names = list(bucket, format!("{timeline}/catalog/pitr/")).await?;
     let windows: Vec<_> = names
         .into_iter()
         .map(|name| window(bucket, name, is_wanted).boxed())
@@ -215,7 +249,11 @@ async fn find_times(bucket: &dyn Bucket, window: &mut Window) -> Result<()> {
 
 /// Returns the greatest resolved timestamp from `first` on. An idle table gets 100,000 checkpoints
 /// without a new scan, so the search skips ahead in growing steps, and then bisects.
-async fn last_checkpoint(bucket: &dyn Bucket, directory: &str, first: u64) -> Result<u64> {
+pub(crate) async fn last_checkpoint(
+    bucket: &dyn Bucket,
+    directory: &str,
+    first: u64,
+) -> Result<u64> {
     let prefix = format!("{directory}/checkpoints/");
     // The result is in `low..=high`.
     let (mut low, mut high, mut probe) = (first, u64::MAX, first);
@@ -331,6 +369,26 @@ mod tests {
             assert_eq!(last, Ok(time(count - 1)));
             assert!(bucket.1.into_inner() <= 25, "{count} checkpoints");
         }
+    }
+
+    #[test]
+    fn id_of_a_cluster_that_has_forked_names_none_of_its_timelines() {
+        let bucket = MemoryBucket::default();
+        for directory in ["a", "a-t0000002a", "b"] {
+            let name = format::catalog_entry_name(directory, 1);
+            bucket.objects.lock().insert(name, Bytes::new());
+        }
+        let all = timelines(&bucket).now_or_never().unwrap().unwrap();
+        let names = Vec::from_iter(all.iter().map(|one| one.name.as_str()));
+        assert_eq!(names, ["a-t0000002a", "a-t00000000", "b"]);
+        let selected = |wanted| {
+            let matching = all.iter().filter(|one| one.matches(wanted));
+            Vec::from_iter(matching.map(|one| one.directory.as_str()))
+        };
+        assert_eq!(selected("a"), ["a-t0000002a", "a"]);
+        assert_eq!(selected("a-t00000000"), ["a"]);
+        assert_eq!(selected("a-t0000002a"), ["a-t0000002a"]);
+        assert_eq!(selected("b"), ["b"]);
     }
 
     #[test]

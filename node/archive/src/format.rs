@@ -1,8 +1,9 @@
 //! The names and encodings of the objects in a bucket. See `docs/reference/formats.md`.
 //!
 //! ```text
-//!   <cluster>/catalog/backups/<backup>          the completed job
-//!   <cluster>/catalog/pitr/<archive>            CatalogEntry
+//!   <timeline>/claims/<number>-<token>          empty; see `timeline`
+//!   <timeline>/catalog/backups/<backup>         the completed job
+//!   <timeline>/catalog/pitr/<archive>           CatalogEntry
 //!   <directory of an archive>/
 //!     log/<group>/<to>-<digest>-<from>-<digest> a segment: the changes between two log offsets
 //!     checkpoints/<resolved>                    Checkpoint
@@ -258,12 +259,16 @@ pub(crate) fn digest(parts: &[&[u8]]) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| hash[at]))
 }
 
-pub(crate) fn backup_name(cluster: &str, uid: &str) -> String {
-    format!("{cluster}/catalog/backups/{uid}")
+pub(crate) fn claims_prefix(timeline: &str) -> String {
+    format!("{timeline}/claims/")
 }
 
-pub(crate) fn catalog_entry_name(cluster: &str, archive: u64) -> String {
-    format!("{cluster}/catalog/pitr/{archive:016x}")
+pub(crate) fn backup_name(timeline: &str, uid: &str) -> String {
+    format!("{timeline}/catalog/backups/{uid}")
+}
+
+pub(crate) fn catalog_entry_name(timeline: &str, archive: u64) -> String {
+    format!("{timeline}/catalog/pitr/{archive:016x}")
 }
 
 pub(crate) fn log_prefix(directory: &str, group: u64) -> String {

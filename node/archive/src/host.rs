@@ -42,6 +42,9 @@ pub trait Host: Send + Sync + 'static {
 
     fn now(&self) -> Now;
 
+    /// Returns a random number that no copy of the node would also return.
+    fn random(&self) -> u64;
+
     /// Returns the node's current view of the metadata.
     fn view(&self) -> Arc<View>;
 
@@ -142,6 +145,8 @@ pub struct Settings {
     pub tasks_max: usize,
     /// The maximum number of tasks for one table. Its partitions are divided among them.
     pub tasks_per_table: usize,
+    /// Whether a copy of the cluster would use the same location, and not a copy of it.
+    pub is_location_shared: bool,
 }
 
 impl Default for Settings {
@@ -159,6 +164,7 @@ impl Default for Settings {
             transfer_retry_ms: 3_600_000,
             tasks_max: 2,
             tasks_per_table: TASKS_PER_TABLE_MAX,
+            is_location_shared: true,
         }
     }
 }

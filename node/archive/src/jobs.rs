@@ -7,8 +7,8 @@
 use bytes::Bytes;
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    AdvanceJob, BackupCommand, Job, JobKind, JobState, Phase, Source, TASKS_PER_TABLE_MAX, Task,
-    Totals,
+    AdvanceJob, BackupCommand, FORKED, Job, JobKind, JobState, Phase, Source, TASKS_PER_TABLE_MAX,
+    Task, Totals,
 };
 use kv_core::meta::records::TableState;
 use prost::Message as _;
@@ -16,6 +16,7 @@ use prost::Message as _;
 use crate::format::{self, ScanManifest, ScanMarker, ScanPart};
 use crate::partitions::Survey;
 use crate::task::{Delay, POLL, tasks_for};
+use crate::timeline::Fence;
 use crate::{Error, Host, Result, Snapshot, catalog};
 
 /// The next phase and its tasks, or `None` if the job has to wait.
@@ -26,11 +27,22 @@ pub(crate) fn are_tasks_done(state: &MetaState, job: &Job) -> bool {
 }
 
 /// Advances a running job if its phase is complete.
-pub(crate) async fn step(host: &dyn Host, state: &MetaState, job: &Job) -> Result<Delay> {
+pub(crate) async fn step(
+    host: &dyn Host,
+    fence: &Fence,
+    state: &MetaState,
+    job: &Job,
+) -> Result<Delay> {
     if job.scans() && host.has_left(&job.location) {
         return Err(Error::Failed {
             code: "Interrupted",
             message: "the backup location has changed: start the job again".to_owned(),
+        });
+    }
+    if state.is_stranded(job) {
+        return Err(Error::Failed {
+            code: "Interrupted",
+            message: format!("{FORKED}: start the job again"),
         });
     }
     if !are_tasks_done(state, job) {
@@ -43,12 +55,22 @@ pub(crate) async fn step(host: &dyn Host, state: &MetaState, job: &Job) -> Resul
     let next = match job.phase() {
         Phase::Starting if job.scans() => choose_time(host, job).await?,
         Phase::Starting if job.kind() == JobKind::Import => plan_import(host, job).await?,
-        Phase::Starting => find_sources(host, state, job).await?,
+        Phase::Starting => {
+            let next = find_sources(host, state, job).await?;
+            if next.is_some() {
+                check_timeline(host, fence, job).await?;
+            }
+            next
+        }
         Phase::Scanning => end_scan(host, job).await?,
-        Phase::Archiving => write_manifests(host, state, job, &tasks).await?,
-        Phase::Verifying => publish(host, state, job, &tasks).await?,
+        Phase::Archiving => write_manifests(host, fence, state, job, &tasks).await?,
+        Phase::Verifying => {
+            check_timeline(host, fence, job).await?;
+            publish(host, state, job, &tasks).await?
+        }
         Phase::Exporting => {
             record_totals(job, &tasks)?;
+            check_timeline(host, fence, job).await?;
             host.finish_transfer(job, &tasks).await?;
             Some((Phase::Done, Vec::new()))
         }
@@ -76,6 +98,27 @@ pub(crate) async fn step(host: &dyn Host, state: &MetaState, job: &Job) -> Resul
     };
     host.command(BackupCommand::Advance(advance)).await?;
     Ok(Delay::ZERO)
+}
+
+/// Keeps a copy of the cluster from writing a job's objects whose names the original uses too.
+async fn check_timeline(host: &dyn Host, fence: &Fence, job: &Job) -> Result<()> {
+    if let Some(directory) = job.written_directory() {
+        return fence.check(host, &job.location, directory).await;
+    }
+    if job.kind() == JobKind::Export {
+        fence.claim(host, &job.location).await?;
+        // A fork fails the exports that are running.
+        if !host
+            .view()
+            .state
+            .jobs
+            .get(&job.id)
+            .is_some_and(Job::is_running)
+        {
+            return Err(Error::Changed("the job has ended"));
+        }
+    }
+    Ok(())
 }
 
 /// Chooses the time of a backup: the latest clock of any partition, once all of them retain their
@@ -115,6 +158,7 @@ async fn end_scan(host: &dyn Host, job: &mut Job) -> Result<Next> {
 /// Stores the manifests of the scans, once the log is archived up to their end.
 async fn write_manifests(
     host: &dyn Host,
+    fence: &Fence,
     state: &MetaState,
     job: &mut Job,
     scanned: &[Task],
@@ -126,6 +170,7 @@ async fn write_manifests(
             _ => return Ok(None),
         }
     }
+    check_timeline(host, fence, job).await?;
     let (bucket, count) = (host.bucket(&job.location)?, job.tables.len());
     let mut tasks = Vec::new();
     for (at, (table, archive)) in job.tables.iter_mut().zip(archives).enumerate() {
@@ -184,7 +229,7 @@ async fn publish(
             tasks: 0,
             ..job.clone()
         };
-        let name = format::backup_name(&state.cluster.cluster_id, &job.uid);
+        let name = format::backup_name(&state.timeline_directory(), &job.uid);
         // Only a recovery in another cluster reads this object, so no verification covers it.
         format::put_message(&*bucket, &name, &manifest.encode_to_vec()).await?;
     } else if job.kind() == JobKind::Scan {
@@ -240,7 +285,8 @@ async fn find_sources(host: &dyn Host, state: &MetaState, job: &mut Job) -> Resu
             .get(&table.archive)
             .filter(|archive| archive.begins > 0)
         {
-            Some(archive) if archive.scans > 0 && archive.resolved >= job.time => {}
+            Some(archive)
+                if archive.scans > 0 && archive.resolved.max(archive.continued) >= job.time => {}
             Some(archive) if archive.resolved < job.time && !archive.is_open() => {
                 return Err(Error::InvalidTime(format!(
                     "point-in-time recovery of table {} ended before that time was archived: choose an earlier time",

@@ -10,6 +10,7 @@
 //! | [`plan`] | Turns the requests of users into jobs. |
 //! | `jobs` | Moves jobs from one phase to the next. |
 //! | `archives`, `retention` | Write checkpoints, start scans, and delete expired objects. |
+//! | `timeline` | Keeps a copy of the cluster from changing the original's objects. |
 //! | `upload` | Uploads a partition's change log. |
 //! | `scan`, `load` | The tasks that read a table and that fill one. |
 //! | [`catalog`] | Finds backups and recovery windows in a bucket. |
@@ -37,6 +38,7 @@ mod scan;
 mod sort;
 mod supervisor;
 mod task;
+mod timeline;
 mod upload;
 
 pub use error::{Error, Result};

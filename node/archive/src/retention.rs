@@ -7,17 +7,19 @@
 //! Ages are measured at `trusted_ms`: a time that the wall clock has shown both now and a while
 //! ago. A clock that is far ahead for less than that while deletes nothing.
 //!
-//! The objects in a location that the cluster has left are not deleted, but their records are.
+//! The objects in a location or a timeline that the cluster has left are not deleted, but their
+//! records are. Every deletion follows a claim, which proves that the cluster owns the timeline.
 
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    Archive, ArchiveState, BackupCommand, ExpireArchive, Job, JobKind, JobState,
+    Archive, ArchiveState, BackupCommand, ContinueArchive, ExpireArchive, Job, JobKind, JobState,
 };
 use kv_core::mutants::{Mutant, active};
 use kv_core::time::{HlcTimestamp, Now};
 
 use crate::format::{self, Names, ScanManifest, delete_until};
 use crate::task::Delay;
+use crate::timeline::Fence;
 use crate::{Error, Host, Result, archives, catalog};
 
 /// Retention runs this often per day.
@@ -54,12 +56,18 @@ impl TrustedClock {
 /// Returns the time until then, or `None` once they are gone.
 async fn delete_all(
     host: &dyn Host,
+    fence: &Fence,
     location: &str,
     entry: Option<String>,
     directory: &str,
     due_ms: u64,
 ) -> Result<Option<Delay>> {
     if host.has_left(location) {
+        return Ok(None);
+    }
+    if !host.view().state.is_inherited(directory) {
+        fence.check(host, location, directory).await?;
+    } else if !active(Mutant::DeletesInheritedObjects) {
         return Ok(None);
     }
     let bucket = &*host.bucket(location)?;
@@ -83,6 +91,7 @@ async fn give_up(host: &dyn Host, archive: &Archive, begins: u64) -> Result<()> 
 /// Applies the retention period of an archive for point-in-time recovery.
 pub(crate) async fn expire(
     host: &dyn Host,
+    fence: &Fence,
     state: &MetaState,
     archive: &Archive,
     trusted_ms: u64,
@@ -97,12 +106,19 @@ pub(crate) async fn expire(
     };
     let kept_ms = u64::from(archive.days) * settings.day_ms + settings.grace_ms;
     let oldest = HlcTimestamp::from_wall(now_ms.saturating_sub(kept_ms)).0;
-    if !archive.is_open() && (archive.begins == 0 || archive.latest() < oldest) {
-        return remove(host, state, archive).await;
+    if !archive.is_open() && (archive.begins == 0 || archive.reach() < oldest) {
+        return remove(host, fence, state, archive).await;
     }
     if host.has_left(&archive.location) {
         return Ok(next_pass);
     }
+    if state.is_inherited(&archive.directory) {
+        find_continuation(host, state, archive).await?;
+        return Ok(next_pass);
+    }
+    fence
+        .check(host, &archive.location, &archive.directory)
+        .await?;
     // The bucket may have been replaced or emptied, or may delete old objects by itself.
     archives::write_catalog_entry(host, state, archive).await?;
     if archive.is_open()
@@ -124,9 +140,29 @@ pub(crate) async fn expire(
     }
     if archive.scans > 0 && archive.begins < oldest {
         give_up(host, archive, oldest).await?;
+        fence
+            .check(host, &archive.location, &archive.directory)
+            .await?;
         delete_before(host, archive, oldest).await?;
     }
     Ok(next_pass)
+}
+
+/// Makes the times between a snapshot and its rollback restorable. The history that the rollback
+/// has discarded wrote their checkpoints, so only the bucket knows them.
+async fn find_continuation(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<()> {
+    if archive.reach() >= state.continuation_limit(archive) {
+        return Ok(());
+    }
+    let bucket = &*host.bucket(&archive.location)?;
+    let resolved = catalog::last_checkpoint(bucket, &archive.directory, archive.reach()).await?;
+    if resolved > archive.reach() {
+        let archive = archive.id;
+        let continued = ContinueArchive { archive, resolved };
+        host.command(BackupCommand::ContinueArchive(continued))
+            .await?;
+    }
+    Ok(())
 }
 
 async fn check_last_scan(host: &dyn Host, archive: &Archive) -> Result<()> {
@@ -170,14 +206,20 @@ async fn delete_before(host: &dyn Host, archive: &Archive, oldest: u64) -> Resul
 }
 
 /// Deletes a closed archive.
-async fn remove(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result<Delay> {
+async fn remove(
+    host: &dyn Host,
+    fence: &Fence,
+    state: &MetaState,
+    archive: &Archive,
+) -> Result<Delay> {
     if archive.begins > 0 {
         give_up(host, archive, 0).await?;
     }
-    let entry = format::catalog_entry_name(&state.cluster.cluster_id, archive.id);
+    let entry = format::catalog_entry_name(&state.timeline_directory(), archive.id);
     let due_ms = archive.closed_ms + UNUSED_MS.min(host.settings().grace_ms);
     if let Some(left) = delete_all(
         host,
+        fence,
         &archive.location,
         Some(entry),
         &archive.directory,
@@ -195,18 +237,21 @@ async fn remove(host: &dyn Host, state: &MetaState, archive: &Archive) -> Result
 /// Deletes the objects of a deleted or failed backup, or of a clone.
 pub(crate) async fn purge(
     host: &dyn Host,
+    fence: &Fence,
     state: &MetaState,
     job: &Job,
     trusted_ms: u64,
 ) -> Result<Delay> {
     let is_backup = job.kind() == JobKind::Backup;
-    let entry = is_backup.then(|| format::backup_name(&state.cluster.cluster_id, &job.uid));
+    let entry = is_backup.then(|| format::backup_name(&state.timeline_directory(), &job.uid));
     let due_ms = job.obsolete_ms
         + match is_backup && job.state() == JobState::Deleted {
             true => host.settings().grace_ms + host.now().wall_ms.saturating_sub(trusted_ms),
             false => UNUSED_MS.min(host.settings().grace_ms),
         };
-    if let Some(left) = delete_all(host, &job.location, entry, &job.directory, due_ms).await? {
+    if let Some(left) =
+        delete_all(host, fence, &job.location, entry, &job.directory, due_ms).await?
+    {
         return Ok(left);
     }
     host.command(BackupCommand::Purged(job.id)).await?;

@@ -24,6 +24,7 @@ use kv_core::meta::wire::MetaRejection;
 use parking_lot::Mutex;
 
 use crate::task::{Delay, POLL};
+use crate::timeline::{self, Fence};
 use crate::{Error, Host, Result, archives, jobs, load, retention, scan, upload};
 
 /// The longest back-off after failures.
@@ -57,6 +58,7 @@ impl Stats {
 enum Activity {
     LimitBacklog,
     CleanScratch,
+    Claim,
     OpenArchive {
         table: u64,
     },
@@ -82,10 +84,11 @@ impl Activity {
     /// Returns the pool of slots that the activity's steps use, and the size of that pool.
     fn pool(self, tasks_max: usize) -> (u8, usize) {
         match self {
-            Activity::LimitBacklog | Activity::CleanScratch => (0, 2),
+            Activity::LimitBacklog | Activity::CleanScratch | Activity::Claim => (0, 3),
             Activity::OpenArchive { .. } => (1, 4),
-            Activity::Archive(_) => (2, 16),
-            Activity::Expire(_) | Activity::Purge(_) => (3, 4),
+            // These steps mostly wait for a claim, which all of them share.
+            Activity::Archive(_) => (2, 64),
+            Activity::Expire(_) | Activity::Purge(_) => (3, 8),
             Activity::Job(_) => (4, 16),
             Activity::Upload { .. } => (5, 4),
             Activity::Task { is_scan: true, .. } => (6, 1),
@@ -219,9 +222,10 @@ fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
     for archive in state.archives.values() {
         if archive.is_open() {
             let is_deleted = state.is_deleted(archive.table);
+            let is_inherited = state.is_inherited(&archive.directory);
             all.insert(
                 Activity::Archive(archive.id),
-                archive.wanted + u64::from(is_deleted),
+                archive.wanted + u64::from(is_deleted) + u64::from(is_inherited),
             );
         }
         if archive.is_continuous() {
@@ -233,7 +237,8 @@ fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
     }
     for job in state.jobs.values() {
         if job.is_running() {
-            let trigger = 2 * job.phase() as u64 + u64::from(jobs::are_tasks_done(state, job));
+            let is_due = jobs::are_tasks_done(state, job) || state.is_stranded(job);
+            let trigger = 2 * job.phase() as u64 + u64::from(is_due);
             all.insert(Activity::Job(job.id), trigger);
         } else if job.obsolete_ms > 0 {
             all.insert(Activity::Purge(job.id), job.obsolete_ms);
@@ -242,7 +247,12 @@ fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
 }
 
 /// Runs one step on the current metadata. Returns the delay until the next one.
-async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<Delay> {
+async fn step(
+    host: &dyn Host,
+    fence: &Fence,
+    activity: Activity,
+    trusted_ms: u64,
+) -> Result<Delay> {
     let view = host.view();
     let state = &*view.state;
     let gone = || Error::Changed("the record was removed");
@@ -257,13 +267,16 @@ async fn step(host: &dyn Host, activity: Activity, trusted_ms: u64) -> Result<De
             };
             retention::clean_scratch(host, is_kept).await
         }
+        Activity::Claim => timeline::step(host, fence).await,
         Activity::OpenArchive { table } => archives::open(host, state, table).await,
-        Activity::Archive(id) => archives::step(host, state, archive(id)?).await,
-        Activity::Expire(id) => retention::expire(host, state, archive(id)?, trusted_ms).await,
+        Activity::Archive(id) => archives::step(host, fence, state, archive(id)?).await,
+        Activity::Expire(id) => {
+            retention::expire(host, fence, state, archive(id)?, trusted_ms).await
+        }
         // A job that has just failed has no tasks left, and would look ready to be published.
         Activity::Job(id) if !job(id)?.is_running() => Err(gone()),
-        Activity::Job(id) => jobs::step(host, state, job(id)?).await,
-        Activity::Purge(id) => retention::purge(host, state, job(id)?, trusted_ms).await,
+        Activity::Job(id) => jobs::step(host, fence, state, job(id)?).await,
+        Activity::Purge(id) => retention::purge(host, fence, state, job(id)?, trusted_ms).await,
         Activity::Upload { archive: id, group } => upload::step(host, archive(id)?, group).await,
         Activity::Task { id, job, .. } => {
             let task = state.tasks.get(&id).filter(|task| !task.progress.is_done);
@@ -305,6 +318,8 @@ async fn handle_error(
         Error::Changed(_) => return,
         Error::Rejected(outcome) if outcome.rejection() == MetaRejection::Stale => return,
         Error::Cluster(_) => {}
+        // No work waits for this claim, and the nodes' probes report a location that fails.
+        _ if activity == Activity::Claim => {}
         _ => {
             stats.failures.fetch_add(1, Ordering::Relaxed);
             *stats.last_error.lock() = Some((host.now().wall_ms, message.clone()));
@@ -349,6 +364,7 @@ struct Slot {
 struct Supervisor {
     host: Arc<dyn Host>,
     stats: Arc<Stats>,
+    fence: Arc<Fence>,
     slots: BTreeMap<Activity, Slot>,
     clock: retention::TrustedClock,
     /// Since when each export or import has shown an error, in monotonic µs. A client chooses its
@@ -356,8 +372,9 @@ struct Supervisor {
     failing_since_us: BTreeMap<u64, u64>,
     /// When the backlog was last checked, in monotonic µs.
     backlog_checked_us: u64,
-    /// The revision and the metadata leader from which the activities were derived.
-    derived_from: (u64, Option<NodeId>),
+    /// The revision and the metadata leader from which the activities were derived, and whether
+    /// this node had to make regular claims.
+    derived_from: (u64, Option<NodeId>, bool),
     /// Gets a message whenever a step ends.
     ended: futures::channel::mpsc::UnboundedSender<()>,
 }
@@ -365,11 +382,16 @@ struct Supervisor {
 impl Supervisor {
     fn follow_metadata(&mut self) {
         let view = self.host.view();
-        let current = (view.revision(), view.meta_leader);
+        let makes_claims = view.meta_leader == Some(self.host.node())
+            && view.state.is_loaded()
+            && self.host.settings().is_location_shared
+            && self.host.location().is_some();
+        let current = (view.revision(), view.meta_leader, makes_claims);
         if std::mem::replace(&mut self.derived_from, current) == current {
             return;
         }
-        let wanted = activities(&view, self.host.node());
+        let mut wanted = activities(&view, self.host.node());
+        wanted.extend(makes_claims.then_some((Activity::Claim, 0)));
         self.slots
             .retain(|activity, _| wanted.contains_key(activity));
         for (activity, trigger) in wanted {
@@ -459,8 +481,9 @@ impl Supervisor {
                 .subject()
                 .and_then(|id| self.failing_since_us.get(&id).copied());
             let is_last = since_us.is_some_and(|since_us| now_us >= since_us + retry_us);
+            let fence = self.fence.clone();
             let work = async move {
-                match step(&*host, activity, trusted_ms).await {
+                match step(&*host, &fence, activity, trusted_ms).await {
                     Ok(delay) => return Some(delay),
                     Err(error) => {
                         handle_error(&*host, &stats, activity, error, failures, is_last).await;
@@ -483,11 +506,12 @@ pub async fn run(host: Arc<dyn Host>, stats: Arc<Stats>) {
     let mut supervisor = Supervisor {
         host: host.clone(),
         stats,
+        fence: Arc::new(Fence::new(&*host)),
         slots: BTreeMap::new(),
         clock: Default::default(),
         failing_since_us: BTreeMap::new(),
         backlog_checked_us: 0,
-        derived_from: (0, None),
+        derived_from: (0, None, false),
         ended,
     };
     let mut tick = host.sleep(POLL.as_micros() as u64);

@@ -150,6 +150,10 @@ mutants! {
     AcceptsLateLoads,
     /// Deletes the scan from which the earliest times of a recovery window are restored.
     ExpiresAnchorScan,
+    /// Stays in a timeline although the bucket has the claims of another history.
+    IgnoresOtherHistory,
+    /// Deletes the objects of a backup that belongs to a timeline that the cluster has left.
+    DeletesInheritedObjects,
     /// A new metadata leader starts every token bucket full.
     ElectionRefillsBurst,
     /// A node takes the tokens of a duplicated grant a second time.

@@ -31,6 +31,12 @@ impl Host for Service {
         self.mailboxes.clock.now()
     }
 
+    fn random(&self) -> u64 {
+        // Each half of a UUID has a few fixed bits, at different positions.
+        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+        high ^ low
+    }
+
     fn view(&self) -> Arc<View> {
         self.mailboxes.view()
     }
@@ -44,6 +50,7 @@ impl Host for Service {
             settings.interval_ms = config.interval_ms;
         }
         if self.locations.is_built_in() {
+            settings.is_location_shared = false;
             settings.grace_ms = BUILT_IN_GRACE_MS;
             settings.transfer_retry_ms = BUILT_IN_TRANSFER_RETRY_MS;
         }

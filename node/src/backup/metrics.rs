@@ -14,6 +14,7 @@ pub(super) struct BackupMetrics {
     pub failures: Counter,
     pub location_failing: Gauge,
     pub gaps: Counter,
+    pub forked: Gauge<u64, AtomicU64>,
 }
 
 impl BackupMetrics {
@@ -51,6 +52,12 @@ impl BackupMetrics {
             "backup_gaps",
             "Interruptions of point-in-time recovery, which leave gaps in recovery windows",
             metrics.gaps.clone(),
+        );
+        registry.register_with_unit(
+            "backup_fork_timestamp",
+            "Unix time at which the cluster last found that it was rolled back or copied, or 0",
+            Unit::Seconds,
+            metrics.forked.clone(),
         );
         metrics
     }

@@ -95,6 +95,7 @@ pub(super) async fn run(service: Arc<Service>, stats: Arc<Stats>, metrics: Backu
             .backlog
             .set(service.conditions().backlogs.values().sum());
         metrics.last_success.set(view.state.last_backup_ms() / 1000);
+        metrics.forked.set(view.state.timeline().forked_ms / 1000);
         let is_failing = service
             .locations
             .status()

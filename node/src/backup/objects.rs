@@ -66,8 +66,10 @@ impl Objects {
 #[async_trait]
 impl kv_archive::Bucket for Objects {
     async fn put(&self, name: &str, content: Bytes) -> Result<()> {
+        // A full bucket may accept a claim, which is empty. That must not clear the error.
+        let is_telling = !content.is_empty();
         let result = self.run(name, self.bucket.put(name, content)).await;
-        if let Some(last_write) = &self.last_write {
+        if let Some(last_write) = self.last_write.as_ref().filter(|_| is_telling) {
             let error = result.as_ref().err();
             *last_write.0.lock() = error.map(|error| (Instant::now(), error.to_string()));
         }

@@ -74,7 +74,8 @@ impl Prober {
         let objects = Objects::new(service.locations.open(&location)?, None);
         let folder = format!("{}/probes/", view.state.cluster.cluster_id);
         let name = format!("{folder}{}", service.node().0);
-        let content = Bytes::from(service.now().wall_ms.to_string());
+        // A copy of the cluster writes the same object, which must not fail the original's probe.
+        let content = Bytes::from(name.clone());
         objects.put(&name, content.clone()).await?;
         if objects.get(&name).await? != content {
             let message = format!("{location} does not return the object {name} as it was written");

@@ -20,7 +20,7 @@ pub struct Options {
     /// The location: s3://BUCKET/PREFIX or file:///DIRECTORY. Credentials come from the
     /// environment, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
     url: BucketUrl,
-    /// Verify only the backups of the cluster with this id [default: all clusters].
+    /// Verify only the backups of the cluster or the timeline with this id [default: all].
     #[arg(long)]
     cluster_id: Option<String>,
     /// Verify only the backup with this id [default: all backups, and all recovery windows as of
@@ -145,22 +145,21 @@ async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (Ex
     let bucket = open(&options).map_err(|message| (ExitStatus::Config, message))?;
     let bucket = Arc::new(Objects::new(bucket, None));
     let scratch = Arc::new(Objects::new(scratch, None));
-    let clusters = match options.cluster_id {
-        Some(id) => vec![id],
-        None => catalog::clusters(&*bucket).await.map_err(unreadable)?,
-    };
+    let mut timelines = catalog::timelines(&*bucket).await.map_err(unreadable)?;
+    timelines.retain(|one| options.cluster_id.as_ref().is_none_or(|id| one.matches(id)));
     let mut tally = Tally {
         count: 0,
         status: ExitStatus::Ok,
     };
-    for cluster in clusters {
-        let mut ids = catalog::backup_ids(&*bucket, &cluster)
+    for timeline in &timelines {
+        let (cluster, directory) = (&timeline.name, &timeline.directory);
+        let mut ids = catalog::backup_ids(&*bucket, directory)
             .await
             .map_err(unreadable)?;
         ids.retain(|id| options.backup_id.as_ref().is_none_or(|wanted| wanted == id));
         for id in ids {
             let verified = async {
-                let backup = catalog::backup(&*bucket, &cluster, &id).await?;
+                let backup = catalog::backup(&*bucket, directory, &id).await?;
                 catalog::verify_backup(bucket.clone(), scratch.clone(), &backup).await
             };
             tally.print(&format!("backup {id} of cluster {cluster}"), verified.await)?;
@@ -168,7 +167,7 @@ async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (Ex
         if options.backup_id.is_some() {
             continue;
         }
-        match catalog::windows(&*bucket, &cluster).await {
+        match catalog::windows(&*bucket, directory).await {
             Ok(windows) => {
                 for window in windows
                     .iter()

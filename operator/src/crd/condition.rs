@@ -174,6 +174,8 @@ reasons! {
     LocationUnavailable,
     /// RecoveryGap and Degraded: changes were dropped before they were archived.
     ChangesNotArchived,
+    /// RecoveryGap and Degraded: the cluster was rolled back or copied, and began a new timeline.
+    TimelineForked,
     /// RecoveryGap: no recovery window has a gap.
     NoGaps,
     /// Ready (backup): the backup is being uploaded.

@@ -32,11 +32,12 @@ pub struct Selection {
     pub target: String,
 }
 
-/// The backups of another cluster.
+/// The backups of another cluster, or those of another timeline of this one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Origin {
     pub location: String,
-    pub cluster_id: String,
+    /// The directory of the timeline.
+    pub timeline: String,
 }
 
 /// The state that a restore creates.
@@ -194,7 +195,7 @@ async fn of_backup(
     let mut backup = match origin {
         Some(origin) => {
             let bucket = host.bucket(&origin.location)?;
-            let mut backup = catalog::backup(&*bucket, &origin.cluster_id, uid).await?;
+            let mut backup = catalog::backup(&*bucket, &origin.timeline, uid).await?;
             backup.location = origin.location.clone();
             backup.tables.iter_mut().for_each(|table| table.archive = 0);
             backup

@@ -26,8 +26,14 @@ fn wall_ms(timestamp: u64) -> u64 {
 }
 
 impl Window {
+    /// Returns the last time that a request can name. A request for the latest time never gets the
+    /// writes that a rollback has discarded.
+    fn reach(&self) -> u64 {
+        self.latest.max(self.continued)
+    }
+
     fn contains(&self, time: u64) -> bool {
-        self.latest > 0 && (self.earliest..=self.latest).contains(&time)
+        self.latest > 0 && (self.earliest..=self.reach()).contains(&time)
     }
 
     fn is_current(&self) -> bool {
@@ -49,7 +55,7 @@ pub(super) async fn at(
             let bucket = host.bucket(&origin.location)?;
             (
                 origin.location.clone(),
-                catalog::windows_of(&*bucket, &origin.cluster_id, &is_wanted).await?,
+                catalog::windows_of(&*bucket, &origin.timeline, &is_wanted).await?,
             )
         }
         None => {
@@ -142,6 +148,7 @@ fn listed_windows(host: &dyn Host, location: &str, tables: &[Selection]) -> Vec<
             state: listed_state(&view.state, archive),
             earliest: archive.begins.max(oldest.0).min(latest),
             latest,
+            continued: archive.continued,
             table_bytes: archive.table_bytes,
             damage: None,
         })
@@ -215,7 +222,7 @@ fn end_of_millisecond(named: &[&[&Window]], ms: u64) -> u64 {
     let ends = named
         .iter()
         .flat_map(|windows| windows.iter())
-        .map(|window| window.latest);
+        .map(|window| window.reach());
     let end = ends.filter(|latest| wall_ms(*latest) == ms && ms > 0).min();
     end.unwrap_or(HlcTimestamp::from_wall(ms + 1).0 - 1)
 }
@@ -253,7 +260,7 @@ fn outside(windows: &[&Window], time: u64) -> Error {
         Err(_) => "the distant future".to_owned(),
     };
     let usable = windows.iter().filter(|window| window.latest > 0);
-    let periods = usable.map(|w| format!("from {} to {}", date(w.earliest), date(w.latest)));
+    let periods = usable.map(|w| format!("from {} to {}", date(w.earliest), date(w.reach())));
     let periods = match periods.collect::<Vec<_>>().join(", or ") {
         none if none.is_empty() => "it has no restorable time yet".to_owned(),
         periods => format!("choose a time {periods}"),
@@ -283,6 +290,7 @@ mod tests {
             state,
             earliest: earliest << 16,
             latest: latest << 16,
+            continued: 0,
             table_bytes: 0,
             damage: None,
         }
@@ -317,6 +325,19 @@ mod tests {
             Some((60, "gap50 deleted10".into()))
         );
         assert_eq!(chosen(&["unknown"], None), None);
+    }
+
+    #[test]
+    fn discarded_history_is_restored_only_to_a_named_time() {
+        let windows = [Window {
+            continued: 40 << 16,
+            ..window("t", ArchiveState::Interrupted, [1, 10, 30])
+        }];
+        let time_ms = |asked| Some(wall_ms(choose(&windows, &[], asked).ok()?.0));
+        assert_eq!(
+            [None, Some(35), Some(40), Some(41)].map(time_ms),
+            [Some(30), Some(35), Some(40), None]
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::{Event, Kind, Reason, TableName};
 use crate::meta::MetaState;
-use crate::meta::backup::{Archive, ArchiveState, Job, JobKind, JobState};
+use crate::meta::backup::{Archive, ArchiveState, Job, JobKind, JobState, timeline_name};
 
 /// Returns the event for a change of a job's record. The cluster's own scans have none.
 pub(super) fn job_event(old: Option<&Job>, new: Option<&Job>) -> Option<Event> {
@@ -38,6 +38,16 @@ pub(super) fn job_event(old: Option<&Job>, new: Option<&Job>) -> Option<Event> {
         table,
         detail: Some(detail),
         ..event
+    })
+}
+
+/// Returns the event for a command that has started a new timeline.
+pub(super) fn timeline_event(before: &MetaState, after: &MetaState) -> Option<Event> {
+    let (old, new) = (before.timeline().id, after.timeline().id);
+    let name = |id| timeline_name(&after.cluster.cluster_id, id);
+    (old != new).then(|| Event {
+        detail: Some(format!("left timeline {} for {}", name(old), name(new))),
+        ..Event::new(Kind::TimelineForked, Reason::FellBehind)
     })
 }
 

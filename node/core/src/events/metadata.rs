@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::backup::{archive_event, job_event};
+use super::backup::{archive_event, job_event, timeline_event};
 use super::{Event, Kind, Reason, TableName};
 use crate::ids::GroupId;
 use crate::meta::MetaState;
@@ -104,6 +104,7 @@ impl MetadataEvents {
         let mut keys: Vec<Key> = rows.iter().filter_map(|r| Key::decode(&r.key)).collect();
         keys.sort_unstable();
         keys.dedup();
+        self.pending.extend(timeline_event(before, after));
         for key in keys {
             let id = &key.id;
             if key == Key::table(key.id) {

@@ -31,6 +31,7 @@ pub enum Kind {
     JobFinished,
     JobFailed,
     RecoveryInterrupted,
+    TimelineForked,
     ThrottlingStarted,
     ThrottlingEnded,
     CapacityExceeded,
@@ -79,7 +80,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 34] = [
+    pub const ALL: [Kind; 35] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -106,6 +107,7 @@ impl Kind {
         Kind::JobFinished,
         Kind::JobFailed,
         Kind::RecoveryInterrupted,
+        Kind::TimelineForked,
         Kind::ThrottlingStarted,
         Kind::ThrottlingEnded,
         Kind::CapacityExceeded,
@@ -145,6 +147,7 @@ impl Kind {
             Kind::JobFinished => "job_finished",
             Kind::JobFailed => "job_failed",
             Kind::RecoveryInterrupted => "recovery_interrupted",
+            Kind::TimelineForked => "timeline_forked",
             Kind::ThrottlingStarted => "throttling_started",
             Kind::ThrottlingEnded => "throttling_ended",
             Kind::CapacityExceeded => "capacity_exceeded",
@@ -185,6 +188,7 @@ impl Kind {
             Kind::JobFinished => "a backup, restore, export or import finished",
             Kind::JobFailed => "a backup, restore, export or import failed",
             Kind::RecoveryInterrupted => "a table's point-in-time recovery was interrupted",
+            Kind::TimelineForked => "the cluster was rolled back or copied, and began a timeline",
             Kind::ThrottlingStarted => "the node started to throttle requests",
             Kind::ThrottlingEnded => "the node stopped throttling requests",
             Kind::CapacityExceeded => "a table or index started to exceed its capacity",
@@ -207,6 +211,7 @@ impl Kind {
                 | Kind::RegionRemoved
                 | Kind::JobFailed
                 | Kind::RecoveryInterrupted
+                | Kind::TimelineForked
                 | Kind::ThrottlingStarted
                 | Kind::CapacityExceeded
                 | Kind::RaftWarning
@@ -280,6 +285,7 @@ impl Kind {
             Kind::JobStarted => vec![Reason::Requested],
             Kind::JobFinished => vec![Reason::Completed, Reason::Cancelled],
             Kind::JobFailed | Kind::RecoveryInterrupted => vec![Reason::Error],
+            Kind::TimelineForked => vec![Reason::FellBehind],
             Kind::CapacityExceeded | Kind::CapacityScaled => vec![Reason::Load],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],
         }

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 pub use kv_api::tables::StreamView;
 use prost::Message;
 
-use super::backup::{Archive, Job, TableBackup, Task};
+use super::backup::{Archive, Job, TableBackup, Task, Timeline};
 use super::leaderless::LeaderlessTable;
 use super::regions::{GlobalTable, Regions};
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
@@ -45,6 +45,9 @@ pub struct Cluster {
     /// The restart lock, if it is held.
     #[prost(message, optional, tag = "13")]
     pub restart_lock: Option<RestartLock>,
+    /// The timeline of the backups. `None` until the cluster has used a backup location.
+    #[prost(message, optional, tag = "80")]
+    pub timeline: Option<Timeline>,
     /// The node that proposed the last change ([`Feature::ChangedBy`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint64, tag = "100")]

@@ -2,18 +2,20 @@
 
 use kv_api::time::HlcTimestamp;
 use kv_core::meta::MetaState;
-use kv_core::meta::backup::{Job, JobKind, JobState, Phase};
+use kv_core::meta::backup::{DAY_MS, Job, JobKind, JobState, Phase, timeline_name};
 use kv_core::meta::records::Table;
 use kv_proto::admin::{
     ArchiveStatus, Backup, BackupState, ListBackupsResponse, ListRestoresResponse,
     ListTransfersResponse, RecoveryGap, RecoveryWindow, Restore, RestoreState, RestoreTable,
-    TableName, Transfer, TransferKind, TransferState, WorkProgress,
+    TableName, TimelineFork, Transfer, TransferKind, TransferState, WorkProgress,
 };
 use prost::Message;
 
 /// The maximum size of one list in a response, in bytes. gRPC clients accept 4 MiB in all.
 const LIST_BYTES_MAX: usize = 3 << 19;
 const GAPS_MAX: usize = 100;
+/// How long the status reports that the cluster has started a new timeline, in ms.
+const FORK_SHOWN_MS: u64 = 7 * DAY_MS;
 
 pub fn table_name(table: &Table) -> TableName {
     TableName {
@@ -247,7 +249,16 @@ pub fn own_list(state: &MetaState, now_ms: u64) -> ListBackupsResponse {
     }
 }
 
-/// Summarizes point-in-time recovery, or returns `None` if no table has it.
+fn recent_fork(state: &MetaState, now_ms: u64) -> Option<TimelineFork> {
+    let (cluster_id, timeline) = (&state.cluster.cluster_id, state.timeline());
+    (timeline.id > 0 && now_ms < timeline.forked_ms + FORK_SHOWN_MS).then(|| TimelineFork {
+        time_ms: timeline.forked_ms,
+        timeline: timeline_name(cluster_id, timeline.id),
+        parent: timeline_name(cluster_id, timeline.parent),
+    })
+}
+
+/// Summarizes point-in-time recovery and a recent fork, or returns `None` if there is neither.
 pub fn archive_status(state: &MetaState, now_ms: u64) -> Option<ArchiveStatus> {
     let mut status = ArchiveStatus::default();
     for window in live_windows(state, now_ms) {
@@ -259,5 +270,6 @@ pub fn archive_status(state: &MetaState, now_ms: u64) -> Option<ArchiveStatus> {
         .sort_by_key(|gap| std::cmp::Reverse((gap.end_ms == 0, gap.start_ms)));
     status.gaps.truncate(GAPS_MAX);
     status.lag_ms = state.backup_lag_ms(now_ms);
-    (status.tables > 0).then_some(status)
+    status.fork = recent_fork(state, now_ms);
+    (status.tables > 0 || status.fork.is_some()).then_some(status)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use kv_api::time::HlcTimestamp;
-use kv_archive::catalog::{self, Window};
+use kv_archive::catalog::{self, Listed, Window};
 use kv_archive::{Error, Host as _, Result, plan};
 use kv_core::meta::backup::ArchiveState;
 use kv_proto::admin::{
@@ -18,6 +18,8 @@ use crate::backup::{Locations, Service};
 const PARALLEL_READS: usize = 4;
 /// The maximum number of manifests that one listing reads per cluster.
 const BACKUPS_MAX: usize = 1000;
+/// The maximum number of clusters and timelines that an error message names.
+const NAMES_MAX: usize = 50;
 
 fn location_of(service: &Service, from: &Origin) -> Result<String> {
     match &from.location {
@@ -26,60 +28,70 @@ fn location_of(service: &Service, from: &Origin) -> Result<String> {
     }
 }
 
-/// Returns the cluster that a restore reads, or `None` if that is this cluster.
+/// Returns the timeline that a restore reads, or `None` if it reads this cluster's own backups.
 pub async fn resolve(service: &Service, from: Origin) -> Result<Option<plan::Origin>> {
     let own_id = service.view().state.cluster.cluster_id.clone();
     if from.location.is_none() && from.cluster_id == own_id {
         return Ok(None);
     }
     let location = location_of(service, &from)?;
-    let mut ids = catalog::clusters(&*service.bucket(&location)?).await?;
-    let listed = match ids.join(", ") {
-        none if none.is_empty() => "it has no backups, so check its URL".to_owned(),
-        all => format!("set the cluster id to one of {all}"),
-    };
-    ids.retain(|id| match from.cluster_id.as_str() {
-        "" => *id != own_id,
-        wanted => id == wanted,
+    let all = catalog::timelines(&*service.bucket(&location)?).await?;
+    let wanted = all.iter().filter(|one| match from.cluster_id.as_str() {
+        "" => one.cluster_id() != own_id,
+        wanted => one.matches(wanted),
     });
-    match <[String; 1]>::try_from(ids) {
-        Ok([cluster_id]) => Ok(Some(plan::Origin {
-            location,
-            cluster_id,
-        })),
-        Err(_) => Err(Error::Failed {
-            code: "UnknownCluster",
-            message: format!("cannot choose a cluster in the source location: {listed}"),
-        }),
-    }
+    let wanted: Vec<&Listed> = wanted.collect();
+    let advice = match wanted[..] {
+        [only] => {
+            let timeline = only.directory.clone();
+            return Ok(Some(plan::Origin { location, timeline }));
+        }
+        // Nothing in the bucket says which history is the right one, not even their times.
+        [first, ..] if wanted.iter().all(|one| one.matches(first.cluster_id())) => format!(
+            "cluster {} was rolled back or copied, so set the cluster id to one of its timelines, {}",
+            first.cluster_id(),
+            names(wanted.iter().copied())
+        ),
+        _ if all.is_empty() => "it has no backups, so check its URL".to_owned(),
+        _ => format!("set the cluster id to one of {}", names(all.iter())),
+    };
+    Err(Error::Failed {
+        code: "UnknownCluster",
+        message: format!("cannot choose a cluster in the source location: {advice}"),
+    })
+}
+
+fn names<'a>(timelines: impl Iterator<Item = &'a Listed>) -> String {
+    let names = timelines.take(NAMES_MAX).map(|one| one.name.as_str());
+    Vec::from_iter(names).join(", ")
 }
 
 /// Lists the backups and the recovery windows in a location.
 pub async fn list(service: &Service, from: Origin) -> Result<ListBackupsResponse> {
     let bucket = service.bucket(&location_of(service, &from)?)?;
-    let mut clusters = catalog::clusters(&*bucket).await?;
-    clusters.retain(|id| from.cluster_id.is_empty() || *id == from.cluster_id);
+    let mut timelines = catalog::timelines(&*bucket).await?;
+    timelines.retain(|one| from.cluster_id.is_empty() || one.matches(&from.cluster_id));
     let mut listed = ListBackupsResponse::default();
-    for cluster in &clusters {
-        let mut ids = catalog::backup_ids(&*bucket, cluster).await?;
+    for timeline in &timelines {
+        let mut ids = catalog::backup_ids(&*bucket, &timeline.directory).await?;
         listed.truncated |= ids.len() > BACKUPS_MAX;
         ids.drain(..ids.len().saturating_sub(BACKUPS_MAX));
-        let reads = futures::stream::iter(ids).map(|id| read(&*bucket, cluster, id));
+        let reads = futures::stream::iter(ids).map(|id| read(&*bucket, timeline, id));
         let backups: Vec<Backup> = reads.buffered(PARALLEL_READS).try_collect().await?;
         listed.backups.extend(backups);
-        let windows = catalog::windows(&*bucket, cluster).await?;
-        listed.windows.extend(join(cluster, &windows));
+        let windows = catalog::windows(&*bucket, &timeline.directory).await?;
+        listed.windows.extend(join(&timeline.name, &windows));
     }
     Ok(listed)
 }
 
 /// Reads a manifest. A damaged one is listed as failed, so that it does not hide the others.
-async fn read(bucket: &dyn kv_archive::Bucket, cluster_id: &str, id: String) -> Result<Backup> {
-    match catalog::backup(bucket, cluster_id, &id).await {
-        Ok(job) => Ok(messages::stored_backup(cluster_id, &job)),
+async fn read(bucket: &dyn kv_archive::Bucket, timeline: &Listed, id: String) -> Result<Backup> {
+    match catalog::backup(bucket, &timeline.directory, &id).await {
+        Ok(job) => Ok(messages::stored_backup(&timeline.name, &job)),
         Err(error) if error.is_permanent() => Ok(Backup {
             id,
-            cluster_id: cluster_id.to_owned(),
+            cluster_id: timeline.name.clone(),
             state: BackupState::Failed.into(),
             error: error.to_string(),
             ..Backup::default()

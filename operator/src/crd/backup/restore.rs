@@ -82,6 +82,7 @@ pub struct RestoreSource {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestoreOrigin {
     /// ID of the cluster that wrote the backups. Default: the only other cluster in the location.
+    /// If that cluster was rolled back or copied, the name of one of its timelines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub cluster_id: Option<String>,

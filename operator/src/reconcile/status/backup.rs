@@ -94,10 +94,29 @@ fn gaps(progress: Option<&GetProgressResponse>, before: &[Condition]) -> Conditi
     let type_ = ConditionType::RecoveryGap;
     let none = || ConditionUpdate::no(type_, Reason::NoGaps, "");
     let Some(progress) = progress else {
-        return keep(before, type_, &[Reason::ChangesNotArchived]).unwrap_or_else(none);
+        let reasons = [Reason::ChangesNotArchived, Reason::TimelineForked];
+        return keep(before, type_, &reasons).unwrap_or_else(none);
     };
-    let gaps = progress.archive.iter().flat_map(|archive| &archive.gaps);
-    let gaps: Vec<String> = gaps.map(describe).collect();
+    let all = progress.archive.iter().flat_map(|archive| &archive.gaps);
+    let gaps: Vec<String> = all.clone().map(describe).collect();
+    let fork = progress.archive.as_ref().and_then(|it| it.fork.as_ref());
+    // A gap that began later has another cause, which the administrator must see.
+    if let Some(fork) = fork.filter(|fork| all.clone().all(|gap| gap.start_ms <= fork.time_ms)) {
+        let mut message = format!(
+            "the cluster found at {} that it was rolled back or copied, so it left the backups \
+             in timeline {} as they are and now writes to {}",
+            time(fork.time_ms),
+            fork.parent,
+            fork.timeline
+        );
+        if !gaps.is_empty() {
+            message = format!(
+                "{message}; these times cannot be restored: {}",
+                listed(&gaps)
+            );
+        }
+        return ConditionUpdate::yes(type_, Reason::TimelineForked, message);
+    }
     if gaps.is_empty() {
         return none();
     }
@@ -108,11 +127,12 @@ fn gaps(progress: Option<&GetProgressResponse>, before: &[Condition]) -> Conditi
     ConditionUpdate::yes(type_, Reason::ChangesNotArchived, message)
 }
 
+fn time(ms: u64) -> Timestamp {
+    let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
+    Timestamp::from_second(seconds).unwrap_or_default()
+}
+
 fn describe(gap: &RecoveryGap) -> String {
-    let time = |ms: u64| {
-        let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
-        Timestamp::from_second(seconds).unwrap_or_default()
-    };
     let table = gap.table.as_ref().map_or("", |table| &table.name);
     match gap.end_ms {
         0 => format!("table {table} since {}", time(gap.start_ms)),
@@ -130,7 +150,7 @@ pub(super) fn listed(all: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use kv_proto::admin::{ArchiveStatus, TableName};
+    use kv_proto::admin::{ArchiveStatus, TableName, TimelineFork};
 
     use super::*;
 
@@ -172,6 +192,35 @@ mod tests {
         }
         let found = location(Some(&Err("no Secret".into())), &[]);
         assert_eq!(found.reason, Reason::LocationMisconfigured);
+    }
+
+    #[test]
+    fn reports_a_fork_unless_a_later_gap_has_another_cause() {
+        for (starts_ms, reason) in [
+            (vec![], Reason::TimelineForked),
+            (vec![60_000], Reason::TimelineForked),
+            (vec![60_000, 120_000], Reason::ChangesNotArchived),
+        ] {
+            let gap = |start_ms| RecoveryGap {
+                start_ms,
+                ..RecoveryGap::default()
+            };
+            let progress = GetProgressResponse {
+                archive: Some(ArchiveStatus {
+                    gaps: starts_ms.into_iter().map(gap).collect(),
+                    fork: Some(TimelineFork {
+                        time_ms: 90_000,
+                        ..TimelineFork::default()
+                    }),
+                    ..ArchiveStatus::default()
+                }),
+                ..GetProgressResponse::default()
+            };
+            let found = gaps(Some(&progress), &[]);
+            assert_eq!((found.holds, found.reason), (true, reason));
+            let before = [found.clone().into_condition(&[], 1, Timestamp::UNIX_EPOCH)];
+            assert_eq!(gaps(None, &before), found);
+        }
     }
 
     #[test]

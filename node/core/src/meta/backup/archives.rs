@@ -217,7 +217,7 @@ impl Edit<'_> {
         let archive = Archive {
             table: table.id,
             location: open.location.clone(),
-            directory: format!("{}/pitr", self.state.cluster.cluster_id),
+            directory: format!("{}/pitr", self.state.timeline_directory()),
             days: table.recovery_days(),
             opened_ms: at_ms,
             ..Default::default()

@@ -4,6 +4,7 @@
 use prost::Message;
 
 use super::records::{ArchiveState, Job, JobTable, Phase, Task, TaskProgress};
+use super::timeline::Claim;
 use crate::meta::wire::{Change, CreateTable, TableName};
 
 /// A command with the time of its request.
@@ -14,7 +15,7 @@ pub struct BackupChange {
     pub at_ms: u64,
     #[prost(
         oneof = "BackupCommand",
-        tags = "10, 11, 12, 13, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35"
+        tags = "10, 11, 12, 13, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42"
     )]
     pub command: Option<BackupCommand>,
 }
@@ -61,6 +62,15 @@ pub enum BackupCommand {
     RemoveArchive(u64),
     #[prost(message, tag = "35")]
     ExpireArchive(ExpireArchive),
+    #[prost(message, tag = "36")]
+    ContinueArchive(ContinueArchive),
+    #[prost(message, tag = "40")]
+    NextClaim(NextClaim),
+    /// A process that started at this time, in ms, takes over the latest claim.
+    #[prost(uint64, tag = "41")]
+    Resume(u64),
+    #[prost(message, tag = "42")]
+    Fork(ForkTimeline),
 }
 
 impl BackupCommand {
@@ -188,4 +198,38 @@ pub struct ExpireArchive {
     /// The new first restorable time. 0 gives up all times of a closed archive.
     #[prost(uint64, tag = "2")]
     pub begins: u64,
+}
+
+/// Records the latest checkpoint that another history has added to an inherited archive.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct ContinueArchive {
+    #[prost(uint64, tag = "1")]
+    pub archive: u64,
+    #[prost(uint64, tag = "2")]
+    pub resolved: u64,
+}
+
+/// Records a claim before it is stored. Rejected with `Stale` unless the timeline and its latest
+/// claim in the location are the given ones.
+#[derive(Clone, PartialEq, Message)]
+pub struct NextClaim {
+    #[prost(fixed32, tag = "1")]
+    pub timeline: u32,
+    #[prost(message, required, tag = "2")]
+    pub latest: Claim,
+    /// The token of the new claim.
+    #[prost(fixed64, tag = "3")]
+    pub token: u64,
+}
+
+/// Starts a new timeline, because another history has reached the latest claim. Rejected like
+/// [`NextClaim`], because the claim that the requester has found may then be the cluster's own.
+#[derive(Clone, PartialEq, Message)]
+pub struct ForkTimeline {
+    #[prost(fixed32, tag = "1")]
+    pub timeline: u32,
+    #[prost(message, required, tag = "2")]
+    pub latest: Claim,
+    #[prost(fixed32, tag = "3")]
+    pub new_id: u32,
 }

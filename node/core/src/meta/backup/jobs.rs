@@ -55,8 +55,8 @@ impl Edit<'_> {
             ..start.job.clone()
         };
         if matches!(job.kind(), JobKind::Backup | JobKind::Clone) {
-            let cluster = &self.state.cluster.cluster_id;
-            job.directory = format!("{cluster}/backups/{}-{}", job.uid, job.id);
+            let timeline = self.state.timeline_directory();
+            job.directory = format!("{timeline}/backups/{}-{}", job.uid, job.id);
             for at in 0..job.tables.len() {
                 let archive = self.open_backup_archive(&job, &job.tables[at].definition, at_ms)?;
                 (job.tables[at].archive, job.tables[at].directory) =

@@ -8,6 +8,7 @@
 //! | `records` | Archives, jobs and tasks. |
 //! | `commands` | The commands that change them. |
 //! | `jobs`, `archives` | The effects of those commands. |
+//! | `timeline` | The claims by which a cluster finds that it was rolled back or copied. |
 //! | `status` | Progress, recovery windows and the values of metrics. |
 
 mod archives;
@@ -17,11 +18,13 @@ mod records;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 pub use self::commands::*;
 pub use self::jobs::{TASKS_MAX, TASKS_PER_TABLE_MAX};
 pub use self::records::*;
 pub use self::status::{JobProgress, RecoveryWindow};
+pub use self::timeline::*;
 use super::records::Record;
 use super::state::{Edit, Result, reject};
 use super::wire::MetaRejection;
@@ -52,6 +55,10 @@ impl Edit<'_> {
             Some(BackupCommand::CloseArchive(close)) => self.close_archive(close, at_ms),
             Some(BackupCommand::ExpireArchive(expire)) => self.expire_archive(expire),
             Some(BackupCommand::RemoveArchive(id)) => Ok(self.remove_archive(*id)),
+            Some(BackupCommand::ContinueArchive(continued)) => Ok(self.continue_archive(continued)),
+            Some(BackupCommand::NextClaim(next)) => self.next_claim(next),
+            Some(BackupCommand::Resume(started_ms)) => Ok(self.resume_timeline(*started_ms)),
+            Some(BackupCommand::Fork(fork)) => self.fork_timeline(fork, at_ms),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the backup command: upgrade all nodes first",

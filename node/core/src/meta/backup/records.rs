@@ -112,6 +112,9 @@ pub struct Archive {
     /// The last definition of the table. It is set when the table is deleted.
     #[prost(message, optional, tag = "20")]
     pub definition: Option<Table>,
+    /// The time up to which the history that a rollback has discarded continued the archive, or 0.
+    #[prost(uint64, tag = "21")]
+    pub continued: u64,
 }
 
 /// The kind of a long operation.
@@ -386,9 +389,15 @@ impl Archive {
         self.job == 0
     }
 
-    /// Returns the last restorable time.
+    /// Returns the last restorable time of the cluster's own history.
     pub fn latest(&self) -> u64 {
         self.resolved.max(self.begins)
+    }
+
+    /// Returns the last time that a restore can name. After a rollback, the times after
+    /// [`Archive::latest`] hold writes that the table no longer has.
+    pub fn reach(&self) -> u64 {
+        self.latest().max(self.continued)
     }
 
     /// Returns how long a time stays restorable, in ms.
@@ -413,6 +422,14 @@ impl Job {
             self.kind(),
             JobKind::Backup | JobKind::Clone | JobKind::Scan
         )
+    }
+
+    /// Returns the directory in the backup location to which the job writes, if there is one.
+    pub fn written_directory(&self) -> Option<&str> {
+        match self.kind() {
+            JobKind::Scan => Some(&self.tables.first()?.directory),
+            _ => self.scans().then_some(&self.directory),
+        }
     }
 }
 

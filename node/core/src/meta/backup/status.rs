@@ -131,7 +131,7 @@ impl MetaState {
             .first()
             .map_or(enabled_ms, |first| wall_ms(first.begins));
         let oldest_ms = now_ms.saturating_sub(u64::from(backup.recovery_days) * DAY_MS);
-        let between = |pair: &[&&Archive]| (wall_ms(pair[0].latest()), wall_ms(pair[1].begins));
+        let between = |pair: &[&&Archive]| (wall_ms(pair[0].reach()), wall_ms(pair[1].begins));
         let mut gaps: Vec<(u64, u64)> = usable.windows(2).map(between).collect();
         gaps.retain(|(_, end_ms)| *end_ms > oldest_ms);
         let is_protected = usable.last().is_some_and(|last| last.is_open());

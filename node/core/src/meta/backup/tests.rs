@@ -487,3 +487,87 @@ fn joining_replica_cannot_be_backed_up() {
     let outcome = run(&mut state, BackupCommand::Start(start));
     assert_eq!(outcome.rejection(), MetaRejection::InUse);
 }
+
+fn next_claim(state: &MetaState, location: &str) -> BackupCommand {
+    BackupCommand::NextClaim(NextClaim {
+        timeline: state.timeline().id,
+        latest: state.timeline().claim(location),
+        token: 9,
+    })
+}
+
+fn fork(state: &MetaState) -> BackupCommand {
+    BackupCommand::Fork(ForkTimeline {
+        timeline: state.timeline().id,
+        latest: state.timeline().claim("here"),
+        new_id: 0x2a,
+    })
+}
+
+#[test]
+fn node_with_an_old_view_can_neither_claim_nor_fork() {
+    let (mut state, _) = with_table();
+    let (claim, fork) = (next_claim(&state, "here"), fork(&state));
+    assert_eq!(accept(&mut state, claim.clone()), 1);
+    for late in [claim, fork] {
+        assert_eq!(run(&mut state, late).rejection(), MetaRejection::Stale);
+    }
+    assert_eq!(state.timeline_directory(), "c");
+}
+
+#[test]
+fn claims_of_the_latest_locations_are_remembered() {
+    let (mut state, _) = with_table();
+    let numbers = ["a", "b", "a", "c", "d", "e", "a", "b"].map(|location| {
+        let claim = next_claim(&state, location);
+        accept(&mut state, claim)
+    });
+    assert_eq!(numbers, [1, 1, 2, 1, 1, 1, 3, 1]);
+}
+
+#[test]
+fn fork_leaves_the_old_directories_and_ends_exports() {
+    let (mut state, table) = with_table();
+    let archive = archive_between(&mut state, table, 10, 50);
+    let mut export = job(&state, JobKind::Export, "e", archive);
+    export.job.time = 20 << 16;
+    let export = accept(&mut state, BackupCommand::Start(export));
+    let (old, new) = (
+        job(&state, JobKind::Backup, "old", 0),
+        job(&state, JobKind::Backup, "new", 0),
+    );
+    let old = accept(&mut state, BackupCommand::Start(old));
+    let fork = fork(&state);
+    accept(&mut state, fork);
+    let new = accept(&mut state, BackupCommand::Start(new));
+    assert_eq!(state.jobs[&export].state(), JobState::Failed);
+    assert!(state.is_inherited(&state.archives[&archive].directory));
+    assert!(state.is_stranded(&state.jobs[&old]) && !state.is_stranded(&state.jobs[&new]));
+    assert!(state.jobs[&new].directory.starts_with("c-t0000002a/"));
+}
+
+#[test]
+fn other_history_counts_only_until_the_cluster_has_resumed() {
+    let (mut state, table) = with_table();
+    let archive = archive_between(&mut state, table, 10, 50);
+    // An ordinary restart is forgotten with the next claim. After the rollback, the cluster
+    // restarts once more before it reaches the bucket.
+    accept(&mut state, BackupCommand::Resume(20));
+    let claim = next_claim(&state, "here");
+    accept(&mut state, claim);
+    accept(&mut state, BackupCommand::Resume(70));
+    accept(&mut state, BackupCommand::Resume(80));
+    let fork = fork(&state);
+    accept(&mut state, fork);
+    close(&mut state, archive, ArchiveState::Interrupted);
+    for (found_ms, reach_ms) in [(60, 60), (90, 70)] {
+        let resolved = found_ms << 16;
+        let continued = ContinueArchive { archive, resolved };
+        accept(&mut state, BackupCommand::ContinueArchive(continued));
+        let archive = &state.archives[&archive];
+        assert_eq!(
+            (archive.latest(), archive.reach()),
+            (50 << 16, reach_ms << 16)
+        );
+    }
+}

@@ -166,7 +166,7 @@ pub struct Origin {
     /// cluster's own location].
     #[arg(long, value_name = "URL")]
     from: Option<String>,
-    /// Use the backups of the cluster with this ID.
+    /// Use the backups of the cluster or the timeline with this ID.
     #[arg(long, value_name = "ID")]
     from_cluster: Option<String>,
     /// URL of the S3-compatible service of --from [default: Amazon S3].
