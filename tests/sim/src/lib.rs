@@ -125,6 +125,12 @@ pub fn run_with_backups(options: Options) -> Outcome {
     run_world(options, || World::backing_up(options).run())
 }
 
+/// Runs one seed of the backup scenario in which all disks are rolled back (an odd seed), or a copy
+/// of them runs beside the original (an even seed).
+pub fn run_with_forks(options: Options) -> Outcome {
+    run_world(options, || backup::forks::run(options))
+}
+
 /// Runs one seed that measures the speed of background work while clients compete with it.
 pub fn run_with_contention(options: Options) -> Outcome {
     run_world(options, || contention::run(options))

@@ -7,7 +7,7 @@
 use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
     Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_growth, run_with_leaderless, run_with_regions,
+    run_with_contention, run_with_forks, run_with_growth, run_with_leaderless, run_with_regions,
 };
 use rayon::prelude::*;
 
@@ -96,6 +96,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::ArchivesNoOldImages
         | Mutant::AcceptsLateLoads
         | Mutant::ExpiresAnchorScan => run_with_backups,
+        Mutant::IgnoresOtherHistory | Mutant::DeletesInheritedObjects => run_with_forks,
         Mutant::ElectionRefillsBurst
         | Mutant::RepeatedGrantCountsTwice
         | Mutant::ForgivesDebt

@@ -9,8 +9,8 @@
 use kv_sim::backup::Tally;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_growth, run_with_leaderless, run_with_lying_gossip,
-    run_with_regions, run_with_scale_out,
+    run_with_contention, run_with_forks, run_with_growth, run_with_leaderless,
+    run_with_lying_gossip, run_with_regions, run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -18,6 +18,8 @@ use rayon::prelude::*;
 const SEEDS_FOR_COVERAGE: u64 = 200;
 /// The same for the backup scenario.
 const BACKUP_SEEDS_FOR_COVERAGE: u64 = 100;
+/// The same for the fork scenario.
+const FORK_SEEDS_FOR_COVERAGE: u64 = 8;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
@@ -141,6 +143,20 @@ fn simulation_restores_the_recorded_history() {
     assert!(
         seeds < BACKUP_SEEDS_FOR_COVERAGE || !rare.contains(&0),
         "the seeds covered only {rare:?}"
+    );
+}
+
+/// A seed runs two clusters, so this takes half of `BACKUP_SEEDS`.
+#[test]
+fn simulation_keeps_the_backups_of_two_histories_apart() {
+    let seeds = setting("BACKUP_SEEDS", 1).div_ceil(2);
+    let outcomes = run_seeds(run_with_forks, Some("forks"), 1, seeds);
+    let tallies = outcomes.iter().map(|outcome| outcome.backups);
+    let forks: u64 = tallies.clone().map(|tally| tally.forks).sum();
+    let discarded: u64 = tallies.map(|tally| tally.discarded_times_read).sum();
+    assert!(
+        seeds < FORK_SEEDS_FOR_COVERAGE || forks.min(discarded) > 0,
+        "the seeds covered only {forks} forks and {discarded} discarded times"
     );
 }
 

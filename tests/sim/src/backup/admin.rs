@@ -147,7 +147,10 @@ impl World {
                 return self.command_on(node, cancel);
             }
             (2..5, Some(backup)) => return self.command_on(node, BackupCommand::Delete(backup.id)),
-            (5..7, Some(backup)) => return self.damage_backup(backup),
+            // The other history would not know that the damage is deliberate.
+            (5..7, Some(backup)) if backups.contested.is_none() => {
+                return self.damage_backup(backup);
+            }
             _ if running.len() >= JOBS_MAX => return,
             (7..22, _) => return self.request_backup(node, uid),
             (22..32, Some(backup)) => RestoreSource::Backup(backup.uid.clone()),
@@ -167,7 +170,7 @@ impl World {
         let origin =
             (source != RestoreSource::Clone && backups.random.chance(300)).then(|| Origin {
                 location: LOCATION.to_owned(),
-                cluster_id: state.cluster.cluster_id.clone(),
+                timeline: state.timeline_directory(),
             });
         let uid = if origin.is_some() {
             format!("{FOREIGN}{uid}")

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kv_archive::{MemoryBucket, Reader, Scratch, Snapshot, catalog};
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    Archive, ArchiveState, Job, JobKind, JobState, JobTable, Phase, Source,
+    Archive, ArchiveState, FORKED, Job, JobKind, JobState, JobTable, Phase, Source,
 };
 use kv_core::meta::records::TableState;
 use kv_model::encoding::item;
@@ -15,7 +15,7 @@ use kv_model::value::AttributeValue;
 
 use super::admin::{FOREIGN, load_late};
 use super::clients::BALANCE;
-use super::history::Items;
+use super::history::{History, Items};
 use super::host::at_once;
 use super::{Backups, INDEXED, PLAIN, SECOND};
 use crate::invariants::Result;
@@ -34,9 +34,29 @@ pub(super) struct Restored {
     items: Items,
 }
 
+impl Restored {
+    pub(super) fn compare(&self, history: &History) -> Result {
+        let Restored {
+            what,
+            table,
+            time,
+            items,
+        } = self;
+        let expected = history.items_at(*table, *time);
+        let mut keys = expected.keys().chain(items.keys());
+        let Some(key) = keys.find(|key| expected.get(*key) != items.get(*key)) else {
+            return Ok(());
+        };
+        let [expected, found] = [&expected, items].map(|all| all.get(key).map(|i| item::decode(i)));
+        Err(format!(
+            "{what} at {time} has {found:?} instead of {expected:?}"
+        ))
+    }
+}
+
 impl Backups {
     /// Reads a table from the bucket alone. Without a `source`, it is found as a restore would.
-    fn read(
+    pub(super) fn read(
         &self,
         directory: &str,
         source: Option<Source>,
@@ -67,9 +87,12 @@ impl Backups {
 
     /// Reads an archive at one end of its window, or just before or at one of its versions.
     fn read_window(&mut self, archive: &Archive) -> Result {
-        let window = archive.begins..=archive.latest();
+        let window = archive.begins..=archive.reach();
         let time = match self.random.below(4) {
             0 => *window.start(),
+            1 if archive.continued > archive.latest() => {
+                self.random.between(archive.latest(), archive.continued)
+            }
             1 | 2 => *window.end(),
             _ => {
                 let times: Vec<u64> = self
@@ -82,15 +105,24 @@ impl Backups {
             }
         };
         let (what, table) = (format!("archive {}", archive.id), archive.table);
-        let items = self.read(&archive.directory, None, time);
-        let items = items.map_err(|error| format!("{what} at {time}: {error}"))?;
+        let directory = &archive.directory;
+        let items = match self.read(directory, None, time) {
+            Ok(items) => items,
+            Err(error) => {
+                return self.on_unreadable(directory, format!("{what} at {time}: {error}"));
+            }
+        };
         self.tally.times_read += 1;
-        self.restored.push(Restored {
-            what,
-            table,
-            time,
-            items,
-        });
+        self.tally.discarded_times_read += u64::from(time > archive.latest());
+        self.record(
+            directory,
+            Restored {
+                what,
+                table,
+                time,
+                items,
+            },
+        );
         Ok(())
     }
 
@@ -116,7 +148,9 @@ impl Backups {
                 {
                     continue;
                 }
-                Err(error) => return Err(format!("{what}: {error}")),
+                Err(error) => {
+                    return self.on_unreadable(&table.directory, format!("{what}: {error}"));
+                }
             };
             // The backup of a deleted table has its last state, unless its archive was interrupted.
             let archive = self.view.state.archives.get(&table.archive);
@@ -126,12 +160,15 @@ impl Backups {
                 } else {
                     job.time
                 };
-            self.restored.push(Restored {
-                what,
-                table: id,
-                time,
-                items,
-            });
+            self.record(
+                &table.directory,
+                Restored {
+                    what,
+                    table: id,
+                    time,
+                    items,
+                },
+            );
         }
         self.tally.backups += 1;
         self.tally.deleted_tables += u64::from(job.expires_ms > 0);
@@ -167,12 +204,15 @@ impl Backups {
             return Err(format!("{what} lacks an index"));
         }
         self.tally.tables_restored += 1;
-        self.restored.push(Restored {
-            what,
-            table: table.definition.id,
-            time: job.time,
-            items: items.clone(),
-        });
+        self.record(
+            &table.directory,
+            Restored {
+                what,
+                table: table.definition.id,
+                time: job.time,
+                items: items.clone(),
+            },
+        );
         Ok(items)
     }
 
@@ -189,19 +229,23 @@ impl Backups {
                 job.uid, table.name
             ));
         }
-        let names_object = job
-            .tables
-            .iter()
-            .any(|table| job.error.contains(&table.directory));
+        let mut directories = job.tables.iter().map(|table| &table.directory);
+        let named = directories.find(|directory| job.error.contains(*directory));
         let is_damaged = self.damaged.contains(&job.source_uid);
         match job.error_code.as_str() {
             "" | "Interrupted" | "InvalidRestoreTime" => {}
-            "MissingObject" | "CorruptObject" if is_damaged && names_object => {
+            "MissingObject" | "CorruptObject" if is_damaged && named.is_some() => {
                 self.tally.damaged_restores += 1
             }
             // Another cluster cannot keep objects from expiring, and the grace period is short.
             "MissingObject" if job.uid.starts_with(FOREIGN) => {}
-            _ => return Err(format!("job {} has failed: {}", job.uid, job.error)),
+            code => {
+                let error = format!("job {} has failed: {}", job.uid, job.error);
+                return match named.filter(|_| code == "MissingObject") {
+                    Some(directory) => self.on_unreadable(directory, error),
+                    None => Err(error),
+                };
+            }
         }
         Ok(())
     }
@@ -209,7 +253,8 @@ impl Backups {
     fn examine_archive(&mut self, archive: &Archive) -> Result {
         if archive.state() == ArchiveState::Interrupted && self.examined.insert(archive.id) {
             self.tally.gaps += 1;
-            if !archive.error.contains("not uploaded") && !archive.error.contains("dropped") {
+            let causes = ["not uploaded", "dropped", FORKED];
+            if !causes.iter().any(|cause| archive.error.contains(cause)) {
                 return Err(format!(
                     "archive {} was interrupted: {}",
                     archive.id, archive.error
@@ -293,6 +338,9 @@ impl World {
     /// Reads the recovery windows, and examines the jobs that have ended since the last call.
     pub(super) fn examine_backups(&mut self) -> Result {
         let (at_us, backups) = (self.at_us, self.backups());
+        if backups.has_forked() && backups.contested.is_none() {
+            return Err("the cluster has forked, although it is the only history".to_owned());
+        }
         let view = backups.view.clone();
         if at_us < CATCH_UP_US {
             backups.acknowledged_after_faults = backups.acknowledged.clone();
@@ -344,23 +392,9 @@ impl World {
         let view = backups.view.clone();
         let tables = [INDEXED, PLAIN].map(|name| view.state.table_named(ACCOUNT, name));
         backups.check_transfers(tables.map(|table| table.map_or(0, |table| table.id)))?;
-        for Restored {
-            what,
-            table,
-            time,
-            items,
-        } in &backups.restored
-        {
-            let expected = backups.history.items_at(*table, *time);
-            let mut keys = expected.keys().chain(items.keys());
-            if let Some(key) = keys.find(|key| expected.get(*key) != items.get(*key)) {
-                let [expected, found] =
-                    [&expected, items].map(|all| all.get(key).map(|i| item::decode(i)));
-                return Err(format!(
-                    "{what} at {time} has {found:?} instead of {expected:?}"
-                ));
-            }
-            backups.tally.items_compared += items.len() as u64;
+        for restored in &backups.restored {
+            restored.compare(&backups.history)?;
+            backups.tally.items_compared += restored.items.len() as u64;
         }
         for archive in view
             .state

@@ -24,8 +24,9 @@ use kv_core::reactor::{Input, Output, Request};
 use kv_core::time::Now;
 use parking_lot::Mutex;
 
-use super::{BackupEvent, SECOND};
+use super::{BackupEvent, Backups, SECOND};
 use crate::node::REACTORS;
+use crate::random::Random;
 use crate::schedule::FAULTS_END_US;
 use crate::world::{Event, LocalEvent, World};
 
@@ -50,6 +51,7 @@ const SETTINGS: Settings = Settings {
     transfer_retry_ms: 3_600_000,
     tasks_max: 2,
     tasks_per_table: 2,
+    is_location_shared: true,
 };
 
 type ApiResult<T> = Result<T, api::Error>;
@@ -108,6 +110,7 @@ pub(super) struct SimHost {
     node: u64,
     pub shared: Arc<Mutex<Shared>>,
     scratch: Arc<MemoryBucket>,
+    random: Arc<Mutex<Random>>,
 }
 
 impl SimHost {
@@ -161,6 +164,10 @@ impl Host for SimHost {
 
     fn now(&self) -> Now {
         self.shared.lock().now
+    }
+
+    fn random(&self) -> u64 {
+        self.random.lock().next_u64()
     }
 
     fn view(&self) -> Arc<View> {
@@ -272,7 +279,9 @@ impl World {
         for node in self.ids() {
             let (generation, is_running) =
                 (self.node(node).generation, self.node(node).is_running());
-            let workers = &mut self.backups().workers;
+            let Backups {
+                workers, random, ..
+            } = self.backups();
             if is_running
                 && workers
                     .get(&node)
@@ -282,6 +291,7 @@ impl World {
                     node,
                     shared: Arc::default(),
                     scratch: Arc::default(),
+                    random: Arc::new(Mutex::new(random.fork())),
                 };
                 let supervisor = kv_archive::run(Arc::new(host.clone()), Arc::default());
                 let futures = FuturesUnordered::from_iter([supervisor.boxed()]);

@@ -10,10 +10,12 @@
 //! - `admin`: requests backups, restores and deletions.
 //! - `history`: every version of every row.
 //! - `checks`: compares restored states with the history.
+//! - `forks`: a scenario that adds a rollback of all disks, or a copy of the cluster.
 
 mod admin;
 mod checks;
 mod clients;
+pub(crate) mod forks;
 mod history;
 mod host;
 
@@ -24,6 +26,7 @@ use kv_archive::MemoryBucket;
 use kv_core::meta::View;
 
 use self::checks::Restored;
+use self::forks::Contested;
 use self::history::History;
 use self::host::{BucketCall, Pending, Worker};
 use crate::random::Random;
@@ -57,6 +60,10 @@ pub struct Tally {
     pub gaps: u64,
     pub deleted_tables: u64,
     pub expired_archives: u64,
+    /// The number of histories that have started a new timeline.
+    pub forks: u64,
+    /// The number of times between a snapshot and its rollback that were read.
+    pub discarded_times_read: u64,
 }
 
 #[derive(Debug)]
@@ -95,6 +102,8 @@ pub(crate) struct Backups {
     /// The jobs and archives whose ends have been examined.
     examined: BTreeSet<u64>,
     restored: Vec<Restored>,
+    /// Set if a second history uses the bucket.
+    contested: Option<Contested>,
     /// When the doomed table is deleted, in µs.
     doomed_us: u64,
     is_doomed_created: bool,
@@ -128,6 +137,7 @@ impl World {
             damaged: BTreeSet::new(),
             examined: BTreeSet::new(),
             restored: Vec::new(),
+            contested: None,
             doomed_us: random.between(10 * SECOND, FAULTS_END_US),
             is_doomed_created: false,
             tally: Tally::default(),

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_growth, run_with_leaderless, run_with_lying_gossip,
-    run_with_regions, run_with_scale_out,
+    run_with_contention, run_with_forks, run_with_growth, run_with_leaderless,
+    run_with_lying_gossip, run_with_regions, run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -50,6 +50,9 @@ struct Arguments {
     /// Use leaderless tables, and divide the network.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity"])]
     leaderless: bool,
+    /// Take backups while all disks are rolled back, or a copy of them uses the same bucket.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless"])]
+    forks: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -94,6 +97,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         backup,
         capacity,
         leaderless,
+        forks,
         soak,
         traffic,
     } = arguments;
@@ -115,6 +119,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if backup => (run_with_backups, " WORLD=backup"),
         _ if capacity => (run_with_capacity, " WORLD=capacity"),
         _ if leaderless => (run_with_leaderless, " WORLD=leaderless"),
+        _ if forks => (run_with_forks, " WORLD=forks"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

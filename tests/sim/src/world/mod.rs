@@ -374,6 +374,11 @@ impl World {
 
     /// Runs to the end or to the first failure.
     pub fn run(mut self) -> Outcome {
+        self.run_to_end();
+        self.outcome()
+    }
+
+    pub(super) fn run_to_end(&mut self) {
         while self.failure.is_none() {
             let Some((at, event)) = self.queue.pop() else {
                 break;
@@ -392,7 +397,6 @@ impl World {
                 self.fail("the scale-out never finished");
             }
         }
-        self.outcome()
     }
 
     /// Runs until the given time. The invariants of each step are checked, but not the final ones.
