@@ -279,6 +279,19 @@ groups:
         gap.
       condition: RecoveryGap ChangesNotArchived
       runbook_url: docs/runbooks/alerts.md#ringkvrecoverygap
+  - alert: RingkvBackupTimelineForked
+    # A cluster forks seconds after its start, so a counter would have no earlier sample.
+    expr: time() - max by (namespace, ringkv_cluster) (ringkv_backup_fork_timestamp_seconds) < 86400
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: Cluster {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} was rolled back or copied
+      description: >-
+        Another history of the cluster has used its backup location, so it has started a new
+        timeline. If nobody restored its volumes, find the copy and stop it. The RecoveryGap
+        condition of the KvCluster names both timelines.
+      condition: RecoveryGap TimelineForked
+      runbook_url: docs/runbooks/alerts.md#ringkvbackuptimelineforked
   - alert: RingkvQuorumFailures
     expr: rate(ringkv_quorum_failures_total[2m]) > 0
     for: 5m
