@@ -114,6 +114,12 @@ def objects(folder):
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file() and "#" not in path.name}
 
 
+def change_copy(client):
+    for n in range(100):
+        client.delete_item(TableName=TABLE, Key={"id": {"S": f"common-{n}"}})
+    write(client, "copy", 50)
+
+
 def test_restores_after_a_rollback_are_exact(cluster, bucket, tmp_path):
     rides = cluster()
     client, backup = protected(rides, bucket)
@@ -168,9 +174,7 @@ def test_copy_cannot_change_the_backups_of_the_original(cluster, bucket):
     before = objects(timeline)
 
     client = resume(rides, "copy")
-    for n in range(100):
-        client.delete_item(TableName=TABLE, Key={"id": {"S": f"common-{n}"}})
-    write(client, "copy", 50)
+    change_copy(client)
     wait_for_fork(rides)
     command(rides, "backup", "delete", backup)
     wait_for(rides, "backup", begin(rides, "backup", "create"), "Available")
@@ -190,6 +194,22 @@ def test_copy_cannot_change_the_backups_of_the_original(cluster, bucket):
     assert_undisturbed(rides)
     rides.kill_all()
     verify(bucket)
+
+
+def test_original_is_restored_exactly_after_a_copy_has_taken_its_timeline(cluster, bucket):
+    rides = cluster()
+    protected(rides, bucket)
+    snapshot(rides, "original")
+    client = resume(rides)
+    change_copy(client)
+    archive(client)
+
+    client = resume(rides, "original")
+    write(client, "later", 30)
+    wait_for_fork(rides)
+    archive(client)
+    items = scan(client, TABLE)
+    assert len(items) == 230 and restored(client, "latest") == items
 
 
 def test_crashes_and_outages_start_no_timeline(cluster, bucket):

@@ -108,13 +108,8 @@ async fn check_timeline(host: &dyn Host, fence: &Fence, job: &Job) -> Result<()>
     if job.kind() == JobKind::Export {
         fence.claim(host, &job.location).await?;
         // A fork fails the exports that are running.
-        if !host
-            .view()
-            .state
-            .jobs
-            .get(&job.id)
-            .is_some_and(Job::is_running)
-        {
+        let view = host.view();
+        if !view.state.jobs.get(&job.id).is_some_and(Job::is_running) {
             return Err(Error::Changed("the job has ended"));
         }
     }

@@ -48,7 +48,8 @@ pub async fn resolve(service: &Service, from: Origin) -> Result<Option<plan::Ori
         }
         // Nothing in the bucket says which history is the right one, not even their times.
         [first, ..] if wanted.iter().all(|one| one.matches(first.cluster_id())) => format!(
-            "cluster {} was rolled back or copied, so set the cluster id to one of its timelines, {}",
+            "cluster {} was rolled back or copied, so set the cluster id to one of its \
+             timelines: {}",
             first.cluster_id(),
             names(wanted.iter().copied())
         ),
