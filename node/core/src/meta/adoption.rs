@@ -35,6 +35,7 @@ impl Edit<'_> {
         }
         let mut cluster = self.state.cluster.clone();
         cluster.cluster_id.clone_from(&adopt.cluster_id);
+        cluster.timeline = None;
         self.set(Record::Cluster(cluster));
         Ok(0)
     }
