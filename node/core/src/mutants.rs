@@ -30,6 +30,8 @@ mutants! {
     VotesWithinLeaseAfterRestart,
     /// Votes and registers without asking any peer whether the disk is an old copy.
     SkipsStartCheck,
+    /// Replicates with a region that has started from older disks.
+    TrustsRolledBackRegion,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
     SnapshotIndexMismatch,
     /// Truncates the log up to the applied index.

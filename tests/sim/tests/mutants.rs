@@ -87,6 +87,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::ServesBelowHorizon
         | Mutant::ReplicatesPastIntent
         | Mutant::ExpiryWinsByTime
+        | Mutant::TrustsRolledBackRegion
         | Mutant::RegionFeedThrottles => run_with_regions,
         Mutant::RecoveryInventsCommitTimestamp
         | Mutant::ResolvesPastIntents

@@ -32,7 +32,7 @@ impl Globe {
         }
     }
 
-    fn write_to(&mut self, index: usize) {
+    pub(super) fn write_to(&mut self, index: usize) {
         let Some(node) = self.regions[index].pick_node(&mut self.random) else {
             return;
         };

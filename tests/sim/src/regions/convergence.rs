@@ -43,7 +43,10 @@ impl Region {
     }
 
     /// Returns the items and tombstones on the leaders.
-    fn items(&self, table: &Table) -> std::result::Result<BTreeMap<Bytes, Value>, String> {
+    pub(super) fn items(
+        &self,
+        table: &Table,
+    ) -> std::result::Result<BTreeMap<Bytes, Value>, String> {
         let leaders = self.leaders();
         let ranges = leaders
             .iter()

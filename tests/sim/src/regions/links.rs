@@ -66,6 +66,11 @@ impl Links {
         self.now_us > self.last_duplicate_us + SECOND
     }
 
+    /// Drops the responses to the open requests of a region.
+    pub fn forget_calls_of(&mut self, index: usize) {
+        self.calls.retain(|_, (from, ..)| *from != index);
+    }
+
     fn push(&mut self, after_us: u64, message: Message) {
         self.next += 1;
         self.messages
@@ -183,6 +188,7 @@ impl Globe {
         payload: Bytes,
     ) -> Result<(), String> {
         if let Some(batch) = self.links.batches.get(&call)
+            && !self.is_rolled_back
             && wire::decode_response(payload.clone()).is_ok()
         {
             self.check_acknowledged(index, batch)?;

@@ -15,12 +15,14 @@
 //! - `versions`: checks each version as a replica applies it.
 //! - `intents`: checks that replicated writes wait for transactions.
 //! - `convergence`: the checks at the end of a run.
+//! - `rollback`: then starts one region from older disks.
 
 mod admin;
 mod clients;
 mod convergence;
 mod intents;
 mod links;
+mod rollback;
 mod script;
 mod versions;
 
@@ -198,24 +200,18 @@ struct Globe {
     versions: Versions,
     /// The number of items that comparisons have repaired, as far as samples have seen.
     repairs: u64,
+    /// Whether a region has started from older disks, so that `versions` no longer describes it.
+    is_rolled_back: bool,
 }
 
 /// Runs one seed.
 pub(crate) fn run(options: Options) -> Outcome {
-    let mut random = Random::new(options.seed ^ 0x7265_6769_6f6e);
-    let script = Script::new(options.seed, &mut random);
-    let regions = [0, 1, 2].map(|i| Region::new(random.next_u64(), options.with_text, &script, i));
-    let mut globe = Globe {
-        links: Links::new(&script),
-        script,
-        random,
-        at_us: 0,
-        regions,
-        admin: Admin::default(),
-        versions: Versions::default(),
-        repairs: 0,
-    };
-    let failure = globe.run().err();
+    let mut globe = Globe::new(options);
+    let mut result = globe.run();
+    if result.is_ok() && options.seed % 4 == 1 {
+        result = globe.roll_back(options);
+    }
+    let failure = result.err();
     let failure = failure.map(|why| format!("at {} ms: {why}", globe.at_us / 1000));
     let outcomes = globe.regions.map(|region| region.world.outcome());
     let mut total = Outcome {
@@ -240,25 +236,51 @@ pub(crate) fn run(options: Options) -> Outcome {
 }
 
 impl Globe {
+    fn new(options: Options) -> Globe {
+        let mut random = Random::new(options.seed ^ 0x7265_6769_6f6e);
+        let script = Script::new(options.seed, &mut random);
+        let region = |index| Region::new(random.next_u64(), options.with_text, &script, index);
+        let regions = [0, 1, 2].map(region);
+        Globe {
+            links: Links::new(&script),
+            script,
+            random,
+            at_us: 0,
+            regions,
+            admin: Admin::default(),
+            versions: Versions::default(),
+            repairs: 0,
+            is_rolled_back: false,
+        }
+    }
+
     fn run(&mut self) -> Result<(), String> {
         loop {
-            self.at_us += STEP_US;
-            (0..NAMES.len()).try_for_each(|index| self.advance(index))?;
-            self.deliver_messages();
-            self.write();
-            if self.at_us.is_multiple_of(SECOND / 4) {
-                self.administer();
-            }
-            if self.at_us.is_multiple_of(SECOND) {
-                self.sample()?;
-                if self.at_us > WRITES_END_US && self.links.is_free_of_duplicates() {
-                    match self.check_converged() {
-                        Err(_) if self.at_us < END_US => {}
-                        result => return result,
-                    }
+            self.step()?;
+            if self.at_us.is_multiple_of(SECOND)
+                && self.at_us > WRITES_END_US
+                && self.links.is_free_of_duplicates()
+            {
+                match self.check_converged() {
+                    Err(_) if self.at_us < END_US => {}
+                    result => return result,
                 }
             }
         }
+    }
+
+    fn step(&mut self) -> Result<(), String> {
+        self.at_us += STEP_US;
+        (0..NAMES.len()).try_for_each(|index| self.advance(index))?;
+        self.deliver_messages();
+        self.write();
+        if self.at_us.is_multiple_of(SECOND / 4) {
+            self.administer();
+        }
+        if self.at_us.is_multiple_of(SECOND) {
+            self.sample()?;
+        }
+        Ok(())
     }
 
     /// Advances one region to the current time, and handles what it has done.
@@ -286,8 +308,10 @@ impl Globe {
             .port
             .replace(Port::default())
             .unwrap_or_default();
-        (self.versions.observe(&self.regions, index, port.rows))
-            .map_err(|why| format!("region {name}: {why}"))?;
+        if !self.is_rolled_back {
+            (self.versions.observe(&self.regions, index, port.rows))
+                .map_err(|why| format!("region {name}: {why}"))?;
+        }
         for (place, output) in port.outputs {
             match output {
                 Output::RegionRequest {

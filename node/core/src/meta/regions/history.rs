@@ -14,6 +14,7 @@
 use prost::Message;
 
 use super::{Peer, Regions};
+use crate::mutants::{Mutant, active};
 
 /// The maximum number of eras in a history. Beyond it, the last era continues.
 const ERAS_MAX: usize = 32;
@@ -132,6 +133,9 @@ impl Regions {
     /// # Errors
     /// Fails if either region has lost a state that the other has seen.
     pub fn check_history(&self, peer: &Peer, theirs: &RegionHistory) -> Result<(), HistoryError> {
+        if active(Mutant::TrustsRolledBackRegion) {
+            return Ok(());
+        }
         let none = RegionHistory::default();
         let ours = peer.history.as_ref().unwrap_or(&none);
         let sides = [
