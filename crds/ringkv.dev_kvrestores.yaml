@@ -64,7 +64,7 @@ spec:
                     maxLength: 253
                     type: string
                   clusterId:
-                    description: 'ID of the cluster that wrote the backups. Default: the only other cluster in the location.'
+                    description: 'ID of the cluster that wrote the backups. Default: the only other cluster in the location. If that cluster was rolled back or copied, the name of one of its timelines.'
                     maxLength: 64
                     type: string
                   endpoint:

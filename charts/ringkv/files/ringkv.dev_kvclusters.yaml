@@ -2761,9 +2761,12 @@ spec:
                 description: Size, class and retention of the nodes' volumes.
                 properties:
                   adopt:
-                    description: 'ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts those volumes with all their data. At most 64 characters. Kubernetes only. Default: unset.'
+                    description: 'ID of an earlier cluster of the same name whose volumes were retained. This cluster adopts those volumes with all their data. It can also be the ID of a cluster whose volumes were copied. At most 64 characters. Default: unset.'
                     maxLength: 64
                     type: string
+                  adoptAsCopy:
+                    description: 'Adopts the volumes as a copy: the cluster gets a new ID, CA and addresses, and keeps none of the original''s backups and peer regions. Volumes from another namespace are always adopted in this way. Default: false.'
+                    type: boolean
                   annotations:
                     additionalProperties:
                       maxLength: 8192
@@ -2774,6 +2777,10 @@ spec:
                   className:
                     description: 'Name of the StorageClass for new volumes, at most 253 characters. Immutable. Kubernetes only. Default: the default StorageClass.'
                     maxLength: 253
+                    type: string
+                  connectCopy:
+                    description: 'ID of this cluster, if it is an adopted copy. Until it is set, the copy does not use `spec.backup` and `spec.regions.peers`, and runs no pipelines. At most 64 characters. Default: unset.'
+                    maxLength: 64
                     type: string
                   growth:
                     description: 'Automatic volume growth. The StorageClass must allow volume expansion. Kubernetes only. Default: disabled.'
@@ -3438,7 +3445,7 @@ spec:
                       type: integer
                     state:
                       default: ''
-                      description: 'State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable. `Suspended`: no changes are retained for it, and it catches up by a scan. `Unconfigured`: its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.'
+                      description: 'State of the region. `Up`: connected. `Connecting`: not reached yet. `Down`: unreachable. `Suspended`: no changes are retained for it, and it catches up by a scan. `Diverged`: it or this region has started from older volumes. `Unconfigured`: its address or its CA is unknown. `Unknown`: the nodes of this cluster have not reported.'
                       type: string
                     tables:
                       default: 0
