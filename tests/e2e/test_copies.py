@@ -183,7 +183,7 @@ def test_adopted_copy_is_a_cluster_of_its_own(cluster):
 
 def test_adopted_copy_has_no_bucket_until_it_is_connected(cluster):
     rides = cluster(nodes=1)
-    spec = {"nodes": 1, "backup": {"url": f"file://{rides.root}/bucket"}}
+    spec = {"nodes": 1, "backup": {"location": {"url": f"file://{rides.root}/bucket"}}}
     (rides.root / "bucket").mkdir()
     rides.write(f"spec: {json.dumps(spec)}\n")
     rides.start()
@@ -314,7 +314,7 @@ def test_region_that_starts_from_older_volumes_is_isolated_and_seeded_again(tmp_
     for near, far in (east, west), (west, east):
         near.wait_for_peer(far.name, "Diverged")
         assert f"the region {west.name} has started from older volumes" in near.wait_for_condition("Degraded", "True", "RegionRolledBack")
-        assert max(near.metric("ringkv_region_rolled_back", far.name)) == 1
+        eventually("the metric", lambda near=near, far=far: near.metric("ringkv_region_rolled_back", far.name) == [1], 20, every=0.5)
     # The restored region counts on, past the state that its peer has seen.
     time.sleep(2 * DETECTION_SECONDS)
     assert east.peer(west.name)["state"] == "Diverged"
