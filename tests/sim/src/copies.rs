@@ -1,6 +1,6 @@
 //! Starts nodes from copies of their disks.
 //!
-//! A copy either replaces a lost node and receives its frames, or runs beside the original and
+//! A copy either replaces a node that is down and receives its frames, or runs beside the original and
 //! receives nothing, because peers send to the original's address. The real transport would also
 //! refuse the second kind. The simulator delivers its frames, so that the core alone is tested.
 //!
@@ -17,7 +17,7 @@ use kv_core::store::LogStore as _;
 use kv_core::wire::receivers;
 
 use crate::disk::Disk;
-use crate::node::{Node, Process, REACTORS};
+use crate::node::{Node, REACTORS};
 use crate::world::{Event, World};
 
 /// How long a copy runs unless it stops by itself, in µs.
@@ -51,11 +51,13 @@ fn metadata_state(reactor: &Reactor) -> Option<RaftState> {
 
 impl World {
     pub(super) fn copy_disk(&mut self, id: u64) {
-        let disk = self.node(id).disk.copy();
-        self.copies.disks.insert(id, disk);
+        if self.node(id).is_running() && !self.node(id).disk.is_corrupt {
+            let disk = self.node(id).disk.copy();
+            self.copies.disks.insert(id, disk);
+        }
     }
 
-    /// Starts a lost node from the copy of its disk, if there is one and the rollback is one of
+    /// Starts a node from the copy of its disk, if there is one and the rollback is one of
     /// those that must be detected.
     pub(super) fn restore_copy(&mut self, id: u64) {
         let Some(disk) = self.copies.disks.remove(&id) else {
@@ -105,7 +107,7 @@ impl World {
         let copy = RunningCopy {
             metadata_at_start: metadata_state(reactor),
             until_us: self.at_us + LIFETIME_US,
-            replaces_original: self.node(id).process == Process::Gone,
+            replaces_original: !self.node(id).is_running(),
             node,
         };
         if self.copies.running.insert(id, copy).is_none() {
@@ -114,7 +116,7 @@ impl World {
         true
     }
 
-    /// Passes a frame for a lost node to the copy that has taken its place.
+    /// Passes a frame for a node that is down to the copy that has taken its place.
     pub(super) fn deliver_to_copy(&mut self, id: u64, from: u64, frame: Bytes) {
         if let Some(copy) = self.copies.running.get_mut(&id)
             && copy.replaces_original

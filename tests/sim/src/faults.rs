@@ -23,10 +23,10 @@ impl World {
             Fault::CrashAll => self.ids().for_each(|node| self.crash(node)),
             Fault::Start { node } => self.start(node),
             Fault::CopyDisk { node } => self.copy_disk(node),
+            Fault::RestoreCopy { node } => self.restore_copy(node),
             Fault::RunCopy { node } => self.run_copy_beside(node),
             Fault::LoseDisk { node } => {
                 self.lose_disk(node);
-                self.restore_copy(node);
                 self.counts.disks_lost += 1;
             }
             Fault::FlipBit { node, choice } => {

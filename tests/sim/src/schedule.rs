@@ -42,8 +42,11 @@ pub enum Fault {
     RunCopy {
         node: u64,
     },
-    /// The node loses its disk and never returns. If the disk has a snapshot, a process starts from
-    /// that.
+    /// Starts a process on the snapshot. It takes the place of the node while that is down.
+    RestoreCopy {
+        node: u64,
+    },
+    /// The node loses its disk and never returns.
     LoseDisk {
         node: u64,
     },
@@ -368,14 +371,18 @@ fn repair_after_ms(seed: u64, nodes: u64, is_lost: bool, faults: &mut Vec<(u64, 
     REPAIR_AFTER_MS
 }
 
-/// Takes a snapshot some time before each loss of a disk, and sometimes runs a copy beside a node.
-/// It uses a separate generator.
+/// Restores an older snapshot after some crashes, and sometimes runs a copy beside a node. It uses
+/// a separate generator.
 fn add_copies(seed: u64, nodes: u64, faults: &mut Vec<(u64, Fault)>) {
     let mut random = Random::new(seed ^ 0x636f_7069_6573);
     for (at, fault) in faults.clone() {
-        if let Fault::LoseDisk { node } = fault {
+        if let Fault::Crash { node } | Fault::LoseDisk { node } = fault
+            && random.chance(500)
+        {
             let age = random.between(6 * SECOND, 12 * SECOND);
-            faults.push((at.saturating_sub(age), Fault::CopyDisk { node }));
+            let copied_at = at.saturating_sub(age).max(BOOTSTRAPPED_US).min(at);
+            faults.push((copied_at, Fault::CopyDisk { node }));
+            faults.push((at + 1, Fault::RestoreCopy { node }));
         }
     }
     if random.chance(300) {
