@@ -1,8 +1,8 @@
 //! Starts nodes from copies of their disks.
 //!
-//! A copy either replaces a node that is down and receives its frames, or runs beside the original and
-//! receives nothing, because peers send to the original's address. The real transport would also
-//! refuse the second kind. The simulator delivers its frames, so that the core alone is tested.
+//! A copy either replaces a node that is down and receives its frames, or runs beside the original
+//! and receives nothing, because peers send to the original's address. The real transport would
+//! also refuse the second kind. The simulator delivers its frames, to test the core alone.
 //!
 //! Invariant: a copy never registers, and its metadata replica never votes or accepts an entry
 //! (docs/architecture/copies.md).
