@@ -17,7 +17,7 @@ from harness.client import create_table, dynamodb_streams
 from harness.cluster import Cluster
 from harness.load import Load
 from harness.process import Process
-from harness.regions import World, add_replica, wait_until_identical
+from harness.regions import Region, World, add_replica, wait_until_identical
 from harness.wait import eventually
 
 pytestmark = pytest.mark.part("processes")
@@ -159,17 +159,18 @@ def test_node_refuses_to_start_in_another_namespace(cluster):
 
 def test_adopted_copy_is_a_cluster_of_its_own(cluster):
     rides = cluster()
-    rides.start()
+    (proxy,) = cache.start(rides)
     create_table(rides.client(), TABLE)
     put_all(rides.client(), TABLE, items("shared", 50))
     shared, original_id = ids(rides.client()), rides.status()["clusterId"]
     copy, pids = copy_of(rides), rides.pids()
-    copy.write(f"spec: {json.dumps({'nodes': 3, 'storage': {'adopt': original_id, 'adoptAsCopy': True}})}\n")
+    cache.declare(copy, {"storage": {"adopt": original_id, "adoptAsCopy": True}})
     copy.start(wait=False)
     eventually("a new ID", lambda: copy.status().get("clusterId") not in (None, original_id), 60, every=0.3)
     copy.wait_ready()
     assert not set(copy.urls()) & set(rides.urls())
-    put_all(copy.client(retries=5), TABLE, items("copy", 1))
+    assert copy.url(cache.wait_for_proxy(copy)) != rides.url(proxy)
+    put_all(copy.client(proxy, retries=5), TABLE, items("copy", 1))
     put_all(rides.client(retries=5), TABLE, items("original", 1))
     # The adoption is not repeated.
     copy_id = copy.status()["clusterId"]
@@ -284,12 +285,14 @@ def test_stream_positions_from_before_a_rollback_are_rejected(cluster, later_wri
     shards = [shard["ShardId"] for shard in streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]]
     ((shard, page),) = [(shard, page) for shard in shards if (page := read(shard, ShardIteratorType="TRIM_HORIZON"))["Records"]]
     numbers = [record["dynamodb"]["SequenceNumber"] for record in page["Records"]]
+    at_last = streams.get_shard_iterator(StreamArn=arn, ShardId=shard, ShardIteratorType="AT_SEQUENCE_NUMBER", SequenceNumber=numbers[-1])
     rides.kill_all()
     restore()
     rides.start()
     write(range(100, 100 + later_writes))
     after = {"shard": shard, "ShardIteratorType": "AFTER_SEQUENCE_NUMBER"}
-    for name, message in error_of(read, **after, SequenceNumber=numbers[-1]), error_of(streams.get_records, ShardIterator=page["NextShardIterator"]):
+    errors = [error_of(streams.get_records, ShardIterator=iterator) for iterator in (page["NextShardIterator"], at_last["ShardIterator"])]
+    for name, message in [*errors, error_of(read, **after, SequenceNumber=numbers[-1])]:
         assert name == "TrimmedDataAccessException" and "restored to an earlier state" in message
     assert len(read(**after, SequenceNumber=numbers[2])["Records"]) == later_writes
 
@@ -329,3 +332,41 @@ def test_region_that_starts_from_older_volumes_is_isolated_and_seeded_again(tmp_
     assert wait_until_identical((east, west), TABLE) == expected
     for region in east, west:
         region.wait_for_condition("Degraded", "False")
+
+
+@pytest.mark.part("regions")
+def test_rollback_of_a_region_is_noticed_after_a_one_way_outage(tmp_path):
+    world = World(tmp_path, nodes=1)
+    east, west = world
+    create_table(east.client(), TABLE)
+    add_replica(TABLE, east, west)
+    put_all(west.client(), TABLE, items("kept", 10))
+    wait_until_identical(world, TABLE)
+    world.links[east.name, west.name].cut()
+    restore = snapshot_volumes(west)
+    put_all(west.client(), TABLE, items("lost", 10))
+    wait_until_identical(world, TABLE)
+    time.sleep(DETECTION_SECONDS)
+    west.kill_all()
+    restore()
+    world.heal()
+    west.start()
+    east.wait_for_peer(west.name, "Diverged")
+
+
+@pytest.mark.part("regions")
+def test_copy_of_a_region_cannot_fill_the_first_replica_in_a_peer(tmp_path):
+    east, west = World(tmp_path, nodes=1)
+    create_table(west.client(), TABLE)
+    (tmp_path / "copy").mkdir()
+    copy = Region(tmp_path / "copy", west.name, nodes=1)
+    snapshot(west, west.dir, copy.dir)
+    move_to_free_ports(copy, west, "rides-1")
+    node = start_node(copy, "rides-1")
+    put_all(copy.client(retries=10), TABLE, items("copy", 10))
+    copy.change_replica(TABLE, "Create", east.name)
+    time.sleep(DETECTION_SECONDS)
+    node.kill()
+    put_all(west.client(), TABLE, items("original", 10))
+    add_replica(TABLE, west, east)
+    assert set(wait_until_identical((east, west), TABLE)) == {f"original {number}" for number in range(10)}

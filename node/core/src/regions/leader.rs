@@ -142,7 +142,11 @@ pub(super) struct Leader {
     mark_at_us: u64,
 }
 
-fn propose(cx: &mut Context, meta_client: &mut MetadataClient, change: impl Into<Change>) {
+pub(super) fn propose(
+    cx: &mut Context,
+    meta_client: &mut MetadataClient,
+    change: impl Into<Change>,
+) {
     let deadline_us = cx.now.mono_us + COMMAND_TIMEOUT_US;
     meta_client.request_change(cx, None, change.into(), deadline_us);
 }

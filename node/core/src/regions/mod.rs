@@ -60,7 +60,7 @@ use crate::api::regions::ReplicaChange;
 use crate::context::Context;
 use crate::context::io::{MetaError, Output};
 use crate::ids::GroupId;
-use crate::meta::regions::RegionReport;
+use crate::meta::regions::{RegionChange, RegionMark, RegionReport, SeeMark};
 use crate::meta::wire::{Outcome, TableName};
 use crate::meta_client::MetadataClient;
 use crate::partition::ReadResult;
@@ -84,6 +84,8 @@ pub(crate) struct Replicator {
     changes: ReplicaChanges,
     /// Exists while this reactor leads the metadata of a cluster that has a region.
     leader: Option<Leader>,
+    /// The last mark of each peer for which this reactor has proposed a [`SeeMark`].
+    proposed_marks: BTreeMap<String, RegionMark>,
     /// The size of the node's volume in bytes, or 0 if it is unknown.
     pub volume_bytes: u64,
 }
@@ -149,9 +151,19 @@ impl Replicator {
                 )));
             };
             let history = history.unwrap_or_default();
-            // A heartbeat is checked once the view is current, because its result is shown.
-            if !matches!(request, Request::Status(_) | Request::CheckPeer(_)) {
-                regions.check_sender(peer, &history)?;
+            match request {
+                // A heartbeat is checked once the view is current, because its result is shown.
+                Request::Status(_) | Request::CheckPeer(_) => {}
+                Request::Rows(_) | Request::Compare(_) => regions.check_items(peer, &history)?,
+                _ => regions.check_sender(peer, &history)?,
+            }
+            if let Some((ours, mark)) = peer.history.as_ref().zip(history.latest())
+                && ours.lags_behind(mark)
+                && self.proposed_marks.insert(region.clone(), mark) != Some(mark)
+            {
+                let region = region.clone();
+                let change = RegionChange::SeeMark(SeeMark { region, mark });
+                leader::propose(cx, meta_client, change);
             }
             match request {
                 Request::Rows(rows) => self.receiver.on_rows(cx, token, region, rows, bytes),

@@ -179,7 +179,9 @@ impl Dir {
         Self::numbered_dirs(&self.nodes())
     }
 
-    fn caches(&self) -> PathBuf {
+    /// The parent of the proxies' directories.
+    #[must_use]
+    pub fn caches(&self) -> PathBuf {
         self.root.join("caches")
     }
 

@@ -294,6 +294,7 @@ impl LocalPlatform {
         let copy = original.for_copy();
         dir::remove_if_exists(&self.dir.backup_config())?;
         dir::remove_if_exists(&self.dir.tls())?;
+        dir::remove_if_exists(&self.dir.caches())?;
         let mut members = Vec::new();
         for (id, config) in self.configs()? {
             let group = NodeMeta::read(&self.dir.node(&config.name).meta())?.group;

@@ -3,7 +3,8 @@
 use prost::Message;
 
 use super::{
-    AdvanceHistories, GlobalTable, MemberState, PEERS_MAX, Regions, SchemaRegister, TableMember,
+    AdvanceHistories, GlobalTable, MemberState, PEERS_MAX, Regions, SchemaRegister, SeeMark,
+    TableMember,
 };
 use crate::meta::indexes::prune_index_settings;
 use crate::meta::records::{AutoScaling, Record, Table, TableState};
@@ -12,7 +13,7 @@ use crate::meta::wire::{Change, CreateTable, MetaRejection, SetAutoScaling};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct RegionCommand {
-    #[prost(oneof = "RegionChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "RegionChange", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<RegionChange>,
 }
 
@@ -40,6 +41,8 @@ pub enum RegionChange {
     ReconcileSchema(ReconcileSchema),
     #[prost(message, tag = "10")]
     AdvanceHistories(AdvanceHistories),
+    #[prost(message, tag = "11")]
+    SeeMark(SeeMark),
 }
 
 impl From<RegionChange> for Change {
@@ -160,6 +163,10 @@ impl Edit<'_> {
                 self.advance_histories(advance);
                 Ok(0)
             }
+            Some(RegionChange::SeeMark(see)) => {
+                self.see_mark(see);
+                Ok(0)
+            }
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the command for regions: upgrade all nodes first",
@@ -227,6 +234,16 @@ impl Edit<'_> {
             }
         }
         if regions != *self.state.regions {
+            self.set(Record::Regions(regions));
+        }
+    }
+
+    fn see_mark(&mut self, see: &SeeMark) {
+        let mut regions = Regions::clone(&self.state.regions);
+        let peer = regions.peers.iter_mut().find(|it| it.name == see.region);
+        let history = peer.and_then(|peer| peer.history.as_mut());
+        if let Some(history) = history.filter(|history| history.lags_behind(see.mark)) {
+            history.seen = Some(see.mark);
             self.set(Record::Regions(regions));
         }
     }

@@ -68,6 +68,15 @@ pub struct PeerMarks {
     pub acknowledged: Option<RegionMark>,
 }
 
+/// Stores a mark that has arrived with a request, because the heartbeats to its sender fail.
+#[derive(Clone, PartialEq, Message)]
+pub struct SeeMark {
+    #[prost(string, tag = "1")]
+    pub region: String,
+    #[prost(message, required, tag = "2")]
+    pub mark: RegionMark,
+}
+
 /// Why the request of a peer must not be executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HistoryError {
@@ -100,6 +109,13 @@ impl RegionHistory {
         mark.count <= self.floor
             || self.eras.iter().any(has_passed)
             || self.latest().is_some_and(is_about_to)
+    }
+
+    /// Whether `mark` is well past the seen one, and from the same process. Only the peer at the
+    /// configured address can have written it then.
+    pub fn lags_behind(&self, mark: RegionMark) -> bool {
+        let is_past = |seen: RegionMark| mark.count > seen.count.saturating_add(1);
+        (self.seen).is_some_and(|seen| seen.writer == mark.writer && is_past(seen))
     }
 
     pub(super) fn advance(&mut self, writer: u64, marks: &PeerMarks) {
@@ -164,10 +180,25 @@ impl Regions {
         if seen.is_none_or(|seen| theirs.latest().is_some_and(|it| it.writer == seen.writer)) {
             return Ok(());
         }
-        Err(HistoryError::Unverified {
+        Err(self.unverified(peer))
+    }
+
+    /// Like [`Self::check_sender`], for a request with items. Before the regions share a table, a
+    /// copy cannot be told from its original, so items wait for the peer's first mark.
+    ///
+    /// # Errors
+    /// Also fails, for about a second, after the regions have begun to share a table.
+    pub fn check_items(&self, peer: &Peer, theirs: &RegionHistory) -> Result<(), HistoryError> {
+        self.check_sender(peer, theirs)?;
+        let seen = peer.history.as_ref().and_then(|history| history.seen);
+        seen.map(drop).ok_or_else(|| self.unverified(peer))
+    }
+
+    fn unverified(&self, peer: &Peer) -> HistoryError {
+        HistoryError::Unverified {
             sender: peer.name.clone(),
             receiver: self.name.clone(),
-        })
+        }
     }
 }
 

@@ -42,8 +42,8 @@ pub struct Iterator {
     pub shard: ShardId,
     /// The position after which to read. If empty, reading starts at the oldest available record.
     pub after: Bytes,
-    /// The tag of the change at `after`.
-    pub tag: Tag,
+    /// The position and the tag of the last change that the caller is known to have seen.
+    pub seen: (Bytes, Tag),
     pub created_ms: u64,
 }
 
@@ -53,14 +53,12 @@ impl Iterator {
             arn,
             shard,
             after,
-            tag,
+            seen,
             created_ms,
         } = self;
-        let after = match after.is_empty() {
-            true => String::new(),
-            false => sequence(after, *tag),
-        };
-        let inner = format!("{shard}|{after}|{created_ms}");
+        let after = number_of(after).map_or_else(String::new, |number| number.to_string());
+        let seen = sequence(&seen.0, seen.1);
+        let inner = format!("{shard}|{after}|{seen}|{created_ms}");
         format!("{arn}|1|{}", STANDARD.encode(inner))
     }
 
@@ -69,16 +67,17 @@ impl Iterator {
         let inner = String::from_utf8(STANDARD.decode(inner).ok()?).ok()?;
         let mut parts = inner.split('|');
         let shard = ShardId::parse(parts.next()?)?;
-        let (after, tag) = match parts.next()? {
-            "" => (Bytes::new(), Tag::NONE),
-            text => parse_sequence(text).map(|(number, tag)| (position_of(number), tag))?,
+        let after = match parts.next()? {
+            "" => Bytes::new(),
+            number => position_of(number.parse().ok()?),
         };
+        let (number, tag) = parse_sequence(parts.next()?)?;
         let created_ms = parts.next()?.parse().ok()?;
         Some(Iterator {
             arn: arn.to_owned(),
             shard,
             after,
-            tag,
+            seen: (position_of(number), tag),
             created_ms,
         })
     }
@@ -104,12 +103,12 @@ impl Iterator {
 pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let request: Request<'_> = read(&GET_SHARD_ITERATOR, body)?;
     let found = find(context, &request.stream_arn).await?;
-    let (after, tag) = start(context, &request, &found).await?;
+    let (after, seen) = start(context, &request, &found).await?;
     let iterator = Iterator {
         arn: found.arn,
         shard: ShardId::parse(&request.shard_id).ok_or_else(no_shard)?,
         after,
-        tag,
+        seen,
         created_ms: context.database.now_ms(),
     };
     output::object(out, |o| o.string("ShardIterator", &iterator.encode()));
@@ -140,9 +139,9 @@ pub async fn check_tag(
     context: &Context<'_>,
     found: &Found,
     group: GroupId,
-    (position, tag): (&[u8], Tag),
+    (position, tag): &(Bytes, Tag),
 ) -> Result<(), Error> {
-    if tag == Tag::NONE {
+    if *tag == Tag::NONE {
         return Ok(());
     }
     let rows = Rows {
@@ -158,13 +157,13 @@ pub async fn check_tag(
     let (database, caller) = (context.database, &context.caller);
     let read = database.rows(caller, rows, context.deadline).await?;
     let is_same = match read.rows.first() {
-        Some(row) => ChangeRecord::decode(row.value.clone()).is_ok_and(|it| Tag::of(&it) == tag),
+        Some(row) => ChangeRecord::decode(row.value.clone()).is_ok_and(|it| Tag::of(&it) == *tag),
         None => {
             // The state must be newer than the rows, or the change could be trimmed in between.
             let log = log_of(&**database, caller, group.0, context.deadline).await?;
             let mut consumers = log.consumers.iter();
             let consumer = consumers.find(|consumer| consumer.id == found.stream.id);
-            consumer.is_none_or(|consumer| position <= &consumer.checkpoint[..])
+            consumer.is_none_or(|consumer| *position <= consumer.checkpoint)
         }
     };
     is_same.then_some(()).ok_or_else(rolled_back)
@@ -175,12 +174,12 @@ fn no_shard() -> Error {
     Error::ResourceNotFound("Requested resource not found: Shard does not exist".into())
 }
 
-/// Returns the position after which the requested iterator starts, and its tag.
+/// Returns the position after which the requested iterator starts, and [`Iterator::seen`].
 async fn start(
     context: &Context<'_>,
     request: &Request<'_>,
     found: &Found,
-) -> Result<(Bytes, Tag), Error> {
+) -> Result<(Bytes, (Bytes, Tag)), Error> {
     let id = ShardId::parse(&request.shard_id).ok_or_else(no_shard)?;
     if !has_partition(context, &found.table, id.group).await? {
         return Err(no_shard());
@@ -225,9 +224,9 @@ async fn start(
             let trimmed = consumer
                 .and_then(|consumer| number_of(&consumer.checkpoint))
                 .unwrap_or(0);
-            let (after, after_tag) = match kind {
-                "AT_SEQUENCE_NUMBER" => (number.saturating_sub(1), Tag::NONE),
-                _ => (number, tag),
+            let after = match kind {
+                "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
+                _ => number,
             };
             // If the log is trimmed only up to the start of the shard, no record has been lost.
             if after < trimmed && trimmed > begin {
@@ -235,15 +234,15 @@ async fn start(
             }
             // A child shard's consumer may name a record of the parent, which is another log.
             if number > begin {
-                let position = position_of(number);
-                check_tag(context, found, GroupId(id.group), (&position, tag)).await?;
-                return Ok((position_of(after), after_tag));
+                let seen = (position_of(number), tag);
+                check_tag(context, found, GroupId(id.group), &seen).await?;
+                return Ok((position_of(after), seen));
             }
             Ok(position_of(after))
         }
         _ => Ok(Bytes::new()),
     };
-    Ok((untagged?, Tag::NONE))
+    Ok((untagged?, (Bytes::new(), Tag::NONE)))
 }
 
 /// Returns the position before the shard's first visible record that is not older than `from_ms`.
@@ -343,7 +342,7 @@ mod tests {
                 version: 1,
             },
             after: position_of(77),
-            tag: Tag(5),
+            seen: (position_of(78), Tag(5)),
             created_ms: 1000,
         };
         assert_eq!(

@@ -47,7 +47,7 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     }
     let (group, version) = (GroupId(iterator.shard.group), iterator.shard.version);
     if now_ms.abs_diff(iterator.created_ms) >= CHECKED_AGE_MS {
-        iterator::check_tag(context, &found, group, (&iterator.after, iterator.tag)).await?;
+        iterator::check_tag(context, &found, group, &iterator.seen).await?;
     }
     let limit = request.limit.and_then(|limit| u32::try_from(limit.0).ok());
     let from = match iterator.after.is_empty() {
@@ -127,12 +127,13 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
             changes.push((at, change));
         }
     }
-    let (after, tag) = match read.rows.last() {
+    let (after, seen) = match read.rows.last() {
         Some(last) => {
             let tag = ChangeRecord::decode(last.value.clone()).map_or(Tag::NONE, |it| Tag::of(&it));
-            (last.key.slice(POSITION_AT..), tag)
+            let at = last.key.slice(POSITION_AT..);
+            (at.clone(), (at, tag))
         }
-        None => (iterator.after.clone(), iterator.tag),
+        None => (iterator.after.clone(), iterator.seen.clone()),
     };
     let is_caught_up = read.last.is_none();
     // An empty `after` stands for the oldest change that the shard still has.
@@ -140,10 +141,14 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         .clone()
         .max(began.clone())
         .max(consumer.checkpoint.clone());
-    let position_tag = if position == after { tag } else { Tag::NONE };
+    let position_tag = if position == seen.0 {
+        seen.1
+    } else {
+        Tag::NONE
+    };
     let next = Iterator {
         after,
-        tag,
+        seen,
         created_ms: now_ms,
         ..iterator
     };
