@@ -205,7 +205,7 @@ async fn a_consumer_that_has_missed_trimmed_records_gets_an_error() {
                 "StreamArn": stream,
                 "ShardId": shard["ShardId"],
                 "ShardIteratorType": kind,
-                "SequenceNumber": (1 << 80 | index << 16).to_string(),
+                "SequenceNumber": (1 << 96 | index << 32).to_string(),
             })
         };
         for missed in [
