@@ -294,7 +294,8 @@ def test_stream_positions_from_before_a_rollback_are_rejected(cluster, later_wri
     errors = [error_of(streams.get_records, ShardIterator=iterator) for iterator in (page["NextShardIterator"], at_last["ShardIterator"])]
     for name, message in [*errors, error_of(read, **after, SequenceNumber=numbers[-1])]:
         assert name == "TrimmedDataAccessException" and "restored to an earlier state" in message
-    assert len(read(**after, SequenceNumber=numbers[2])["Records"]) == later_writes
+    for step, count in (-1, later_writes + 1), (0, later_writes), (1, later_writes):
+        assert len(read(**after, SequenceNumber=str(int(numbers[2]) + step))["Records"]) == count
 
 
 @pytest.mark.part("regions")

@@ -288,7 +288,7 @@ groups:
       summary: Cluster {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} was rolled back or copied
       description: >-
         Another history of the cluster has used its backup location, so it has started a new
-        timeline. If nobody restored its volumes, find the copy and stop it. The RecoveryGap
+        timeline. If its volumes were not restored, find the copy and stop it. The RecoveryGap
         condition of the KvCluster names both timelines.
       condition: RecoveryGap TimelineForked
       runbook_url: docs/runbooks/alerts.md#ringkvbackuptimelineforked

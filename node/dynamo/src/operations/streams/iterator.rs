@@ -1,5 +1,7 @@
 //! `GetShardIterator` and shard iterators: opaque positions in a shard, valid for 15 minutes.
 
+use std::cmp::Ordering;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -141,7 +143,7 @@ pub async fn check_tag(
     group: GroupId,
     (position, tag): &(Bytes, Tag),
 ) -> Result<(), Error> {
-    if *tag == Tag::NONE {
+    if !tag.is_of_change() {
         return Ok(());
     }
     let rows = Rows {
@@ -224,8 +226,10 @@ async fn start(
             let trimmed = consumer
                 .and_then(|consumer| number_of(&consumer.checkpoint))
                 .unwrap_or(0);
-            let after = match kind {
-                "AT_SEQUENCE_NUMBER" => number.saturating_sub(1),
+            let after = match (kind, tag.side()) {
+                (_, Ordering::Less) | ("AT_SEQUENCE_NUMBER", Ordering::Equal) => {
+                    number.saturating_sub(1)
+                }
                 _ => number,
             };
             // If the log is trimmed only up to the start of the shard, no record has been lost.

@@ -16,6 +16,7 @@ mod list;
 mod record;
 mod records;
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -123,6 +124,9 @@ pub fn position_of(number: u128) -> Bytes {
 
 /// Tells two changes at the same position apart. A cluster whose volumes were rolled back uses
 /// positions again, and a consumer that continued at one of them would silently skip changes.
+///
+/// Clients subtract or add one to get a position beside a record. The tag of a change is therefore
+/// 2 modulo 4, and its neighbours are valid too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tag(u16);
 
@@ -132,7 +136,20 @@ impl Tag {
 
     pub fn of(change: &ChangeRecord) -> Tag {
         // A prime modulus involves all bits of the timestamp.
-        Tag((change.timestamp % 65_521) as u16 + 1)
+        Tag((change.timestamp % 16_381) as u16 * 4 + 2)
+    }
+
+    fn is_of_change(self) -> bool {
+        self.0 % 4 == 2
+    }
+
+    /// Returns whether the sequence number lies before or after its position, instead of at it.
+    fn side(self) -> Ordering {
+        match self.0 % 4 {
+            1 => Ordering::Less,
+            3 => Ordering::Greater,
+            _ => Ordering::Equal,
+        }
     }
 }
 
@@ -145,11 +162,7 @@ pub fn sequence(position: &[u8], tag: Tag) -> String {
 /// Splits a sequence number into the number of its position and its tag.
 fn parse_sequence(text: &str) -> Option<(u128, Tag)> {
     let number: u128 = text.parse().ok()?;
-    let tag = match number as u16 {
-        0 => Tag::NONE,
-        tag => Tag(tag),
-    };
-    Some((number >> u16::BITS, tag))
+    Some((number >> u16::BITS, Tag(number as u16)))
 }
 
 fn no_stream(arn: &str) -> Error {
