@@ -22,7 +22,7 @@ pub use commands::{
     CreateReplica, GlobalUpdate, GlobalUpdates, LearnCa, Leave, MergeMember, PeerSilence,
     ReconcileSchema, RegionChange, RegionCommand,
 };
-pub use history::{AdvanceHistories, HistoryError, PeerMarks, RegionHistory, RegionMark};
+pub use history::{AdvanceHistories, HistoryError, PeerMarks, RegionHistory, RegionMark, SeeMark};
 pub use records::{
     CONFLICTS_TABLE, GlobalTable, Link, MEMBERS_MAX, MemberState, PEERS_MAX, Peer, Regions,
     TableMember,
