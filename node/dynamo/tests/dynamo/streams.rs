@@ -287,7 +287,7 @@ async fn a_forged_iterator_is_a_validation_error() {
     set_consumer(&server, consumer(log_position(1, 3, 0)));
     let arn = stream.as_str().expect("an ARN");
     let request = |shard_ms: u64, group: u64, version: u64, made_ms: u64| {
-        let fields = format!("shardId-{shard_ms:020}-{group:08x}{version:08x}||{made_ms}");
+        let fields = format!("shardId-{shard_ms:020}-{group:08x}{version:08x}||0|{made_ms}");
         json!({"ShardIterator": format!("{arn}|1|{}", STANDARD.encode(fields))})
     };
     server
