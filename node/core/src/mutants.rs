@@ -28,6 +28,10 @@ mutants! {
     CommitsDeposedCommand,
     /// Grants votes right after a restart.
     VotesWithinLeaseAfterRestart,
+    /// Votes and registers without asking any peer whether the disk is an old copy.
+    SkipsStartCheck,
+    /// Replicates with a region that has started from older disks.
+    TrustsRolledBackRegion,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
     SnapshotIndexMismatch,
     /// Truncates the log up to the applied index.
@@ -150,6 +154,10 @@ mutants! {
     AcceptsLateLoads,
     /// Deletes the scan from which the earliest times of a recovery window are restored.
     ExpiresAnchorScan,
+    /// Stays in a timeline although the bucket has the claims of another history.
+    IgnoresOtherHistory,
+    /// Deletes the objects of a backup that belongs to a timeline that the cluster has left.
+    DeletesInheritedObjects,
     /// A new metadata leader starts every token bucket full.
     ElectionRefillsBurst,
     /// A node takes the tokens of a duplicated grant a second time.

@@ -31,8 +31,19 @@ impl Host for Service {
         self.mailboxes.clock.now()
     }
 
+    fn random(&self) -> u64 {
+        // Each half of a UUID has a few fixed bits, at different positions.
+        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+        high ^ low
+    }
+
     fn view(&self) -> Arc<View> {
-        self.mailboxes.view()
+        let view = self.mailboxes.view();
+        // A copy must not continue the original's work in the bucket.
+        match self.mailboxes.describes_original(&view) {
+            true => Arc::default(),
+            false => view,
+        }
     }
 
     fn settings(&self) -> Settings {
@@ -44,6 +55,7 @@ impl Host for Service {
             settings.interval_ms = config.interval_ms;
         }
         if self.locations.is_built_in() {
+            settings.is_location_shared = false;
             settings.grace_ms = BUILT_IN_GRACE_MS;
             settings.transfer_retry_ms = BUILT_IN_TRANSFER_RETRY_MS;
         }

@@ -146,6 +146,8 @@ reasons! {
     IdentityMissing,
     /// Degraded: volumes of an earlier cluster of the same name were retained.
     OrphanedVolumes,
+    /// Degraded: the volumes were copied from another namespace, and are not adopted.
+    CopiedVolumes,
     /// Degraded: nodes have failed permanently and are being replaced.
     NodesLost,
     /// Degraded: partitions have no quorum.
@@ -174,6 +176,8 @@ reasons! {
     LocationUnavailable,
     /// RecoveryGap and Degraded: changes were dropped before they were archived.
     ChangesNotArchived,
+    /// RecoveryGap and Degraded: the cluster was rolled back or copied, and began a new timeline.
+    TimelineForked,
     /// RecoveryGap: no recovery window has a gap.
     NoGaps,
     /// Ready (backup): the backup is being uploaded.
@@ -224,6 +228,8 @@ reasons! {
     PipelinePaused,
     /// Ready (pipeline): the workers are being started or replaced.
     WorkersStarting,
+    /// Ready (pipeline): the cluster is a copy that may not use the sinks of its original.
+    CopyNotConnected,
     /// Ready (pipeline): the workers cannot start, or do not respond to the operator.
     WorkersUnavailable,
     /// Ready (pipeline): the sink does not accept records.
@@ -252,6 +258,8 @@ reasons! {
     RegionConnecting,
     /// RegionsReady and Degraded: a peer region is unreachable, or replication to it is suspended.
     RegionUnreachable,
+    /// RegionsReady and Degraded: this region or a peer has started from older volumes.
+    RegionRolledBack,
     /// RegionsReady and Degraded: the Secret or the `KvCluster` of a peer region is unusable.
     RegionMisconfigured,
     /// RegionsReady and Degraded: the spec drops or replaces a peer region that has replicas.

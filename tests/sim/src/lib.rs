@@ -11,7 +11,7 @@
 //!
 //! - Event loop: [`World`], [`random`], [`trace`] and [`counts`].
 //! - Environment: [`node`], [`clock`], [`disk`], [`network`] and `bootstrap`.
-//! - Faults: [`schedule`] plans them, and `faults` injects them.
+//! - Faults: [`schedule`] plans them, and `faults` injects them. `copies` runs copies of disks.
 //! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
 //!   metadata reads.
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
@@ -28,6 +28,7 @@ mod bootstrap;
 mod capacity;
 pub mod clock;
 mod contention;
+mod copies;
 pub mod counts;
 pub mod disk;
 mod faults;
@@ -123,6 +124,12 @@ pub fn run_with_backfill(options: Options) -> Outcome {
 /// Runs one seed with the usual faults that also takes backups and restores them.
 pub fn run_with_backups(options: Options) -> Outcome {
     run_world(options, || World::backing_up(options).run())
+}
+
+/// Runs one seed of the backup scenario in which all disks are rolled back (an odd seed), or a copy
+/// of them runs beside the original (an even seed).
+pub fn run_with_forks(options: Options) -> Outcome {
+    run_world(options, || backup::forks::run(options))
 }
 
 /// Runs one seed that measures the speed of background work while clients compete with it.

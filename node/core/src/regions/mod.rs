@@ -52,7 +52,7 @@ use self::leader::Leader;
 use self::progress::Resolver;
 use self::receiver::Receiver;
 use self::replicas::ReplicaChanges;
-use self::responder::Responder;
+use self::responder::{PeerRequest, Responder};
 use self::sender::Sender;
 use self::wire::{Failure, Request, Response};
 use crate::api;
@@ -60,7 +60,7 @@ use crate::api::regions::ReplicaChange;
 use crate::context::Context;
 use crate::context::io::{MetaError, Output};
 use crate::ids::GroupId;
-use crate::meta::regions::RegionReport;
+use crate::meta::regions::{RegionChange, RegionMark, RegionReport, SeeMark};
 use crate::meta::wire::{Outcome, TableName};
 use crate::meta_client::MetadataClient;
 use crate::partition::ReadResult;
@@ -84,6 +84,8 @@ pub(crate) struct Replicator {
     changes: ReplicaChanges,
     /// Exists while this reactor leads the metadata of a cluster that has a region.
     leader: Option<Leader>,
+    /// The last mark of each peer for which this reactor has proposed a [`SeeMark`].
+    proposed_marks: BTreeMap<String, RegionMark>,
     /// The size of the node's volume in bytes, or 0 if it is unknown.
     pub volume_bytes: u64,
 }
@@ -140,14 +142,45 @@ impl Replicator {
         payload: Bytes,
     ) {
         let bytes = payload.len();
-        let result = wire::decode_request(payload).and_then(|request| match request {
-            _ if cx.view.state.regions.peer(&region).is_none() => Err(Failure::new(format!(
-                "the region {region} is not a peer of the cluster that it contacted: add it to \
-                 spec.regions.peers there"
-            ))),
-            Request::Rows(rows) => self.receiver.on_rows(cx, token, region, rows, bytes),
-            Request::Compare(range) => self.receiver.on_compare(cx, token, region, range, bytes),
-            other => (self.responder).on_request(cx, meta_client, token, region, other, bytes),
+        let regions = cx.view.state.regions.clone();
+        let result = wire::decode_request(payload).and_then(|(request, history)| {
+            let Some(peer) = regions.peer(&region) else {
+                return Err(Failure::new(format!(
+                    "the region {region} is not a peer of the cluster that it contacted: add it to \
+                     spec.regions.peers there"
+                )));
+            };
+            let history = history.unwrap_or_default();
+            match request {
+                // A heartbeat is checked once the view is current, because its result is shown.
+                Request::Status(_) | Request::CheckPeer(_) => {}
+                Request::Rows(_) | Request::Compare(_) => regions.check_items(peer, &history)?,
+                _ => regions.check_sender(peer, &history)?,
+            }
+            if let Some((ours, mark)) = peer.history.as_ref().zip(history.latest())
+                && ours.lags_behind(mark)
+                && self.proposed_marks.insert(region.clone(), mark) != Some(mark)
+            {
+                let region = region.clone();
+                let change = RegionChange::SeeMark(SeeMark { region, mark });
+                leader::propose(cx, meta_client, change);
+            }
+            match request {
+                Request::Rows(rows) => self.receiver.on_rows(cx, token, region, rows, bytes),
+                Request::Compare(range) => {
+                    self.receiver.on_compare(cx, token, region, range, bytes)
+                }
+                request => {
+                    let request = PeerRequest {
+                        token,
+                        region,
+                        request,
+                        history,
+                        bytes,
+                    };
+                    self.responder.on_request(cx, meta_client, request)
+                }
+            }
         });
         if let Err(failure) = result {
             respond(cx, token, Response::Failure(failure));
@@ -228,10 +261,11 @@ fn next_token(cx: &mut Context) -> u64 {
 /// Sends a request to a peer, and returns its token.
 fn send(cx: &mut Context, region: &str, request: Request) -> u64 {
     let token = next_token(cx);
+    let history = cx.view.state.regions.history_for(region);
     cx.outbox.push(Output::RegionRequest {
         token,
         region: region.to_owned(),
-        payload: wire::encode_request(request),
+        payload: wire::encode_request(request, history),
     });
     token
 }

@@ -66,6 +66,11 @@ impl Links {
         self.now_us > self.last_duplicate_us + SECOND
     }
 
+    /// Drops the responses to the open requests of a region.
+    pub fn forget_calls_of(&mut self, index: usize) {
+        self.calls.retain(|_, (from, ..)| *from != index);
+    }
+
     fn push(&mut self, after_us: u64, message: Message) {
         self.next += 1;
         self.messages
@@ -111,7 +116,8 @@ impl Globe {
     ) -> Result<(), String> {
         let to = NAMES.iter().position(|name| *name == region);
         let to = to.ok_or_else(|| format!("a request is for the unknown region {region}"))?;
-        let request = wire::decode_request(payload.clone()).map_err(|failure| failure.message)?;
+        let (request, _) =
+            wire::decode_request(payload.clone()).map_err(|failure| failure.message)?;
         let batch = match &request {
             Request::Rows(batch) => Some(batch),
             _ => None,
@@ -182,6 +188,7 @@ impl Globe {
         payload: Bytes,
     ) -> Result<(), String> {
         if let Some(batch) = self.links.batches.get(&call)
+            && !self.is_rolled_back
             && wire::decode_response(payload.clone()).is_ok()
         {
             self.check_acknowledged(index, batch)?;

@@ -8,6 +8,7 @@
 //! | `records` | Archives, jobs and tasks. |
 //! | `commands` | The commands that change them. |
 //! | `jobs`, `archives` | The effects of those commands. |
+//! | `timeline` | The claims by which a cluster finds that it was rolled back or copied. |
 //! | `status` | Progress, recovery windows and the values of metrics. |
 
 mod archives;
@@ -17,12 +18,14 @@ mod records;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 pub use self::commands::*;
 pub use self::jobs::{TASKS_MAX, TASKS_PER_TABLE_MAX};
 pub use self::records::*;
 pub use self::status::{JobProgress, RecoveryWindow};
-use super::records::Record;
+pub use self::timeline::*;
+use super::records::{Key, Record};
 use super::state::{Edit, Result, reject};
 use super::wire::MetaRejection;
 
@@ -52,11 +55,33 @@ impl Edit<'_> {
             Some(BackupCommand::CloseArchive(close)) => self.close_archive(close, at_ms),
             Some(BackupCommand::ExpireArchive(expire)) => self.expire_archive(expire),
             Some(BackupCommand::RemoveArchive(id)) => Ok(self.remove_archive(*id)),
+            Some(BackupCommand::ContinueArchive(continued)) => Ok(self.continue_archive(continued)),
+            Some(BackupCommand::NextClaim(next)) => self.next_claim(next),
+            Some(BackupCommand::Resume(started_ms)) => Ok(self.resume_timeline(*started_ms)),
+            Some(BackupCommand::Fork(fork)) => self.fork_timeline(fork, at_ms),
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the backup command: upgrade all nodes first",
             ),
         }
+    }
+
+    /// Removes all jobs and archives, so that nothing writes or deletes their objects. Tables keep
+    /// their recovery settings, and get new archives once the cluster has a location.
+    pub(super) fn forget_backups(&mut self) -> Result<()> {
+        for job in self.state.jobs.clone().values() {
+            // Ending one job may have ended another.
+            if self.state.jobs.get(&job.id).is_some_and(Job::is_running) {
+                self.cancel_job(job.id, job.created_ms)?;
+            }
+        }
+        for archive in self.state.archives.clone().values() {
+            self.discard_archive(archive.id);
+        }
+        for job in self.state.jobs.clone().values() {
+            self.unset(Key::job(job.id));
+        }
+        Ok(())
     }
 
     /// Allocates `count` consecutive IDs, and returns the first.
