@@ -2812,6 +2812,10 @@ spec:
                     - Retain
                     - Delete
                     type: string
+                  replaceOriginal:
+                    description: 'Confirms that volumes that were restored from a backup take the place of their original, with its ID, backups, peer regions and sinks. The condition `Degraded` shows the value, which differs for each restore. It overrides `adoptAsCopy`. At most 64 characters. Kubernetes only. Default: unset.'
+                    maxLength: 64
+                    type: string
                   size:
                     description: 'Size of each node''s volume, as a quantity such as `10Gi`. It can be increased but not decreased. A node rejects writes while less than 256Mi or 2% is free, and reserves the same amount for its log, so a volume below 1Gi has almost no space for data. Kubernetes only. Default: 10Gi.'
                     x-kubernetes-int-or-string: true

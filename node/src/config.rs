@@ -10,10 +10,10 @@ use serde::Deserialize;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodeConfig {
     pub cluster_id: uuid::Uuid,
-    /// The cluster of which this one is an adopted copy. The node accepts a data directory of that
-    /// cluster, and makes it its own.
+    /// The clusters of which this one is an adopted copy. The node accepts a data directory of any
+    /// of them, and makes it its own.
     #[serde(default)]
-    pub copied_from: Option<uuid::Uuid>,
+    pub copied_from: Vec<uuid::Uuid>,
     /// Node ids start at 1.
     pub node_id: u64,
     pub name: String,

@@ -20,6 +20,8 @@ macro_rules! mutants {
 mutants! {
     /// Deletes and evicts objects by name, although the cache may show an older object.
     ActsOnStaleCache,
+    /// Takes volumes that were restored from a backup for retained ones.
+    AdoptsRestoredVolumes,
     /// Counts failed backups among those that a schedule keeps.
     CountsFailedBackups,
     /// Deletes the objects of a leaving node before it is drained.

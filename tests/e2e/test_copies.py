@@ -16,7 +16,7 @@ from harness.binaries import binary
 from harness.client import create_table, dynamodb_streams
 from harness.cluster import Cluster
 from harness.load import Load
-from harness.process import Process
+from harness.process import Process, is_alive
 from harness.regions import Region, World, add_replica, wait_until_identical
 from harness.wait import eventually
 
@@ -148,6 +148,21 @@ def test_operator_of_a_copied_directory_leaves_the_original_alone(cluster):
     assert_unaffected(rides, load, pids)
 
 
+def test_copied_directory_does_not_start_while_its_stopped_original_exists(cluster):
+    rides = cluster(nodes=1)
+    rides.start()
+    create_table(rides.client(), TABLE)
+    put_all(rides.client(), TABLE, items("shared", 5))
+    rides.stop()
+    copy = copy_of(rides)
+    copy.start(wait=False)
+    assert f"a copy of {rides.dir}" in copy.wait_for_condition("Degraded", "True", "CopiedVolumes")
+    assert not copy.is_running("rides-1")
+    shutil.rmtree(rides.dir)
+    copy.wait_ready()
+    assert len(ids(copy.client(retries=5))) == 5
+
+
 def test_node_refuses_to_start_in_another_namespace(cluster):
     rides = cluster(nodes=1)
     rides.start()
@@ -227,6 +242,23 @@ def test_old_snapshot_of_a_running_node_cannot_erase_writes(cluster):
     assert (rides.node_dir("rides-2") / "data" / "retired").exists()
     start_node(rides, "rides-1")
     assert ids(rides.client("rides-3", retries=10)) >= {f"late {number}" for number in range(100)}
+
+
+def test_newest_of_several_snapshots_rejects_the_older_ones(cluster):
+    """Two volumes are much older than the third. They must not form a quorum without its writes."""
+    rides = cluster()
+    load = loaded(rides)
+    restore_older = snapshot_volumes(rides, ["rides-2", "rides-3"])
+    load.run_for(8)
+    load.stop()
+    rides.kill_all()
+    restore_older()
+    newest = start_node(rides, "rides-1")
+    for name in ("rides-2", "rides-3"):
+        older = start_node(rides, name)
+        assert older.wait() == WRONG_IDENTITY
+        assert "the disk is an old copy" in older.output()
+    assert is_alive(newest.pid)
 
 
 def test_rollback_of_all_volumes_is_served_by_nodes_and_proxies(cluster):

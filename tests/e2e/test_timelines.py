@@ -80,6 +80,15 @@ def resume(rides, name=None):
     return rides.client(retries=10)
 
 
+def resume_after_snapshot(rides, bucket, name):
+    """Starts a protected cluster and takes a snapshot. Returns a client, the ID of the backup and
+    the items in the snapshot."""
+    client, backup = protected(rides, bucket)
+    items = scan(client, TABLE)
+    snapshot(rides, name)
+    return resume(rides), backup, items
+
+
 def restored(client, target, time=None):
     """Restores the table through the DynamoDB API, and returns the items."""
     when = {"RestoreDateTime": time} if time else {"UseLatestRestorableTime": True}
@@ -122,11 +131,7 @@ def change_copy(client):
 
 def test_restores_after_a_rollback_are_exact(cluster, bucket, tmp_path):
     rides = cluster()
-    client, backup = protected(rides, bucket)
-    common = scan(client, TABLE)
-    snapshot(rides, "snapshot")
-
-    client = resume(rides)
+    client, backup, common = resume_after_snapshot(rides, bucket, "snapshot")
     write(client, "discarded", 400)
     before_rollback, discarded = archive(client), scan(client, TABLE)
     assert_undisturbed(rides)
@@ -163,10 +168,7 @@ def test_restores_after_a_rollback_are_exact(cluster, bucket, tmp_path):
 
 def test_copy_cannot_change_the_backups_of_the_original(cluster, bucket):
     rides = cluster()
-    client, backup = protected(rides, bucket)
-    common = scan(client, TABLE)
-    snapshot(rides, "copy")
-    client = resume(rides)
+    client, backup, common = resume_after_snapshot(rides, bucket, "copy")
     write(client, "earlier", 10)
     archive(client)
     snapshot(rides, "original")

@@ -11,6 +11,7 @@ from test_scale import TABLE, failed_requests
 
 pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-failures")]
 
+NODE_OBJECTS = ("v1", "ServiceAccount"), ("v1", "ConfigMap"), ("v1", "Secret"), ("apps/v1", "StatefulSet")
 #: Pauses the node, so that the copy is consistent. Its cgroup contains the ID of its container.
 SNAPSHOT = 'pids=$(grep -l "$2" /proc/[0-9]*/cgroup | cut -d/ -f3); kill -STOP $pids; cp -a "$0" "$1"; kill -CONT $pids'
 
@@ -48,7 +49,7 @@ def copy_volumes(kind, rides, namespace):
 
 
 def copy_objects(kind, rides, namespace):
-    for version, name in ("v1", "ServiceAccount"), ("v1", "ConfigMap"), ("v1", "Secret"), ("v1", "Service"), ("apps/v1", "StatefulSet"):
+    for version, name in ("v1", "Service"), *NODE_OBJECTS:
         for found in kind.get(f"{name.lower()}s", rides.namespace, f"ringkv.dev/cluster={rides.name}"):
             copy = restored(found) | {"apiVersion": version, "kind": name}
             if name == "Service" and copy["spec"]["clusterIP"] != "None":
@@ -72,8 +73,9 @@ def test_copied_namespace_leaves_the_original_alone_and_can_be_adopted(kind, ope
     load = Load([rides.url()], TABLE, workers=2, think=0.02).start()
     try:
         copy_objects(kind, rides, staging)
-        copy = KvCluster(kind, staging).apply()
+        copy = KvCluster(kind, staging)
         eventually(lambda: f"the copied pods to exit: {exit_statuses(copy)}", lambda: exit_statuses(copy) == [76] * 3, 120, every=0.5)
+        copy.apply()
         eventually("the copy to be noticed", lambda: copy.condition("Degraded")[1] == "CopiedVolumes", 60, every=0.5)
         assert f"spec.storage.adopt: {original_id}" in copy.condition("Degraded")[2]
 
@@ -90,3 +92,27 @@ def test_copied_namespace_leaves_the_original_alone_and_can_be_adopted(kind, ope
     assert not failed_requests(load), load.report()
     assert "Item" in rides.client().get_item(TableName=TABLE, Key={"id": {"S": "shared"}}, ConsistentRead=True)
     assert rides.uids() == uids and rides.condition("Degraded")[0] == "False"
+
+
+def test_restored_cluster_runs_only_after_a_choice(kind, operator, cluster):
+    """In another Kubernetes cluster, a restore has the same names, and only the UIDs differ."""
+    rides = cluster(nodes=1, replicationFactor=1).apply()
+    rides.wait_ready()
+    create_table(rides.client(), TABLE)
+    cluster_id, selector = rides.status()["clusterId"], f"ringkv.dev/cluster={rides.name}"
+    backup = [restored(found) | {"apiVersion": version, "kind": name} for version, name in NODE_OBJECTS for found in kind.get(f"{name.lower()}s", rides.namespace, selector)]
+    kind.kubectl("delete", "kvcluster", rides.name, "-n", rides.namespace)
+    eventually("the pods to be deleted", lambda: not rides.pods(), 120, every=0.5)
+    kind.kubectl("delete", "secrets", "-l", selector, "-n", rides.namespace)
+    for found in backup:
+        kind.apply(found, namespace=rides.namespace)
+    eventually("the restored pod", rides.pods, 60, every=0.5)
+
+    storage = rides.spec["storage"] | {"adopt": cluster_id}
+    rides.apply(storage=storage)
+    eventually("the restore to be noticed", lambda: rides.condition("Degraded")[1] == "CopiedVolumes", 60, every=0.5)
+    eventually("the restored pod to be deleted", lambda: not rides.pods(), 120, every=0.5)
+    rides.apply(storage=storage | {"replaceOriginal": rides.condition("Degraded")[2].rpartition(" ")[2]})
+    rides.wait_ready(240)
+    assert rides.status()["clusterId"] == cluster_id
+    assert rides.client().list_tables()["TableNames"] == [TABLE]

@@ -24,7 +24,9 @@ pub enum Error {
     Missing(String),
     #[error("object {name} is corrupt ({detail}): put it back, or use another backup or time")]
     Corrupt { name: String, detail: String },
-    #[error("the cluster has no backup location: set spec.backup.location")]
+    #[error(
+        "the cluster has no backup location: set spec.backup.location, and in an adopted copy also spec.storage.connectCopy"
+    )]
     NoLocation,
     /// Holds the name of the table.
     #[error("table {0} does not exist")]

@@ -44,7 +44,7 @@ impl Node {
             version,
             buffer_scale,
             ..
-        } = open_dir(config.data_dir.clone(), Some(identity), config.copied_from)?;
+        } = open_dir(config.data_dir.clone(), Some(identity), &config.copied_from)?;
         let disk = Disk::open(dir, space, buffer_scale)?;
         let listener = listen(config.listen.dynamo).await?;
         let kv_listener = listen(config.listen.kv).await?;
@@ -75,7 +75,7 @@ impl Node {
             space,
         } = disk;
         let cluster_id = config.cluster_id.to_string();
-        if config.copied_from.is_some() {
+        if !config.copied_from.is_empty() {
             let seeds = config.seeds.iter();
             let _ = prepared.mailboxes().adoption.set(AdoptCopy {
                 cluster_id: cluster_id.clone(),

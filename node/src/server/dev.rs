@@ -91,7 +91,7 @@ impl Node {
             nonce,
             version,
             buffer_scale,
-        } = open_dir(path, None, None)?;
+        } = open_dir(path, None, &[])?;
         let fresh = !dir.engine().exists();
         let disk = Disk::open(dir, space, buffer_scale)?;
         let mut tuning = Tuning::default();

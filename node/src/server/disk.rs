@@ -30,14 +30,14 @@ pub(super) struct Opened {
 }
 
 /// Opens a data directory. `identity` is the expected cluster id and node id, or `None` for a
-/// single-node cluster. A directory of the cluster `copied_from` is adopted.
+/// single-node cluster. A directory of a cluster in `copied_from` is adopted.
 pub(super) fn open_dir(
     path: PathBuf,
     identity: Option<(Uuid, u64)>,
-    copied_from: Option<Uuid>,
+    copied_from: &[Uuid],
 ) -> Result<Opened, Failure> {
     let mut dir = match DataDir::open(&path, identity) {
-        Err(OpenError::OtherCluster { found, .. }) if copied_from == Some(found) => {
+        Err(OpenError::OtherCluster { found, .. }) if copied_from.contains(&found) => {
             DataDir::open(path, identity.map(|(_, node)| (found, node)))?
         }
         opened => opened?,
@@ -123,17 +123,17 @@ mod tests {
     #[test]
     fn dev_node_rejects_the_directory_of_a_cluster_node() {
         let own = tempfile::tempdir().unwrap();
-        let first = open_dir(own.path().to_owned(), None, None).unwrap();
+        let first = open_dir(own.path().to_owned(), None, &[]).unwrap();
         let cluster = first.cluster;
         drop(first);
-        let again = open_dir(own.path().to_owned(), None, None).unwrap();
+        let again = open_dir(own.path().to_owned(), None, &[]).unwrap();
         assert_eq!((again.cluster, again.incarnation), (cluster, 2));
 
         let other = tempfile::tempdir().unwrap();
         let cluster = Uuid::new_v4();
-        drop(open_dir(other.path().to_owned(), Some((cluster, 1)), None).unwrap());
+        drop(open_dir(other.path().to_owned(), Some((cluster, 1)), &[]).unwrap());
         let before = std::fs::read(other.path().join("identity")).unwrap();
-        let rejected = open_dir(other.path().to_owned(), None, None).err().unwrap();
+        let rejected = open_dir(other.path().to_owned(), None, &[]).err().unwrap();
         assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
         assert!(
             rejected.message.contains(&cluster.to_string()),
@@ -146,15 +146,16 @@ mod tests {
     #[test]
     fn only_a_declared_copy_changes_its_cluster() {
         let dir = tempfile::tempdir().unwrap();
-        let open = |cluster, node, from| open_dir(dir.path().into(), Some((cluster, node)), from);
+        let open =
+            |cluster, node, from: &[Uuid]| open_dir(dir.path().into(), Some((cluster, node)), from);
         let [original, copy, other] = [(); 3].map(|()| Uuid::new_v4());
-        drop(open(original, 1, None).unwrap());
-        for (node, from) in [(1, None), (1, Some(other)), (2, Some(original))] {
+        drop(open(original, 1, &[]).unwrap());
+        for (node, from) in [(1, &[][..]), (1, &[other]), (2, &[original])] {
             let rejected = open(copy, node, from).err().unwrap();
             assert_eq!(rejected.status, ExitStatus::WrongIdentity, "{rejected}");
         }
-        assert_eq!(open(copy, 1, Some(original)).unwrap().incarnation, 2);
-        assert_eq!(open(copy, 1, Some(original)).unwrap().incarnation, 3);
-        assert!(open(original, 1, None).is_err());
+        assert_eq!(open(copy, 1, &[other, original]).unwrap().incarnation, 2);
+        assert_eq!(open(copy, 1, &[other, original]).unwrap().incarnation, 3);
+        assert!(open(original, 1, &[]).is_err());
     }
 }

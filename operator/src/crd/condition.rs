@@ -146,7 +146,7 @@ reasons! {
     IdentityMissing,
     /// Degraded: volumes of an earlier cluster of the same name were retained.
     OrphanedVolumes,
-    /// Degraded: the volumes were copied from another namespace, and are not adopted.
+    /// Degraded: the volumes were copied or restored from a backup, and are not adopted.
     CopiedVolumes,
     /// Degraded: nodes have failed permanently and are being replaced.
     NodesLost,

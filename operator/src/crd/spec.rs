@@ -575,6 +575,13 @@ pub struct Storage {
     /// in this way. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt_as_copy: Option<bool>,
+    /// Confirms that volumes that were restored from a backup take the place of their original,
+    /// with its ID, backups, peer regions and sinks. The condition `Degraded` shows the value, which
+    /// differs for each restore. It overrides `adoptAsCopy`. At most 64 characters. Kubernetes
+    /// only. Default: unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 64))]
+    pub replace_original: Option<String>,
     /// ID of this cluster, if it is an adopted copy. Until it is set, the copy does not use
     /// `spec.backup` and `spec.regions.peers`, and runs no pipelines. At most 64 characters.
     /// Default: unset.

@@ -105,6 +105,22 @@ pub struct ClusterIdentity {
     pub initial_members: BTreeSet<NodeId>,
 }
 
+/// The state of copied disks that still have the identity of their original.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyState {
+    /// The original is in this other namespace.
+    FromNamespace(String),
+    /// The original is in this other directory.
+    FromDirectory(String),
+    /// The objects were restored under their old names, perhaps in another Kubernetes cluster.
+    Restored {
+        /// The value of `spec.storage.replaceOriginal` with which they keep their identity.
+        confirmation: String,
+    },
+    /// The spec adopts the disks as a copy, which needs a new identity.
+    Adopting,
+}
+
 /// Everything that the platform observes of one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inventory {
@@ -114,10 +130,8 @@ pub struct Inventory {
     pub nodes: BTreeMap<NodeId, NodeObject>,
     /// The ID of an earlier cluster of the same name whose disks were retained and not adopted.
     pub orphaned: Option<String>,
-    /// The namespace from which the orphaned disks were copied, if they were.
-    pub copied_from_namespace: Option<String>,
-    /// Whether the spec adopts the orphaned disks as a copy, which needs a new identity.
-    pub adopts_copy: bool,
+    /// Set if the orphaned disks are a copy, whose original may still exist.
+    pub copy: Option<CopyState>,
     /// The access configuration of the nodes.
     pub access: AccessState,
     /// The backup configuration of the nodes.

@@ -34,7 +34,7 @@ pub use access::Auth;
 pub use action::{Action, RotationStep};
 pub use cluster::{Cluster, Defaults, DesiredMember, GROUP_DEFAULT, GroupSettings, WEIGHT_DEFAULT};
 pub use inventory::{
-    Addresses, ClusterIdentity, Disk, Inventory, NodeObject, NotRunningReason, Phase,
+    Addresses, ClusterIdentity, CopyState, Disk, Inventory, NodeObject, NotRunningReason, Phase,
     RETIRED_STATUS,
 };
 pub use resources::{ResourceStep, Resources, Stale};

@@ -48,9 +48,12 @@ pub enum Stale {
 /// An idempotent write to a supporting resource. Nothing is sent if the resource is up to date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResourceStep {
-    /// Recreates or adopts the identity Secret, and sets its owner by the storage policy. An
-    /// adopted copy gets a new identity.
+    /// Recreates or adopts the identity Secret, and sets its owner by the storage policy.
     RepairIdentity,
+    /// Deletes the `StatefulSet`s and pods that were copied with the disks of another cluster.
+    StopCopy,
+    /// Gives copied disks an identity of their own.
+    AdoptCopy,
     /// Recreates the generated credentials Secret, and sets its owner by the storage policy.
     RepairCredentials,
     /// Applies the headless Service, the client Service and the Service for other regions.

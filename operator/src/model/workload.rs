@@ -49,6 +49,8 @@ pub struct Workload {
     pub adopt: Option<String>,
     /// Whether the adopted volumes are a copy, wherever they come from.
     pub adopts_as_copy: bool,
+    /// The confirmation with which restored volumes take the place of their original.
+    pub replaces_original: Option<String>,
     /// The ID of a copy that may use its bucket, its peer regions and the sinks of its pipelines.
     pub connected_copy: Option<String>,
 }
@@ -86,6 +88,7 @@ impl Workload {
             class_name: storage.class_name,
             adopt: storage.adopt,
             adopts_as_copy: storage.adopt_as_copy == Some(true),
+            replaces_original: storage.replace_original,
             connected_copy: storage.connect_copy,
         }
     }

@@ -139,6 +139,16 @@ pub fn resource_step(input: &PlanInput<'_>, step: ResourceStep) -> Option<Event>
     };
     Some(match step {
         ResourceStep::RepairIdentity => secret("identity"),
+        ResourceStep::StopCopy => Event::new(
+            Kind::NodeStopped,
+            "stopping the copied nodes",
+            "they have the identity of their original, and the copy is not adopted",
+        ),
+        ResourceStep::AdoptCopy => Event::new(
+            Kind::SecretUpdated,
+            "giving the cluster a new ID and a new CA",
+            "spec.storage.adopt adopts a copy",
+        ),
         ResourceStep::RepairCredentials => secret("credentials"),
         ResourceStep::ApplyServices => Event::new(
             Kind::ServicesUpdated,

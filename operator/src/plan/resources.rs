@@ -8,7 +8,7 @@ use kv_ring::NodeId;
 use super::budget::Budget;
 use super::growth::{self, DiskUsage};
 use super::{PlanInput, access};
-use crate::model::{ResourceStep, Resources, volume};
+use crate::model::{CopyState, ResourceStep, Resources, volume};
 
 /// The plan for the supporting resources. On a platform that has none, it can only update the
 /// access and backup configurations.
@@ -27,9 +27,13 @@ pub struct ResourcePlan {
 /// Plans the supporting resources.
 #[must_use]
 pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
-    if input.inventory.adopts_copy {
+    if let Some(copy) = &input.inventory.copy {
+        let step = match copy {
+            CopyState::Adopting => ResourceStep::AdoptCopy,
+            _ => ResourceStep::StopCopy,
+        };
         return ResourcePlan {
-            steps: vec![ResourceStep::RepairIdentity],
+            steps: vec![step],
             ..ResourcePlan::default()
         };
     }

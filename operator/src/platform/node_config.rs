@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct NodeConfig {
     /// The ID of the node's cluster.
     pub cluster_id: String,
-    /// The ID of the original, if the cluster is an adopted copy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied_from: Option<String>,
+    /// The IDs of the cluster's originals, if it is an adopted copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copied_from: Vec<String>,
     /// The node's ID.
     pub node_id: u64,
     /// The node's name, `<cluster>-<id>`.

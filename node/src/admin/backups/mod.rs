@@ -60,8 +60,8 @@ fn not_own_backup(id: &str) -> Error {
     Error::Failed {
         code: "BackupNotFound",
         message: format!(
-            "backup {id} does not exist in this cluster: if another cluster took it, pass \
-             --from-cluster ID or set spec.from; `backup list --from URL` shows the clusters' IDs"
+            "backup {id} does not exist in this cluster: if another cluster or another timeline took \
+             it, pass --from-cluster ID or set spec.from; `backup list --from URL` shows the IDs"
         ),
     }
 }

@@ -74,6 +74,8 @@ pub struct Desired {
     pub adopt: Option<String>,
     /// Whether the adopted volumes are a copy, wherever they come from.
     pub adopts_as_copy: bool,
+    /// The confirmation with which restored volumes take the place of their original.
+    pub replaces_original: Option<String>,
     /// The ID of a copy that may use its bucket and its peer regions.
     pub connected_copy: Option<String>,
     /// The zones of the Kubernetes nodes, if the spec names any.
@@ -110,6 +112,7 @@ impl Desired {
             class_name,
             adopt,
             adopts_as_copy,
+            replaces_original,
             connected_copy,
         } = cluster.workload.clone();
         let named = pod.image_pull_secrets.iter().flatten();
@@ -145,6 +148,7 @@ impl Desired {
             deletes_volumes: cluster.deletes_disks,
             adopt,
             adopts_as_copy,
+            replaces_original,
             connected_copy,
             zones: cluster.names_zones.then(|| cluster.zones.clone()),
             drain_seconds: cluster.drain_seconds,

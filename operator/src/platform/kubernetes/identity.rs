@@ -14,8 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::desired::Desired;
 use super::error::Error;
 use super::{names, objects};
-use crate::model::RotationStep;
 use crate::model::tls::{Ca, Policy, Trust};
+use crate::model::{CopyState, RotationStep};
+use crate::mutants::{Mutant, active};
 use crate::platform::authorities::Authorities;
 use crate::platform::local::identity::{FORMAT, IdentityFile};
 use crate::platform::pki::{Pair, Subject};
@@ -31,6 +32,8 @@ const OPERATOR_CERT: &str = "operator.crt";
 const OPERATOR_KEY: &str = "operator.key";
 const SALT: &str = "salt";
 const NAMESPACE: &str = "namespace";
+/// The UID of the Secret itself. A restore keeps this entry, but gives the Secret another UID.
+const OWN_UID: &str = "uid";
 
 /// The parsed content of the identity Secret.
 #[derive(Clone, Debug)]
@@ -80,7 +83,7 @@ pub fn make(desired: &Desired, cluster_id: &str, offered: Option<&Pair>) -> Resu
         name: desired.name.clone(),
         is_formed: false,
         initial_members: BTreeSet::new(),
-        copied_from: None,
+        copied_from: Vec::new(),
     };
     let mut secret = Secret {
         metadata: objects::retained_meta(desired, names::identity(&desired.name), file.is_formed),
@@ -142,6 +145,13 @@ fn write_file(data: &mut BTreeMap<String, ByteString>, file: &IdentityFile) -> R
     })?;
     data.insert(IDENTITY.to_owned(), ByteString(text));
     Ok(())
+}
+
+fn record_uid(secret: &mut Secret) {
+    if let Some(uid) = secret.uid() {
+        let data = secret.data.get_or_insert_default();
+        data.insert(OWN_UID.to_owned(), ByteString(uid.into_bytes()));
+    }
 }
 
 impl IdentitySecret {
@@ -334,6 +344,7 @@ impl IdentitySecret {
         let meta = objects::retained_meta(desired, names::identity(&desired.name), true);
         secret.metadata.owner_references = meta.owner_references;
         write_file(secret.data.get_or_insert_default(), &file)?;
+        record_uid(&mut secret);
         Ok(secret)
     }
 
@@ -365,6 +376,7 @@ impl IdentitySecret {
     ) -> Result<Secret, Error> {
         let mut secret = make(desired, cluster_id, offered)?;
         secret.metadata.resource_version = self.secret.metadata.resource_version.clone();
+        secret.metadata.uid = self.secret.uid();
         Ok(secret)
     }
 
@@ -375,13 +387,38 @@ impl IdentitySecret {
         self.namespace.as_deref().filter(|it| Some(*it) != own)
     }
 
-    /// Whether the Secret belongs to the original of a copy, so that the cluster must not use it.
+    /// Returns the Secret's UID, if the Secret was restored from a backup.
+    fn restored_uid(&self) -> Option<String> {
+        let recorded = self.secret.data.as_ref()?.get(OWN_UID)?;
+        let uid = self.secret.uid().filter(|uid| uid.as_bytes() != recorded.0);
+        uid.filter(|_| !active(Mutant::AdoptsRestoredVolumes))
+    }
+
+    /// Returns the state of the copy, if the Secret belongs to an original that may still exist. The
+    /// cluster must not use the Secret then.
+    ///
+    /// A restored spec can have any value that the original's had. Only `replaceOriginal` names
+    /// something that the restore has changed, so only that field lets a copy keep its identity.
     #[must_use]
-    pub fn is_of_original(&self, desired: &Desired) -> bool {
-        let is_declared = desired.adopts_as_copy
-            && self.owner_uid != desired.uid
-            && desired.adopt.as_ref() == Some(&self.file.cluster_id);
-        is_declared || self.copied_from_namespace().is_some()
+    pub fn copy_state(&self, desired: &Desired) -> Option<CopyState> {
+        let is_named = desired.adopt.as_ref() == Some(&self.file.cluster_id);
+        if let Some(namespace) = self.copied_from_namespace() {
+            let unadopted = CopyState::FromNamespace(namespace.to_owned());
+            return Some(if is_named {
+                CopyState::Adopting
+            } else {
+                unadopted
+            });
+        }
+        let restored = self.restored_uid();
+        let is_confirmed = restored.is_some() && restored == desired.replaces_original;
+        if self.owner_uid == desired.uid || (is_named && is_confirmed) {
+            return None;
+        }
+        if is_named && desired.adopts_as_copy {
+            return Some(CopyState::Adopting);
+        }
+        restored.map(|confirmation| CopyState::Restored { confirmation })
     }
 
     /// Returns the Secret of an adopted copy, with a new ID and a new CA. The result keeps the
@@ -395,10 +432,11 @@ impl IdentitySecret {
         let meta = objects::retained_meta(desired, names::identity(&desired.name), file.is_formed);
         secret.metadata.owner_references = meta.owner_references;
         write_file(secret.data.get_or_insert_default(), &file)?;
+        record_uid(&mut secret);
         Ok(secret)
     }
 
-    /// Returns the Secret with the UID and the owner references that the current `KvCluster`
+    /// Returns the Secret with the UIDs and the owner references that the current `KvCluster`
     /// requires, or `None` if it already has them.
     #[must_use]
     pub fn adopted(&self, desired: &Desired) -> Option<Secret> {
@@ -409,6 +447,9 @@ impl IdentitySecret {
         secret
             .annotations_mut()
             .insert(names::CLUSTER_UID.to_owned(), desired.uid.clone());
+        if self.file.is_formed {
+            record_uid(&mut secret);
+        }
         let is_same = secret.metadata.owner_references.clone().unwrap_or_default()
             == self
                 .secret
@@ -416,7 +457,8 @@ impl IdentitySecret {
                 .owner_references
                 .clone()
                 .unwrap_or_default()
-            && self.owner_uid == desired.uid;
+            && self.owner_uid == desired.uid
+            && secret.data == self.secret.data;
         (!is_same).then_some(secret)
     }
 }
@@ -481,6 +523,74 @@ mod tests {
         assert_eq!(adopted.owner_uid, "uid-2");
         let both = |stored: &IdentitySecret| (stored.authorities().clone(), stored.file.clone());
         assert_eq!(both(&adopted), both(&stored));
+    }
+
+    /// Returns the Secret of the bootstrapped cluster `c-1` after `change`.
+    fn retained(change: impl FnOnce(&mut ObjectMeta)) -> IdentitySecret {
+        let desired = desired("uid-1");
+        let mut secret = make(&desired, "c-1", None).expect("created");
+        secret.metadata.uid = Some("secret-1".into());
+        let stored = IdentitySecret::read(secret).expect("read");
+        let mut secret = stored.formed(&desired, [1].into()).expect("created");
+        change(&mut secret.metadata);
+        IdentitySecret::read(secret).expect("read")
+    }
+
+    fn adopting(as_copy: bool, replaces: Option<&str>) -> Desired {
+        let mut desired = desired("uid-2");
+        desired.adopt = Some("c-1".into());
+        desired.adopts_as_copy = as_copy;
+        desired.replaces_original = replaces.map(str::to_owned);
+        desired
+    }
+
+    #[test]
+    fn retained_volumes_are_a_copy_only_if_the_spec_says_so() {
+        let stored = retained(|_| ());
+        assert_eq!(stored.copy_state(&desired("uid-2")), None);
+        assert_eq!(stored.copy_state(&adopting(false, None)), None);
+        let declared = stored.copy_state(&adopting(true, None));
+        assert_eq!(declared, Some(CopyState::Adopting));
+    }
+
+    #[test]
+    fn restored_volumes_keep_their_identity_only_with_a_fresh_confirmation() {
+        let stored = retained(|meta| meta.uid = Some("secret-2".into()));
+        let blocked = Some(CopyState::Restored {
+            confirmation: "secret-2".into(),
+        });
+        for (desired, expected) in [
+            (desired("uid-2"), &blocked),
+            (adopting(false, None), &blocked),
+            (adopting(false, Some("secret-1")), &blocked),
+            (adopting(true, Some("secret-1")), &Some(CopyState::Adopting)),
+            (adopting(true, Some("secret-2")), &None),
+            // Only the Secret was lost, and its `KvCluster` still exists.
+            (desired("uid-1"), &None),
+        ] {
+            assert_eq!(&stored.copy_state(&desired), expected, "{desired:?}");
+        }
+        let adopted = stored.adopted(&desired("uid-1")).expect("a new UID");
+        let adopted = IdentitySecret::read(adopted).expect("read");
+        assert_eq!(adopted.copy_state(&desired("uid-2")), None);
+    }
+
+    #[test]
+    fn volumes_from_another_namespace_always_get_a_new_identity() {
+        let stored = retained(|meta| {
+            meta.uid = Some("secret-2".into());
+            meta.namespace = Some("staging".into());
+        });
+        let unadopted = CopyState::FromNamespace("there".into());
+        assert_eq!(stored.copy_state(&desired("uid-2")), Some(unadopted));
+        let desired = adopting(false, Some("secret-2"));
+        assert_eq!(stored.copy_state(&desired), Some(CopyState::Adopting));
+        let copy = stored.for_copy(&desired, None).expect("created");
+        let copy = IdentitySecret::read(copy).expect("read");
+        assert_eq!(copy.copy_state(&desired), None);
+        assert!(copy.adopted(&desired).is_none());
+        assert_ne!(copy.authorities(), stored.authorities());
+        assert_eq!(copy.file.copied_from, ["c-1"]);
     }
 
     #[test]

@@ -27,8 +27,7 @@ impl Observer {
             let file = &stored.file;
             if self.own().is_err() {
                 inventory.orphaned = Some(file.cluster_id.clone());
-                inventory.copied_from_namespace = stored.copied_from_namespace().map(str::to_owned);
-                inventory.adopts_copy = self.copy_to_adopt().is_some();
+                inventory.copy = stored.copy_state(&self.desired);
                 inventory.resources = Some(self.resources(&inventory));
                 return inventory;
             }

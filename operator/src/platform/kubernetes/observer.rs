@@ -19,6 +19,7 @@ use super::identity::IdentitySecret;
 use super::inventory::id_of;
 use super::objects::NodeRef;
 use super::{Cache, Caches, Error, access, backup, certificates, names, peers};
+use crate::model::CopyState;
 use crate::model::{ClusterIdentity, Inventory};
 
 /// How long the content of a Secret is cached. Secrets are not watched.
@@ -197,7 +198,7 @@ impl Observer {
         let is_ours = |stored: &&IdentitySecret| {
             let is_named = stored.owner_uid == self.desired.uid
                 || self.desired.adopt.as_ref() == Some(&stored.file.cluster_id);
-            is_named && !stored.is_of_original(&self.desired)
+            is_named && stored.copy_state(&self.desired).is_none()
         };
         let missing = || Error::IdentityMissing {
             name: names::identity(&self.desired.name),
@@ -207,10 +208,8 @@ impl Observer {
 
     /// Returns the identity of the original, if the spec adopts a copy that has none of its own.
     pub(super) fn copy_to_adopt(&self) -> Option<&IdentitySecret> {
-        self.stored_identity().filter(|stored| {
-            stored.is_of_original(&self.desired)
-                && self.desired.adopt.as_ref() == Some(&stored.file.cluster_id)
-        })
+        let stored = self.stored_identity();
+        stored.filter(|stored| stored.copy_state(&self.desired) == Some(CopyState::Adopting))
     }
 
     /// Returns why the cluster must not use its bucket and its peer regions, if it is a copy.

@@ -94,7 +94,7 @@ pub enum Error {
     },
     /// Another program is listening on a node's port.
     #[error(
-        "port {port} of {node} is in use by another program; stop that program, and {node} will start automatically. If this directory is a copy, set spec.storage.adoptAsCopy instead"
+        "port {port} of {node} is in use by another program; stop that program, and {node} will start automatically"
     )]
     PortInUse {
         /// The node.

@@ -10,6 +10,7 @@ use super::dir::{read_file, write_file};
 
 /// The newest supported format version of `cluster.json`.
 pub const FORMAT: u32 = 2;
+const ORIGINALS_MAX: usize = 8;
 
 /// The identity of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,18 +27,20 @@ pub struct IdentityFile {
     /// The initial members in the `Bootstrap` call. Empty before that call, and in format 1.
     #[serde(default)]
     pub initial_members: BTreeSet<u64>,
-    /// The ID of the original, if the cluster is an adopted copy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied_from: Option<String>,
+    /// If the cluster is an adopted copy, the ID of its original, then that of the original's
+    /// original, and so on. A volume has an earlier ID until its node has started.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copied_from: Vec<String>,
 }
 
 impl IdentityFile {
     /// Returns the identity that a copy of this cluster gets when it is adopted.
     #[must_use]
     pub fn for_copy(&self) -> Self {
+        let originals = std::iter::once(&self.cluster_id).chain(&self.copied_from);
         Self {
             cluster_id: uuid::Uuid::new_v4().to_string(),
-            copied_from: Some(self.cluster_id.clone()),
+            copied_from: originals.take(ORIGINALS_MAX).cloned().collect(),
             ..self.clone()
         }
     }
@@ -47,7 +50,7 @@ impl IdentityFile {
     /// own ID, so that a copy of the copy does not inherit the permission.
     #[must_use]
     pub fn isolation(&self, connected: Option<&str>) -> Option<String> {
-        let (original, id) = (self.copied_from.as_ref()?, &self.cluster_id);
+        let (original, id) = (self.copied_from.first()?, &self.cluster_id);
         (connected != Some(id.as_str())).then(|| {
             format!(
                 "this cluster is a copy of cluster {original}; check that its backup location, \
@@ -118,7 +121,7 @@ mod tests {
             name: "rides".into(),
             is_formed: true,
             initial_members: BTreeSet::new(),
-            copied_from: None,
+            copied_from: Vec::new(),
         };
         assert_eq!(read(&path).expect("read"), Some(identity));
     }
@@ -134,7 +137,7 @@ mod tests {
             name: "rides".into(),
             is_formed: true,
             initial_members: [1, 3].into(),
-            copied_from: None,
+            copied_from: Vec::new(),
         };
         write(&path, &identity).expect("written");
         assert_eq!(std::fs::read_to_string(&path).expect("read"), text);

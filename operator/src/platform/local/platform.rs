@@ -22,8 +22,8 @@ use crate::model::backup::BackupPolicy;
 use crate::model::regions::{ClusterName, Regions};
 use crate::model::tls::Policy;
 use crate::model::{
-    Action, Addresses, Cluster, ClusterIdentity, Defaults, DesiredMember, Disk, GroupSettings,
-    Inventory, NodeObject, Phase, ResourceStep, RotationStep,
+    Action, Addresses, Cluster, ClusterIdentity, CopyState, Defaults, DesiredMember, Disk,
+    GroupSettings, Inventory, NodeObject, Phase, ResourceStep, RotationStep,
 };
 use crate::platform::node_config::{Advertise, Listen, NodeConfig, Seed, Tls};
 use crate::platform::{Observe, Platform};
@@ -251,7 +251,7 @@ impl LocalPlatform {
                         name: name.to_owned(),
                         is_formed: false,
                         initial_members: BTreeSet::new(),
-                        copied_from: None,
+                        copied_from: Vec::new(),
                     },
                 )
             }
@@ -279,10 +279,27 @@ impl LocalPlatform {
                 cluster_id,
                 is_formed: false,
                 initial_members: BTreeSet::new(),
-                copied_from: None,
+                copied_from: Vec::new(),
                 ..old
             },
         )
+    }
+
+    /// Returns the state of the copy, if the spec declares the directory as one, or if its nodes
+    /// last ran in another directory that still holds the same cluster.
+    fn copy_state(&self, cluster_id: &str) -> Result<Option<CopyState>, Error> {
+        if self.adopted_copy.as_deref() == Some(cluster_id) {
+            return Ok(Some(CopyState::Adopting));
+        }
+        // The data of a node is in `DIR/nodes/<name>/data`.
+        let root_of = |config: NodeConfig| Dir::open(config.data_dir.ancestors().nth(3)?).ok();
+        let is_original = |other: &Dir| {
+            let found = identity::read(&other.identity()).ok().flatten();
+            other.root() != self.dir.root() && found.is_some_and(|it| it.cluster_id == cluster_id)
+        };
+        let mut roots = self.configs()?.into_values().filter_map(root_of);
+        let original = roots.find(is_original);
+        Ok(original.map(|dir| CopyState::FromDirectory(dir.root().display().to_string())))
     }
 
     /// Gives a copy of a cluster's directory new ports, a new CA and a new ID. The identity is
@@ -441,7 +458,7 @@ impl LocalPlatform {
             let node = self.dir.node(&member.name);
             let config = NodeConfig {
                 cluster_id: cluster_id.to_owned(),
-                copied_from: None,
+                copied_from: Vec::new(),
                 node_id: member.id.0,
                 name: member.name.clone(),
                 zone: member.zone.clone(),
@@ -532,7 +549,8 @@ impl LocalPlatform {
         if !supervisor.may_start(Instant::now()) {
             return Ok(());
         }
-        config.copied_from = identity::read(&self.dir.identity())?.and_then(|it| it.copied_from);
+        let identity = identity::read(&self.dir.identity())?;
+        config.copied_from = identity.map_or(Vec::new(), |it| it.copied_from);
         // The directory may have been moved since.
         config.data_dir = node.data();
         config.access_config = self.dir.access_config();
@@ -651,8 +669,7 @@ impl Observe for LocalPlatform {
             ),
             nodes: BTreeMap::new(),
             orphaned: None,
-            copied_from_namespace: None,
-            adopts_copy: false,
+            copy: None,
             access: self.observe_access()?,
             backup_config: backup::observe(&self.dir, self.backup.as_ref()),
             trust: tls::trust(&self.dir)?,
@@ -689,12 +706,12 @@ impl Observe for LocalPlatform {
                 *lookup = Err(why.clone());
             }
         }
-        let own_id = inventory.identity.as_ref().map(|it| &it.cluster_id);
         let mut phases = inventory.nodes.values().map(|node| node.phase);
-        if own_id.is_some_and(|id| self.adopted_copy.as_ref() == Some(id))
+        if let Some(ClusterIdentity { cluster_id, .. }) = &inventory.identity
             && phases.all(|phase| phase == Phase::Absent)
         {
-            (inventory.orphaned, inventory.adopts_copy) = (self.adopted_copy.clone(), true);
+            inventory.copy = self.copy_state(cluster_id)?;
+            inventory.orphaned = inventory.copy.as_ref().map(|_| cluster_id.clone());
         }
         Ok(inventory)
     }
@@ -732,7 +749,7 @@ impl Platform for LocalPlatform {
             return Ok(());
         };
         match step {
-            ResourceStep::RepairIdentity => self.adopt_copy(&options),
+            ResourceStep::AdoptCopy => self.adopt_copy(&options),
             ResourceStep::ApplyAccessConfig => access.apply(),
             ResourceStep::PublishClientSecrets => {
                 let address = self.client_address()?;

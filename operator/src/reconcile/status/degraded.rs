@@ -9,6 +9,7 @@ use super::inputs::{Facts, Inputs, keep, name_of, names_of};
 use super::progress;
 use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::crd::{NodeState, NodeStatus};
+use crate::model::CopyState;
 use crate::model::{NodeObject, NodeView, volume};
 use crate::plan::Blocked;
 use crate::reconcile::apply::DryRun;
@@ -45,6 +46,29 @@ fn with_only_copies(fault: ConditionUpdate, inputs: &Inputs<'_>) -> ConditionUpd
     }
 }
 
+fn describe_copy(copy: &CopyState, cluster_id: &str) -> String {
+    let adopt = format!("set spec.storage.adopt: {cluster_id}");
+    match copy {
+        CopyState::Adopting => format!("the copy of cluster {cluster_id} is being adopted"),
+        CopyState::FromNamespace(namespace) => format!(
+            "the volumes were copied from the namespace {namespace}, so no nodes are started. To \
+             run them as a cluster of their own, {adopt}. The original is not affected"
+        ),
+        CopyState::FromDirectory(directory) => format!(
+            "the directory is a copy of {directory}, so no nodes are started. To run it as a \
+             cluster of its own, {adopt} and spec.storage.adoptAsCopy: true. To let it take the \
+             place of the original, delete the original"
+        ),
+        CopyState::Restored { confirmation } => format!(
+            "the volumes and their identity were restored from a backup, and their original may \
+             still exist, so no nodes are started. To run them as a cluster of their own, {adopt} \
+             and spec.storage.adoptAsCopy: true. If the original is gone for good, and they take \
+             over its backups, peer regions and sinks, {adopt} and \
+             spec.storage.replaceOriginal: {confirmation}"
+        ),
+    }
+}
+
 fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -> ConditionUpdate {
     use ConditionType::Degraded;
     let Inputs {
@@ -63,16 +87,8 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         return ConditionUpdate::yes(Degraded, Reason::IdentityMissing, message);
     }
     if let Some(Blocked::Orphaned { cluster_id }) = &plan.get().blocked {
-        if observed.inventory().adopts_copy {
-            let message = format!("the copy of cluster {cluster_id} is being adopted");
-            return ConditionUpdate::yes(Degraded, Reason::CopiedVolumes, message);
-        }
-        if let Some(namespace) = &observed.inventory().copied_from_namespace {
-            let message = format!(
-                "the volumes were copied from the namespace {namespace}, so no nodes are started. \
-                 To run them as a cluster of their own, set spec.storage.adopt: {cluster_id}. The \
-                 original is not affected"
-            );
+        if let Some(copy) = &observed.inventory().copy {
+            let message = describe_copy(copy, cluster_id);
             return ConditionUpdate::yes(Degraded, Reason::CopiedVolumes, message);
         }
         let message = format!(

@@ -217,6 +217,9 @@ impl OperatorInterceptor {
         if let Some(why) = self.changes_retained_object(state, call) {
             return Some(why);
         }
+        if state.copies.is_restored(before) {
+            return None;
+        }
         // Once the `KvCluster` is deleted, any object may be deleted.
         let cluster = self.shared.cluster()?;
         let id = node_of(before)?;

@@ -17,7 +17,7 @@ use super::interceptor::OperatorInterceptor;
 use super::nodes::Nodes;
 use super::scenario::{self, Event};
 use super::state::{Faults, NAME, NAMESPACE, Shared, key, node_of, revision_of, revisions};
-use super::{backups, panics, regions, suspension, world};
+use super::{backups, copies, panics, regions, suspension, world};
 use crate::api::kinds;
 use crate::clock;
 
@@ -291,7 +291,21 @@ impl Run {
         if super::access::are_in_run(seed) {
             super::access::execute(&mut run).await;
         }
+        if copies::are_in_run(seed) && !has_backups {
+            copies::execute(&mut run, has_regions).await;
+        }
         run.settle().await;
+    }
+
+    /// Advances the simulation until the cluster matches its spec, for at most `limit`.
+    pub async fn wait_until_converged(&mut self, limit: Duration) {
+        let until = Instant::now() + limit;
+        while Instant::now() < until && self.shared.get().failure.is_none() {
+            if self.divergence().is_none() {
+                return;
+            }
+            self.advance(Duration::from_secs(2)).await;
+        }
     }
 
     async fn settle(&mut self) {

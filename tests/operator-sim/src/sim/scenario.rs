@@ -69,6 +69,13 @@ pub fn create_cluster(shared: &Shared, spec: &Value) {
     }
 }
 
+/// Deletes the `KvCluster`.
+pub fn delete_cluster(shared: &Shared) {
+    let cluster = key(&kinds::CLUSTER, NAME);
+    let _ = { &shared.server }.change(|store| store.delete(&cluster, &Value::Null, None));
+    record_change(shared);
+}
+
 fn record_change(shared: &Shared) {
     let cluster = shared.cluster();
     let mut state = shared.get();
@@ -181,7 +188,7 @@ pub async fn execute(run: &mut Run, event: Event) {
     }
 }
 
-fn random_node(state: &mut super::state::State) -> Option<u64> {
+pub fn random_node(state: &mut super::state::State) -> Option<u64> {
     let ids: Vec<u64> = state.up().into_iter().collect();
     let most = u64::try_from(ids.len()).ok()?.checked_sub(1)?;
     let at = usize::try_from(state.between(0, most).as_millis()).ok()?;
@@ -238,12 +245,7 @@ async fn recreate(run: &mut Run) {
     if !shared.get().model.is_bootstrapped() {
         return;
     }
-    shared.server.change(|store| {
-        store
-            .delete(&key(&kinds::CLUSTER, NAME), &Value::Null, None)
-            .is_ok()
-    });
-    record_change(&shared);
+    delete_cluster(&shared);
     shared.get().counts.clusters_recreated += 1;
     let pause = shared.get().between(15_000, 40_000);
     run.advance(pause).await;

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::copies::Copies;
 use super::counts::Counts;
 use super::suspension::Suspension;
 use super::trace::Trace;
@@ -72,6 +73,7 @@ pub struct State {
     pub stopped: BTreeSet<u64>,
     pub specs: VecDeque<SpecVersion>,
     pub suspension: Suspension,
+    pub copies: Copies,
     /// The time of the last change to the `KvCluster`.
     pub changed: Instant,
     /// The first violated invariant.
@@ -102,6 +104,7 @@ impl Shared {
             stopped: BTreeSet::new(),
             specs: VecDeque::new(),
             suspension: Suspension::default(),
+            copies: Copies::default(),
             changed: Instant::now(),
             failure: None,
             is_converged: false,

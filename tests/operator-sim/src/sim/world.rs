@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::copies;
 use super::state::{NAMESPACE, Process, Shared, State, key, node_of};
 use crate::api::http::is_ready;
 use crate::api::{Key, Kind, Store, Writer, kinds};
@@ -235,6 +236,12 @@ fn pods(store: &mut Store, state: &mut State, reports_unknown_phase: bool) {
                 || !has_volumes_and_secrets(store, pod)
                 || !state.chance(0.3)
             {
+                continue;
+            }
+            if let Some(exited) = copies::start(store, state, id) {
+                let conditions = json!([{"type": "Ready", "status": "False"}]);
+                let status = json!({"containerStatuses": exited, "conditions": conditions});
+                patch_status(store, at, &status);
                 continue;
             }
             run(state, id, uid);

@@ -146,20 +146,10 @@ pub async fn check_tag(
     if !tag.is_of_change() {
         return Ok(());
     }
-    let rows = Rows {
-        group: group.0,
-        source: RowSource::ChangeLog as i32,
-        start: key_at(group, position),
-        end: key_after(group, position),
-        max_rows: 1,
-        max_bytes: u64::MAX,
-        consistency: Consistency::Strong as i32,
-        ..Default::default()
-    };
+    let range = (key_at(group, position), key_after(group, position));
     let (database, caller) = (context.database, &context.caller);
-    let read = database.rows(caller, rows, context.deadline).await?;
-    let is_same = match read.rows.first() {
-        Some(row) => ChangeRecord::decode(row.value.clone()).is_ok_and(|it| Tag::of(&it) == *tag),
+    let is_same = match first_change(context, group.0, range).await? {
+        Some((_, value)) => ChangeRecord::decode(value).is_ok_and(|it| Tag::of(&it) == *tag),
         None => {
             // The state must be newer than the rows, or the change could be trimmed in between.
             let log = log_of(&**database, caller, group.0, context.deadline).await?;
@@ -169,6 +159,27 @@ pub async fn check_tag(
         }
     };
     is_same.then_some(()).ok_or_else(rolled_back)
+}
+
+/// Returns the key and the value of the first change of a partition in a range of keys.
+async fn first_change(
+    context: &Context<'_>,
+    group: u64,
+    (start, end): (Bytes, Bytes),
+) -> Result<Option<(Bytes, Bytes)>, Error> {
+    let rows = Rows {
+        group,
+        source: RowSource::ChangeLog as i32,
+        start,
+        end,
+        max_rows: 1,
+        max_bytes: u64::MAX,
+        consistency: Consistency::Strong as i32,
+        ..Default::default()
+    };
+    let (database, caller) = (context.database, &context.caller);
+    let read = database.rows(caller, rows, context.deadline).await?;
+    Ok(read.rows.into_iter().next().map(|row| (row.key, row.value)))
 }
 
 /// Returns DynamoDB's error for an unknown shard (opensearch-project/data-prepper issue 4401).
@@ -303,22 +314,12 @@ async fn seek(
     let (mut low, mut high) = (first, number_of(&ended).unwrap_or(0).saturating_add(1));
     while low < high {
         let middle = low + (high - low) / 2;
-        let rows = Rows {
-            group,
-            source: RowSource::ChangeLog as i32,
-            start: key_at(GroupId(group), &position_of(middle)),
-            end: key_at(GroupId(group), &position_of(high)),
-            max_rows: 1,
-            max_bytes: u64::MAX,
-            consistency: Consistency::Strong as i32,
-            ..Default::default()
-        };
-        let (database, caller) = (context.database, &context.caller);
-        let read = database.rows(caller, rows, context.deadline).await?;
-        let older = read.rows.first().and_then(|row| {
-            let change = ChangeRecord::decode(row.value.clone()).ok()?;
+        let key = |number| key_at(GroupId(group), &position_of(number));
+        let found = first_change(context, group, (key(middle), key(high))).await?;
+        let older = found.and_then(|(key, value)| {
+            let change = ChangeRecord::decode(value).ok()?;
             let is_older = HlcTimestamp(change.timestamp).wall_ms() < from_ms;
-            number_of(&row.key[POSITION_AT..]).filter(|_| is_older)
+            number_of(&key[POSITION_AT..]).filter(|_| is_older)
         });
         match older {
             Some(number) => low = number + 1,

@@ -1,7 +1,9 @@
 //! Creates, restores, adopts and replaces the identity Secret.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use kv_ring::NodeId;
 
@@ -39,26 +41,39 @@ impl KubernetesPlatform {
         Ok(())
     }
 
-    /// Gives an adopted copy an identity of its own, if the spec asks for that. It first deletes
-    /// the copied objects that hold the original's certificates, addresses and bucket. The identity
-    /// is replaced last, so that an interrupted attempt is repeated.
-    pub(super) async fn adopt_copy(&mut self) -> Result<(), Error> {
-        if self.observer.copy_to_adopt().is_none() {
+    /// Deletes the `StatefulSet`s and the pods that were copied with the volumes.
+    pub(super) async fn stop_copy(&mut self) -> Result<(), Error> {
+        let observer = &self.observer;
+        // Another operator may have adopted the copy and started its nodes in the meantime.
+        let sets = observer.all(&observer.caches.stateful_sets);
+        let is_new = |set: &Arc<StatefulSet>| {
+            let mut owners = set.owner_references().iter();
+            owners.any(|owner| owner.uid == observer.desired.uid)
+        };
+        if sets.iter().any(is_new) {
             return Ok(());
         }
-        self.observer.read_supplied_ca().await?;
-        let observer = &self.observer;
-        let Some(original) = observer.copy_to_adopt() else {
-            return Ok(());
-        };
-        let secret = original.for_copy(&observer.desired, observer.supplied_pair())?;
-        for set in observer.all(&observer.caches.stateful_sets) {
+        for set in sets {
             self.writer.delete(&*set).await?;
         }
         let pods = observer.all(&observer.caches.pods);
         for pod in pods.iter().filter(|pod| id_of(&pod.metadata).is_some()) {
             self.writer.delete(&**pod).await?;
         }
+        Ok(())
+    }
+
+    /// Gives an adopted copy an identity of its own. It first deletes the copied objects that hold
+    /// the original's certificates, addresses and bucket. The identity is replaced last, so that an
+    /// interrupted attempt is repeated.
+    pub(super) async fn adopt_copy(&mut self) -> Result<(), Error> {
+        self.stop_copy().await?;
+        self.observer.read_supplied_ca().await?;
+        let observer = &self.observer;
+        let Some(original) = observer.copy_to_adopt() else {
+            return Ok(());
+        };
+        let secret = original.for_copy(&observer.desired, observer.supplied_pair())?;
         let cluster = &observer.desired.name;
         let nodes = observer.members().into_values().map(|member| member.name);
         for name in nodes.chain([names::backup_config(cluster)]) {

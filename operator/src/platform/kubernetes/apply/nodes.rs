@@ -133,7 +133,8 @@ impl KubernetesPlatform {
         let file = |name: &str| format!("{}/{name}", objects::CONFIG_DIR).into();
         NodeConfig {
             cluster_id: cluster_id.to_owned(),
-            copied_from: { self.observer.own().ok() }.and_then(|own| own.file.copied_from.clone()),
+            copied_from: { self.observer.own() }
+                .map_or(Vec::new(), |own| own.file.copied_from.clone()),
             node_id: member.id,
             name: member.name.clone(),
             zone: member.zone.clone(),

@@ -179,10 +179,9 @@ impl Platform for KubernetesPlatform {
     async fn apply_resource(&mut self, step: ResourceStep) -> Result<(), Error> {
         self.before_step = (self.writer.writes(), self.stale_steps);
         match step {
-            ResourceStep::RepairIdentity => {
-                self.adopt_copy().await?;
-                self.repair_identity().await
-            }
+            ResourceStep::RepairIdentity => self.repair_identity().await,
+            ResourceStep::StopCopy => self.stop_copy().await,
+            ResourceStep::AdoptCopy => self.adopt_copy().await,
             ResourceStep::RepairCredentials => {
                 let repaired = self.repair_credentials().await;
                 self.settle(repaired)
