@@ -12,8 +12,8 @@ from test_scale import TABLE, failed_requests
 pytestmark = [pytest.mark.kind, pytest.mark.part("kubernetes-failures")]
 
 NODE_OBJECTS = ("v1", "ServiceAccount"), ("v1", "ConfigMap"), ("v1", "Secret"), ("apps/v1", "StatefulSet")
-#: Pauses the node, so that the copy is consistent. Its cgroup contains the ID of its container.
-SNAPSHOT = 'pids=$(grep -l "$2" /proc/[0-9]*/cgroup | cut -d/ -f3); kill -STOP $pids; cp -a "$0" "$1"; kill -CONT $pids'
+#: Sends a signal to a node. Its cgroup contains the ID of its container.
+SIGNAL = 'kill -$0 $(grep -l "$1" /proc/[0-9]*/cgroup | cut -d/ -f3)'
 
 
 @pytest.fixture
@@ -31,13 +31,27 @@ def restored(found):
     return {key: value for key, value in found.items() if key != "status"} | {"metadata": metadata}
 
 
+def on_host(pod, *command):
+    subprocess.run(["docker", "exec", pod["spec"]["nodeName"], *command], check=True, timeout=60)
+
+
+def signal_all(pods, signal):
+    for pod in pods.values():
+        on_host(pod, "sh", "-c", SIGNAL, signal, pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2])
+
+
 def copy_volumes(kind, rides, namespace):
-    pods = rides.pods()
-    for name, claim in rides.volumes().items():
-        volume = kind.find("persistentvolume", claim["spec"]["volumeName"], None)
-        pod, path = pods[f"{name.removeprefix('data-')}-0"], volume["spec"]["hostPath"]["path"]
-        container = pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
-        subprocess.run(["docker", "exec", pod["spec"]["nodeName"], "sh", "-c", SNAPSHOT, path, f"{path}-copy", container], check=True, timeout=60)
+    """Copies all volumes at the same moment, as a group snapshot does."""
+    pods, claims = rides.pods(), rides.volumes()
+    volumes = {name: kind.find("persistentvolume", claim["spec"]["volumeName"], None) for name, claim in claims.items()}
+    signal_all(pods, "STOP")
+    for name, volume in volumes.items():
+        path = volume["spec"]["hostPath"]["path"]
+        on_host(pods[f"{name.removeprefix('data-')}-0"], "cp", "-a", path, f"{path}-copy")
+    signal_all(pods, "CONT")
+    for name, claim in claims.items():
+        volume = volumes[name]
+        path = volume["spec"]["hostPath"]["path"]
         spec = {key: value for key, value in volume["spec"].items() if key != "claimRef"}
         spec |= {"hostPath": {"path": f"{path}-copy"}, "persistentVolumeReclaimPolicy": "Retain"}
         metadata = {"name": f"{volume['metadata']['name']}-copy", "labels": {"copy": namespace}}

@@ -32,6 +32,7 @@ SEEDS = {
     "REGIONS_SEEDS": (3, 240),
     "CAPACITY_SEEDS": (63, 180),
     "LEADERLESS_SEEDS": (8, 300),
+    "LASTING_SEEDS": (18, 360),
     "REPLAY_SEEDS": (2, 4),
     "OPERATOR_SEEDS": (32, 100),
 }

@@ -20,6 +20,7 @@
 //! | `gateway` | Routes requests to the leaders of their partitions, and retries them. |
 //! | `meta_replica` | The replica of the metadata group, and the control loops of its leader. |
 //! | [`scheduler`] | Places replicas and leaders, and decides on splits. |
+//! | [`health`] | Finds slow nodes and broken links. |
 //! | [`events`] | The events that the runtime logs, with their reasons. |
 //! | [`read`] | Reads of items and ranges from applied state. |
 //! | [`partition`] | The state machine of a partition. It applies writes and splits. |
@@ -42,6 +43,7 @@ pub mod consensus;
 mod context;
 pub mod events;
 mod gateway;
+pub mod health;
 pub mod heat;
 pub mod ids;
 pub mod leaderless;

@@ -28,6 +28,18 @@ mutants! {
     CommitsDeposedCommand,
     /// Grants votes right after a restart.
     VotesWithinLeaseAfterRestart,
+    /// Keeps the leaders on a node that is unhealthy.
+    UnhealthyNodeKeepsLeaders,
+    /// Moves all leaders off an unhealthy node except that of the metadata.
+    UnhealthyNodeKeepsMetadata,
+    /// Lets the scheduler return leaders to an unhealthy node.
+    BalancesOntoUnhealthyNode,
+    /// Finds a node unhealthy although its peers are as slow.
+    SlownessIgnoresPeers,
+    /// Sends frames on a broken link instead of through another node.
+    NeverRelays,
+    /// Treats an attempt that was abandoned for a new leader as if it had no effect.
+    AbandonedAttemptIsCertain,
     /// Votes and registers without asking any peer whether the disk is an old copy.
     SkipsStartCheck,
     /// Replicates with a region that has started from older disks.

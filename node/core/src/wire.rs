@@ -12,16 +12,20 @@
 //!   kind 3: heartbeats of quiesced groups, or their responses. Addressed like kind 0.
 //!           body   = sent_at u64 BE | echo u64 BE |
 //!                    repeated ( group | from | to | term | commit, u64 BE each )
+//!   kind 4: a frame to pass on to node `target`.          body = is_bulk u8 | frame
+//!   kind 5: a frame of node `target` that was passed on.  body = 0 u8 | frame
+//!   kind 6: a probe for the health monitor.               body = prost Probe
 //! ```
 //! Frames come from authenticated peers. Even so, an invalid length or tag causes an error and
 //! never a panic.
 //!
 //! The `heartbeats` module encodes coalesced heartbeats, and `codec` decodes Raft messages safely.
 //! [`capacity`] has the messages of global admission control. [`quorum`] has those of leaderless
-//! tables.
+//! tables, and [`health`] has probes and relayed frames.
 
 pub mod capacity;
 pub(crate) mod codec;
+pub mod health;
 mod heartbeats;
 pub mod quorum;
 
@@ -33,8 +37,8 @@ use raft::eraftpb;
 use self::capacity::{CapacityRequest, CapacityResponse};
 pub use self::heartbeats::{Heartbeat, HeartbeatFrame, Heartbeats};
 use crate::api;
-use crate::ids::GroupId;
 pub use crate::ids::RequestId;
+use crate::ids::{GroupId, NodeId};
 use crate::meta::wire::{DiskMark, MetaEvents, MetaRequest, MetaResponse, MetaWatch, NodeReport};
 
 /// The newest frame version that this build reads. A node sends frames in the version that its disk
@@ -412,6 +416,17 @@ pub enum Frame {
         wall_ms: u64,
         kind: PeerMessage,
     },
+    /// A frame that the sender cannot deliver to `to` itself.
+    Relay {
+        to: NodeId,
+        is_bulk: bool,
+        frame: Bytes,
+    },
+    /// A frame of the node `from`, which the sender has passed on.
+    Relayed {
+        from: NodeId,
+        frame: Bytes,
+    },
 }
 
 fn header(version: u8, kind: u8, target: u64, capacity: usize) -> BytesMut {
@@ -486,6 +501,8 @@ pub fn kind_name(frame: &[u8]) -> &'static str {
     match (frame.get(1), frame.get(HEADER_BYTES).map(|key| key >> 3)) {
         (Some(0), _) => "raft",
         (Some(&heartbeats::KIND), _) => "heartbeats",
+        (Some(&(health::RELAY | health::RELAYED)), _) => "relay",
+        (Some(&health::PROBE), _) => "probe",
         (_, Some(1)) => "request",
         (_, Some(2)) => "response",
         (_, Some(3)) => "snapshot-chunk",
@@ -522,7 +539,8 @@ pub fn target(frame: &[u8]) -> Result<Target, Error> {
     match frame[1] {
         0 | heartbeats::KIND => Ok(Target::Every),
         1 => Ok(Target::Group(GroupId(to))),
-        2 => Ok(Target::Reactor(to as u32)),
+        2 | health::RELAY => Ok(Target::Reactor(to as u32)),
+        health::RELAYED => target(health::inner(frame)?),
         kind => Err(Error::Kind(kind)),
     }
 }
@@ -531,6 +549,9 @@ pub fn target(frame: &[u8]) -> Result<Target, Error> {
 /// can carry Raft messages for many groups, and reactors that own none of them need not wake.
 pub fn receivers(frame: &[u8], reactors: u32) -> Result<Vec<u32>, Error> {
     let target = target(frame)?;
+    if frame[1] == health::RELAYED {
+        return receivers(health::inner(frame)?, reactors);
+    }
     if target != Target::Every {
         return Ok((0..reactors)
             .filter(|reactor| target.is_for(*reactor, reactors))
@@ -584,6 +605,9 @@ fn raft_header(body: &mut impl Buf) -> Result<(RaftHeader, usize), Error> {
 /// false.
 pub fn decode(frame: &Bytes, is_wanted: impl Fn(GroupId) -> bool) -> Result<Frame, Error> {
     let to = target(frame)?;
+    if matches!(frame[1], health::RELAY | health::RELAYED) {
+        return health::unwrap(frame);
+    }
     let mut body = frame.slice(HEADER_BYTES..);
     if to != Target::Every {
         let body = Body::decode(body)?;

@@ -87,7 +87,8 @@ pub async fn handle(
         headers.insert(header::DATE, date);
     }
     let is_last = client.is_older_than(server.config.connection_age)
-        || server.config.is_stopping.load(Ordering::Relaxed);
+        || server.config.is_stopping.load(Ordering::Relaxed)
+        || server.config.cannot_serve.load(Ordering::Relaxed);
     // HTTP/2 connections get a GOAWAY frame instead, and only when the listener stops, because many
     // clients fail the requests that they send while that frame is in flight.
     if is_last && parts.version <= Version::HTTP_11 {

@@ -113,6 +113,8 @@ pub struct Config {
     pub limits: Arc<Limits>,
     /// Set when the node is about to stop. Responses then ask clients to reconnect.
     pub is_stopping: Arc<AtomicBool>,
+    /// Set while the node is stalled or cut off, with the same effect.
+    pub cannot_serve: Arc<AtomicBool>,
     /// The clock against which signature dates are checked.
     pub clock: Arc<WallClock>,
     /// Set in a proxy. Each request then uses a session of it instead of the server's database.
@@ -136,6 +138,7 @@ impl Default for Config {
             in_flight_max: 4096,
             limits: Arc::default(),
             is_stopping: Arc::default(),
+            cannot_serve: Arc::default(),
             clock: Arc::default(),
             proxy: None,
         }

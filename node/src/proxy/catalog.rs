@@ -20,7 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::pool::{Pool, unexpected_reply};
+use super::pool::{Destination, Pool, unexpected_reply};
 use super::{confirmation_interval, now_us};
 use crate::proxy_service::wire::{
     CatalogChanges, CatalogQuery, ChangedTable, KnownTable, ProxyCall, ProxyCallKind,
@@ -268,7 +268,7 @@ impl Catalog {
         let sent_us = now_us();
         let reply = self
             .pool
-            .call(0, catalog_call(&query), true, deadline)
+            .call(Destination::ANY, catalog_call(&query), true, deadline)
             .await?;
         let ProxyReplyKind::Catalog(changes) = reply.into_kind()? else {
             return Err(unexpected_reply());

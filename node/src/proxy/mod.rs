@@ -28,6 +28,7 @@ mod outages;
 mod pool;
 mod reads;
 mod session;
+mod slots;
 mod warming;
 mod write_back;
 mod writes;

@@ -12,10 +12,13 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use kv_api::Error;
+use kv_core::admission::backlog::{Backlog, Ticket};
+use kv_core::ids::GroupId;
 use kv_proto::admin::ProxyFrame;
 use kv_proto::admin::proxy_client::ProxyClient;
+use parking_lot::Mutex;
 use prost::Message as _;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout_at};
 use tonic::transport::Channel;
@@ -23,6 +26,7 @@ use tonic::{Code, Status};
 
 use super::now_us;
 use super::outages::Outages;
+use super::slots::Slots;
 use crate::proxy_service::wire::{FRAME_BYTES_MAX, ProxyCall, ProxyReply, ProxyReplyKind};
 use crate::transport::Dialer;
 
@@ -32,6 +36,8 @@ const DATA_CONNECTIONS: usize = 3;
 /// [`SLOT_BYTES`] that it sends. The node limits the memory of its replies.
 const SLOTS: usize = DATA_CONNECTIONS * 256;
 const SLOT_BYTES: usize = 64 << 10;
+/// After waiting this long for slots, a call tries another node.
+const SLOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a reply may arrive after the deadline. The node itself responds by then.
 const REPLY_GRACE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -41,7 +47,7 @@ const CERTIFICATE_POLL: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     Up,
-    /// The node still serves requests, but gets them only if no other node is up.
+    /// The node is stopping or unhealthy. It gets requests only if no other node is up.
     Stopping,
     Down,
 }
@@ -64,7 +70,7 @@ pub(super) struct Link {
     /// The first is the control connection.
     clients: ArcSwap<Vec<ProxyClient<Channel>>>,
     next_client: AtomicUsize,
-    slots: Arc<Semaphore>,
+    slots: Arc<Slots>,
     health: watch::Sender<Health>,
     /// A heartbeat is in flight.
     pub is_beating: AtomicBool,
@@ -84,7 +90,7 @@ impl Link {
             address: address.to_owned(),
             clients: ArcSwap::new(clients(dialer, address)),
             next_client: AtomicUsize::new(0),
-            slots: Arc::new(Semaphore::new(SLOTS)),
+            slots: Slots::new(SLOTS),
             health: watch::Sender::new(Health::Down),
             is_beating: AtomicBool::new(false),
             outages: outages.clone(),
@@ -118,13 +124,15 @@ impl Link {
     /// Sends the request of a client.
     async fn send(
         self: Arc<Self>,
+        partition: GroupId,
         call: &mut ProxyCall,
         is_read: bool,
         deadline: Instant,
     ) -> Result<ProxyReply, Failure> {
         let slots = (1 + call.encoded_len() / SLOT_BYTES).min(SLOTS);
-        let slots = self.slots.clone().acquire_many_owned(slots as u32);
-        let Ok(Ok(slots)) = timeout_at(deadline.into(), slots).await else {
+        let slots = self.slots.acquire(partition.0, slots);
+        let limit = deadline.min(Instant::now() + SLOT_TIMEOUT);
+        let Ok(slots) = timeout_at(limit.into(), slots).await else {
             return Err(Failure::NotRun(
                 "too many requests are waiting for it".into(),
             ));
@@ -227,6 +235,38 @@ pub(super) struct Pool {
     seeds: Vec<Arc<Link>>,
     nodes: ArcSwap<BTreeMap<u64, Arc<Link>>>,
     next_link: AtomicUsize,
+    backlog: Mutex<Backlog>,
+}
+
+/// Where a call should go.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Destination {
+    pub partition: GroupId,
+    /// The node that presumably leads the partition, or 0.
+    pub leader: u64,
+}
+
+impl Destination {
+    /// For calls that concern the metadata, or a partition that is not known.
+    pub const ANY: Destination = Destination {
+        partition: GroupId::META,
+        leader: 0,
+    };
+}
+
+/// The place of a call in the backlog, which it leaves also if its client disconnects.
+struct Waiting<'a> {
+    backlog: &'a Mutex<Backlog>,
+    ticket: Option<Ticket>,
+    is_served: bool,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            self.backlog.lock().leave(ticket, self.is_served, now_us());
+        }
+    }
 }
 
 impl Pool {
@@ -240,6 +280,7 @@ impl Pool {
                 .collect(),
             nodes: ArcSwap::default(),
             next_link: AtomicUsize::new(0),
+            backlog: Mutex::default(),
             dialer,
             outages,
         }
@@ -312,24 +353,34 @@ impl Pool {
         }
     }
 
-    /// Sends a call to the node `preferred`, or else to any other, until one replies.
+    /// Sends a call to the presumed leader, or else to any other node, until one replies.
     ///
     /// # Errors
     /// [`Error::OutcomeUnknown`] if a call that is not a read may have run, and otherwise
     /// [`Error::Unavailable`] at the deadline.
     pub async fn call(
         &self,
-        mut preferred: u64,
+        to: Destination,
         mut call: ProxyCall,
         is_read: bool,
         deadline: Instant,
     ) -> Result<ProxyReply, Error> {
-        let mut problem = None;
+        let (partition, mut preferred, mut problem) = (to.partition, to.leader, None);
+        let bytes = call.encoded_len();
+        let mut waiting = Waiting {
+            backlog: &self.backlog,
+            ticket: Some(self.backlog.lock().enter(partition, bytes, now_us())),
+            is_served: false,
+        };
         while Instant::now() < deadline {
+            self.backlog.lock().admit(partition, now_us())?;
             if let Some(link) = self.link(preferred).or_else(|| self.any_link()) {
                 let node = link.node;
-                match link.send(&mut call, is_read, deadline).await {
-                    Ok(reply) => return Ok(reply),
+                match link.send(partition, &mut call, is_read, deadline).await {
+                    Ok(reply) => {
+                        waiting.is_served = !matches!(reply.kind, Some(ProxyReplyKind::Error(_)));
+                        return Ok(reply);
+                    }
                     Err(Failure::Lost(why)) if !is_read => {
                         return Err(Error::OutcomeUnknown(format!(
                             "the proxy has sent the request to node {node}, but got no response: {why}"

@@ -15,9 +15,10 @@ use kv_api::{
     TransactError, TransactResult, Write, WriteResponse,
 };
 use kv_cache::Value;
+use kv_core::ids::GroupId;
 
 use super::Proxy;
-use super::pool::unexpected_reply;
+use super::pool::{Destination, unexpected_reply};
 use super::reads::{Read, Served};
 use crate::proxy_service::wire::{ConflictsQuery, ProxyCall, ProxyCallKind, ProxyReplyKind};
 use crate::runtime::clock::Clock;
@@ -43,7 +44,10 @@ impl kv_api::proxy::Proxy for Proxy {
         deadline: Instant,
     ) -> Result<RelayedResponse, Error> {
         let call = ProxyCall::new(&Caller::default(), ProxyCallKind::Relay(call));
-        let reply = self.pool.call(0, call, is_read, deadline).await?;
+        let reply = self
+            .pool
+            .call(Destination::ANY, call, is_read, deadline)
+            .await?;
         // The client's next request must find what this one has changed or described. If this
         // fails, the response is still valid, and the catalog follows on its own.
         let _ = self.catalog.advance(reply.revision, false, deadline).await;
@@ -66,8 +70,11 @@ impl Proxy {
     ) -> Result<ProxyReplyKind, Error> {
         let routes = self.catalog.routes(keyspace);
         let placement = routes.as_ref().and_then(|routes| routes.placement(row));
-        let leader = placement.map_or(0, |placement| placement.leader.load(Ordering::Relaxed));
-        let reply = self.pool.call(leader, call, is_read, deadline).await?;
+        let to = placement.map_or(Destination::ANY, |placement| Destination {
+            partition: GroupId(placement.partition.group),
+            leader: placement.leader.load(Ordering::Relaxed),
+        });
+        let reply = self.pool.call(to, call, is_read, deadline).await?;
         if let Some(placement) = placement {
             placement.learn_leader(reply.leader);
         }
@@ -259,7 +266,7 @@ impl GlobalTables for Session {
         match self
             .proxy
             .pool
-            .call(0, call, true, deadline)
+            .call(Destination::ANY, call, true, deadline)
             .await?
             .into_kind()?
         {

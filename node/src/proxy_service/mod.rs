@@ -169,8 +169,11 @@ impl Proxy for ProxyService {
         &self,
         request: Request<ProxyStatus>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
+        let backend = self.backend()?;
+        let health = backend.mailboxes.health.assessment();
+        let is_impaired = health.symptom.is_some() || health.is_isolated;
         Ok(Response::new(HeartbeatResponse {
-            stopping: self.backend()?.is_stopping.load(Ordering::Relaxed),
+            stopping: is_impaired || backend.is_stopping.load(Ordering::Relaxed),
             commands: self.registry.on_heartbeat(request.into_inner()),
         }))
     }

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -35,7 +34,6 @@ const DIAL_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct Link {
     /// Held while dialing, so that concurrent requests share one attempt.
     state: Mutex<State>,
-    is_retired: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -55,9 +53,12 @@ pub(super) struct Connection {
 }
 
 impl Link {
-    /// Makes the next request open a new connection.
-    pub(super) fn retire(&self) {
-        self.is_retired.store(true, Ordering::Relaxed);
+    /// Makes the next request open a new connection, if `failed` is still the open one.
+    pub(super) fn abandon(&self, failed: &Connection) {
+        // The lock is held for long only while a new connection is being opened.
+        if let Ok(mut state) = self.state.try_lock() {
+            state.connection.take_if(|it| it.opened == failed.opened);
+        }
     }
 
     /// Returns the open connection, or tries each endpoint once.
@@ -67,10 +68,8 @@ impl Link {
         own: Arc<Credentials>,
     ) -> Result<Connection, Error> {
         let mut state = self.state.lock().await;
-        let is_retired = self.is_retired.swap(false, Ordering::Relaxed);
         state.connection.take_if(|open| {
-            is_retired
-                || open.sender.is_closed()
+            open.sender.is_closed()
                 || open.opened.elapsed() > CONNECTION_AGE
                 || !Arc::ptr_eq(&open.credentials, &own)
         });

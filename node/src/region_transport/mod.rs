@@ -172,17 +172,14 @@ impl Network {
         let connecting = peer.link.connect(&peer.config, self.credentials());
         let connection = timeout(limit, connecting).await;
         let connection = connection.map_err(|_| Error::ConnectTimeout)??;
-        let sending = connection.send(&peers.region, to, method, body);
+        let sending = connection.clone().send(&peers.region, to, method, body);
         let response = tokio::time::timeout_at(began + limit, sending).await;
-        response.map_err(|_| Error::Timeout)?
-    }
-
-    /// Makes the next request to the region `to` use a new connection, which may reach another
-    /// node.
-    pub fn reconnect(&self, to: &str) {
-        if let Some(peer) = self.peers().named(to) {
-            peer.link.retire();
+        let response = response.unwrap_or(Err(Error::Timeout));
+        // The node may be stalled or cut off from its cluster, and a new connection reaches another.
+        if let Err(Error::Timeout | Error::Rejected(Rejection::Failed(_))) = response {
+            peer.link.abandon(&connection);
         }
+        response
     }
 
     /// Returns the node's current certificate, and the CAs of its cluster.

@@ -91,10 +91,6 @@ impl Regions {
                 }
                 Err(error) => {
                     tracing::debug!(region = peer, %error, "a region did not answer a greeting");
-                    // After other errors, the transport has no connection.
-                    if matches!(error, Error::Timeout | Error::Rejected(_)) {
-                        self.network.reconnect(&peer);
-                    }
                 }
             }
             tokio::time::sleep(INTERVAL).await;

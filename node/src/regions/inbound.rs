@@ -26,6 +26,9 @@ static NEXT_REACTOR: AtomicU32 = AtomicU32::new(0);
 #[async_trait::async_trait]
 impl Handler for Regions {
     async fn handle(&self, from: &str, method: Method, body: Bytes) -> Result<Bytes, Rejection> {
+        if let Some(why) = self.mailboxes.why_not_serving() {
+            return Err(Rejection::Failed(why));
+        }
         match method {
             Method::Greet => self.welcome(from, body).await,
             Method::Replicate => self.replicate(from, body).await,

@@ -26,6 +26,7 @@ use kv_core::api::{
     Caller, Consistency, Error, Get, GetResponse, Operation, Page, PageResponse, Response, Rows,
     RowsResponse, Write, WriteResponse,
 };
+use kv_core::health::Symptom;
 use kv_core::ids::GroupId;
 use kv_core::meta::records::TableState;
 use kv_core::meta::view::Route;
@@ -277,6 +278,9 @@ impl Client {
         strong: bool,
         read: impl FnOnce(&dyn Store) -> Option<T>,
     ) -> Option<T> {
+        if self.mailboxes.health.assessment().symptom == Some(Symptom::SlowReads) {
+            return None;
+        }
         let clock = self.mailboxes.clock;
         let guard = if strong {
             route

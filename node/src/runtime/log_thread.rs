@@ -51,10 +51,17 @@ pub fn run(
             writes.extend(job.writes);
         }
         let entries = writes.iter().flat_map(|write| &write.entries);
-        bytes += entries.map(|entry| entry.data.len()).sum::<usize>();
+        let batch_bytes = entries.map(|entry| entry.data.len()).sum::<usize>();
+        bytes += batch_bytes;
         let began = Instant::now();
-        let appended =
-            space_waiter.retry_until_space("an append to the log", || log.append(&writes, sync));
+        // Each attempt is measured alone, because a full disk is not a slow one.
+        let appended = space_waiter.retry_until_space("an append to the log", || {
+            let (health, clock) = (&mailboxes.health, mailboxes.clock);
+            health.begin_append(clock.mono_us());
+            let appended = log.append(&writes, sync);
+            health.end_append(batch_bytes, sync, clock.mono_us());
+            appended
+        });
         mailboxes.log_append.observe(began.elapsed().as_secs_f64());
         if let Err(error) = appended {
             // The state on disk is now unknown, so nothing that depends on it may be acknowledged.

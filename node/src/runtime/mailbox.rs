@@ -11,6 +11,7 @@ use flume::{Sender, TrySendError};
 use kv_core::admission::{Charge, Controller, MemoryKind, Throttle};
 use kv_core::api::regions::ReplicaChange;
 use kv_core::api::{Caller, Error, Operation, Response};
+use kv_core::health::Monitor;
 use kv_core::ids::{GroupId, NodeId};
 use kv_core::meta::View;
 use kv_core::meta::adoption::AdoptCopy;
@@ -110,6 +111,9 @@ pub struct Mailboxes {
     pub clock: Clock,
     pub page_memory: PageMemory,
     pub admission: Arc<Controller>,
+    pub health: Arc<Monitor>,
+    /// Whether [`Self::why_not_serving`] had a reason in the last tick.
+    pub cannot_serve: Arc<AtomicBool>,
     pub(super) reject_writes: AtomicBool,
     pub(super) suspects: Mutex<BTreeSet<NodeId>>,
     /// The duration of log appends, including the fsync.
@@ -172,6 +176,16 @@ impl Mailboxes {
 
     pub fn view(&self) -> Arc<View> {
         self.view.load_full()
+    }
+
+    /// Returns why clients are better served by another node, if this one is stalled or cut off.
+    pub fn why_not_serving(&self) -> Option<String> {
+        let (health, view) = (self.health.assessment(), self.view.load());
+        if let Some(symptom) = health.symptom.filter(|_| health.is_stalled()) {
+            return Some(format!("this node {}", health.describe(symptom)));
+        }
+        let needs_peers = view.leaderless.is_empty() && view.state.cluster.replication_factor > 1;
+        (health.is_isolated && needs_peers).then(|| "this node cannot reach any other".to_owned())
     }
 
     /// Whether this cluster is a copy, and `view` still has the addresses and the backups of the

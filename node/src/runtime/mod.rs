@@ -11,6 +11,7 @@
 //! - `reactor_task`: the task that drives one reactor.
 //! - [`mailbox`]: the channels into the reactors.
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
+//! - `health_thread`: the thread that compares the node with its peers.
 //! - [`reads`]: engine reads with bounded latency and memory.
 //! - [`large_responses`]: limits the memory and CPU time of large responses.
 //! - `invalidations`: records changed rows for the proxies of the cache tier.
@@ -26,6 +27,7 @@
 pub mod clock;
 mod disk_full;
 mod engine_thread;
+mod health_thread;
 mod invalidations;
 pub mod large_responses;
 mod log_thread;
@@ -42,11 +44,12 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use flume::{bounded, unbounded};
 use kv_core::admission::{Charge, Controller};
+use kv_core::health::Monitor;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{self, Fatal, Input, Lane, Reactor};
 use kv_core::store::{LogStore, Store};
-use kv_core::wire;
+use kv_core::wire::{self, health::Probe};
 use tokio::sync::watch;
 
 use self::clock::Clock;
@@ -58,8 +61,8 @@ use crate::telemetry::{latency_seconds, trace_forward};
 
 /// The capacity of a reactor's mailbox.
 const MAILBOX_EVENTS: usize = 64 << 10;
-/// The capacity of the queues of the log thread and the engine thread.
-const LOG_JOBS: usize = 1024;
+/// The capacity of the engine thread's queue.
+const ENGINE_JOBS: usize = 1024;
 
 /// The in-memory Raft logs may use the process's memory divided by this.
 const LOG_MEMORY_DIVISOR: u64 = 8;
@@ -163,7 +166,7 @@ impl Config {
         flush_log_bytes: usize,
         reservations: Arc<reactor::RangeReservations>,
         snapshot_bandwidth: Arc<reactor::SnapshotBandwidth>,
-        admission: Arc<Controller>,
+        mailboxes: &Mailboxes,
         has_synced_writes: Arc<AtomicBool>,
     ) -> reactor::Config {
         reactor::Config {
@@ -183,7 +186,8 @@ impl Config {
             },
             reservations,
             snapshot_bandwidth,
-            admission,
+            admission: mailboxes.admission.clone(),
+            health: mailboxes.health.clone(),
             has_synced_writes,
         }
     }
@@ -196,6 +200,8 @@ pub struct Runtime {
     reactors: Vec<tokio::task::JoinHandle<()>>,
     threads: Vec<JoinHandle<()>>,
     space_waiter: SpaceWaiter,
+    /// Dropped to stop the health thread.
+    stop_health: flume::Sender<()>,
 }
 
 impl std::fmt::Debug for Runtime {
@@ -225,7 +231,9 @@ impl Prepared {
             .unzip();
         let (notifications, notification_receivers): (Vec<_>, Vec<_>) =
             (0..config.reactors).map(|_| unbounded()).unzip();
-        let (log_sender, log_receiver) = bounded(LOG_JOBS);
+        // The queue holds all that the reactors can have in flight, so none ever waits for it.
+        let appends = reactor::APPENDS_MAX as usize * config.reactors as usize;
+        let (log_sender, log_receiver) = bounded(appends);
         let (revision, _) = watch::channel(0);
         let mailboxes = Arc::new(Mailboxes {
             node: config.node,
@@ -236,6 +244,13 @@ impl Prepared {
             clock: Clock,
             page_memory: reads::PageMemory::new(Memory::detect().usable()),
             admission: Arc::new(Controller::new(Memory::detect().usable())),
+            health: Arc::new(Monitor::new(
+                config.node,
+                config.incarnation,
+                config.seeds.clone(),
+                config.tuning.probation_us,
+            )),
+            cannot_serve: Arc::default(),
             reject_writes: AtomicBool::new(false),
             suspects: Default::default(),
             log_append: latency_seconds(),
@@ -290,7 +305,7 @@ impl Prepared {
         let log_bytes = flush_log_bytes(Memory::detect().usable(), config.reactors);
         let now = mailboxes.clock.now();
         let (mut reactors, mut threads) = (Vec::new(), Vec::new());
-        let (engine_sender, engine_receiver) = bounded(LOG_JOBS);
+        let (engine_sender, engine_receiver) = bounded(ENGINE_JOBS);
         // Load the view once, because the first reactor may publish a new one while the last is
         // still recovering.
         let seen = mailboxes.view();
@@ -300,7 +315,7 @@ impl Prepared {
                 log_bytes,
                 reservations.clone(),
                 snapshot_bandwidth.clone(),
-                mailboxes.admission.clone(),
+                &mailboxes,
                 has_synced_writes.clone(),
             );
             let reactor =
@@ -327,6 +342,11 @@ impl Prepared {
             };
             reactors.push(tokio::spawn(task.run()));
         }
+        let (stop_health, stopped) = bounded(0);
+        let (thread_mailboxes, engine, stop) = (mailboxes.clone(), store.clone(), fatal.clone());
+        threads.push(spawn("health".into(), move || {
+            health_thread::run(&*engine, &*network, &stopped, &thread_mailboxes, &stop)
+        })?);
         let (purge, purges) = bounded(1);
         let (thread_mailboxes, purge_log, stop) = (mailboxes.clone(), log.clone(), fatal.clone());
         threads.push(spawn("log purge".into(), move || {
@@ -361,6 +381,7 @@ impl Prepared {
             reactors,
             threads,
             space_waiter,
+            stop_health,
         })
     }
 }
@@ -388,6 +409,7 @@ impl Runtime {
     /// next start is fast.
     pub async fn stop(self) {
         self.space_waiter.stop_waiting();
+        drop(self.stop_health);
         for sender in &self.mailboxes.senders {
             // This fails only if the reactor has already stopped.
             let _ = sender.send_async(Event::Stop).await;
@@ -413,6 +435,9 @@ impl Runtime {
 /// as on a lossy network.
 pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
     let reactors = mailboxes.senders.len() as u32;
+    if let Some(probe) = Probe::of_frame(&frame) {
+        return mailboxes.health.on_probe(from, probe);
+    }
     if from != mailboxes.node {
         trace_forward(from, &frame);
     }

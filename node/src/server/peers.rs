@@ -91,6 +91,7 @@ impl Inbound for PeerInbound {
                 let why = format!("node {peer} knows of a later start of node {node}");
                 return (self.fatal)(FatalError::Core(Fatal::DiskRolledBack(why)));
             }
+            LinkEvent::Refused => return self.mailboxes.health.on_refused(NodeId(peer)),
             _ => return,
         };
         terminate(&Failure::new(ExitStatus::WrongIdentity, message));

@@ -30,7 +30,7 @@ use crate::runtime::Runtime;
 use crate::runtime::mailbox::Mailboxes;
 use crate::storage::{DataDir, MemoryDir, VolumeSize};
 use crate::telemetry::{Metrics, NodeMetrics};
-use crate::telemetry::{admission, capacity};
+use crate::telemetry::{admission, capacity, health};
 use crate::transport::{self, Hint, Transport};
 use kv_frontend::Limits;
 
@@ -106,6 +106,7 @@ impl Parts {
         metrics.register(|registry| node_metrics.register(registry));
         metrics.register(|registry| admission::register(&runtime.mailboxes.admission, registry));
         metrics.register(|registry| capacity::register(&runtime.mailboxes.admission, registry));
+        metrics.register(|registry| health::register(&runtime.mailboxes.health, registry));
         metrics.register(|registry| runtime.mailboxes.events.register(registry));
         let log_append = runtime.mailboxes.log_append.clone();
         let dropped_frames = runtime.mailboxes.dropped_frames.clone();
@@ -212,6 +213,7 @@ impl Parts {
             isolate_by_key: separate_accounts,
             limits,
             is_stopping: is_stopping.clone(),
+            cannot_serve: runtime.mailboxes.cannot_serve.clone(),
             clock: clock.clone(),
             ..kv_dynamo::Config::default()
         };
@@ -262,14 +264,14 @@ impl Parts {
                     .map_err(|e| Failure::new(ExitStatus::for_listen_error(&e), e))?;
                 let ready = control.clone();
                 let stopping = is_stopping.clone();
-                let health = move || match ready.not_ready() {
+                let readiness = move || match ready.not_ready() {
                     _ if stopping.load(Ordering::Relaxed) => Err("stopping".to_owned()),
                     Some(why) => Err(why.to_owned()),
-                    None => Ok(()),
+                    None => ready.mailboxes.why_not_serving().map_or(Ok(()), Err),
                 };
                 let pages = kv_probes::Pages {
                     metrics: Box::new(move || metrics.text()),
-                    readiness: Box::new(health),
+                    readiness: Box::new(readiness),
                 };
                 let task = tokio::spawn(kv_probes::serve(listener, pages));
                 Some((address, task))

@@ -9,6 +9,7 @@
 //! - `node`, [`admission`] and `background`: the metrics of the core, of admission control and of
 //!   background work.
 //! - [`capacity`]: the metrics of the capacity that tables consume.
+//! - [`health`]: the metrics of slow nodes and broken links.
 //! - `quorum`: the metrics of leaderless tables.
 //! - `forwards`: traces forwarded requests. [`kv_frontend::trace`] exports the spans.
 
@@ -18,6 +19,7 @@ pub mod capacity;
 mod drops;
 mod events;
 mod forwards;
+pub mod health;
 mod json;
 mod logging;
 mod metrics;

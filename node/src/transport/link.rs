@@ -298,6 +298,12 @@ impl Link {
                 .inbound
                 .link_event(self.peer, self.kind, LinkEvent::Rejected(*reason));
         }
+        if let LinkError::Dial(DialError::Connect { source, .. }) = error
+            && source.kind() == std::io::ErrorKind::ConnectionRefused
+        {
+            let inbound = &self.shared.inbound;
+            inbound.link_event(self.peer, self.kind, LinkEvent::Refused);
+        }
         let cause = error.source().map(tracing::field::display);
         if failures == 1 {
             tracing::warn!(peer = self.peer.0, link = self.kind.as_str(), %error, cause, "no connection to peer");

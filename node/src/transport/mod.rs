@@ -225,6 +225,8 @@ pub enum Admission {
 pub enum LinkEvent {
     Up,
     Down,
+    /// The peer's host refused the connection.
+    Refused,
     /// The peer rejected this node.
     Rejected(Reason),
 }

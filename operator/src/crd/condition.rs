@@ -148,6 +148,10 @@ reasons! {
     OrphanedVolumes,
     /// Degraded: the volumes were copied or restored from a backup, and are not adopted.
     CopiedVolumes,
+    /// Degraded: nodes are much slower than the others, so they lead no partitions.
+    NodesUnhealthy,
+    /// Degraded: nodes reach each other only through other nodes.
+    LinksBroken,
     /// Degraded: nodes have failed permanently and are being replaced.
     NodesLost,
     /// Degraded: partitions have no quorum.

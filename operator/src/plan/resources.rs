@@ -28,12 +28,13 @@ pub struct ResourcePlan {
 #[must_use]
 pub fn plan(input: &PlanInput<'_>) -> ResourcePlan {
     if let Some(copy) = &input.inventory.copy {
-        let step = match copy {
-            CopyState::Adopting => ResourceStep::AdoptCopy,
-            _ => ResourceStep::StopCopy,
+        let steps = match copy {
+            CopyState::Adopting => vec![ResourceStep::AdoptCopy],
+            CopyState::FromDirectory(_) => Vec::new(),
+            _ => vec![ResourceStep::StopCopy],
         };
         return ResourcePlan {
-            steps: vec![step],
+            steps,
             ..ResourcePlan::default()
         };
     }

@@ -196,6 +196,10 @@ impl Client {
         {
             self.endpoint.fetch_max(index + 1, Ordering::Relaxed);
         }
+        if result.as_ref().is_err_and(reqwest::Error::is_timeout) {
+            // The other connections in the pool may lead to the same frozen node.
+            *self.session.lock() = Arc::new(Session::load(&self.options, None)?);
+        }
         let (status, body) = result?;
         if status.is_success() {
             return Ok(body);

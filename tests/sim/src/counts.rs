@@ -36,6 +36,7 @@ counts! {
     splits_requested, splits, early_votes, children_existing, children_replayed, children_discarded, snapshots_overlapping,
     splits_of_stuck_leaders, splits_with_lost_responses, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
     restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, clock_skew_rejections, dedup_table_full,
+    health_events, relayed_frames,
     meta_snapshot_pages, meta_history_pages, barriers, batched_writes,
     joined, joins_undone, removed, replaced, replication_factor_changes, reductions_to_one_replica, marked_failed, overdue,
 }
@@ -48,6 +49,7 @@ impl Counts {
             snapshots_sent,
             snapshots_installed,
             catch_up_pages_sent,
+            relayed_frames,
             meta_snapshot_pages,
             meta_history_pages,
             truncations,
@@ -90,6 +92,7 @@ impl Counts {
         self.orphans_found += orphans_found;
         self.tombstones_purged += tombstones_purged;
         self.expired_items += expired_items;
+        self.relayed_frames += relayed_frames;
         self.elections += elections;
         self.index_entries += index_entries;
         self.snapshots_sent += snapshots_sent;

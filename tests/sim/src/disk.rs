@@ -63,6 +63,8 @@ pub struct Disk {
     /// version is written.
     pub version: u32,
     pub speed: Speed,
+    /// The start and the end of the slow reads in progress, in simulated µs.
+    pub slow_reads: Vec<(u64, u64)>,
     /// Whether a block of the engine is corrupt.
     pub is_corrupt: bool,
     is_full: bool,
@@ -82,6 +84,7 @@ impl Default for Disk {
             nonce: 0,
             version: kv_core::version::FIRST,
             speed: Speed::NORMAL,
+            slow_reads: Vec::new(),
             is_corrupt: false,
             is_full: false,
             is_busy: false,
@@ -138,6 +141,7 @@ impl Disk {
     pub fn crash(&mut self, random: &mut Random) {
         self.waiting.clear();
         self.running.clear();
+        self.slow_reads.clear();
         self.is_busy = false;
         self.set_full(false);
         self.log.crash(random.next_u64());

@@ -17,7 +17,7 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`,
+//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`, `lasting`,
 //!   [`leaderless`], `regions` and `scale_out`.
 //! - Measurements: [`traffic`] counts the frames of large clusters.
 
@@ -35,6 +35,7 @@ mod faults;
 mod growth;
 pub mod history;
 pub mod invariants;
+mod lasting;
 pub mod leaderless;
 pub mod ledger;
 pub mod linearizability;
@@ -150,6 +151,11 @@ pub fn run_with_capacity(options: Options) -> Outcome {
 /// Runs one seed with the usual faults in which clients use leaderless tables.
 pub fn run_with_leaderless(options: Options) -> Outcome {
     run_world(options, || leaderless::run(options))
+}
+
+/// Runs one seed in which a node or a link is impaired for good, and all requests must succeed.
+pub fn run_with_lasting_fault(options: Options) -> Outcome {
+    run_world(options, || lasting::run(options))
 }
 
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {

@@ -32,8 +32,10 @@ impl NetworkConditions {
 #[derive(Debug)]
 pub struct Network {
     pub conditions: NetworkConditions,
-    /// The links that are cut, as (from, to).
+    /// The pairs of nodes, as (from, to), between which no frame passes, even through a relay.
     cut: BTreeSet<(u64, u64)>,
+    /// The direct links that lose frames, with their loss per thousand.
+    pub lossy: BTreeMap<(u64, u64), u64>,
     /// The links that hold their frames back, and the simulated time at which they release them.
     held: BTreeMap<(u64, u64), u64>,
     pub lost: u64,
@@ -45,6 +47,7 @@ impl Default for Network {
         Network {
             conditions: NetworkConditions::NORMAL,
             cut: BTreeSet::new(),
+            lossy: BTreeMap::new(),
             held: BTreeMap::new(),
             lost: 0,
             duplicated: 0,
@@ -59,6 +62,7 @@ impl Network {
 
     pub fn restore(&mut self, from: u64, to: u64) {
         self.cut.remove(&(from, to));
+        self.lossy.remove(&(from, to));
     }
 
     /// Holds back the frames of a link until `until_us`, as a full buffer would.
@@ -68,6 +72,7 @@ impl Network {
 
     pub fn restore_all(&mut self) {
         self.cut.clear();
+        self.lossy.clear();
         self.held.clear();
         self.conditions = NetworkConditions::NORMAL;
     }
@@ -86,7 +91,11 @@ impl Network {
         random: &mut Random,
     ) -> [Option<u64>; 2] {
         let conditions = self.conditions;
-        if self.is_cut(from, to) || random.chance(conditions.loss_permille) {
+        let loss_permille = self
+            .lossy
+            .get(&(from, to))
+            .unwrap_or(&conditions.loss_permille);
+        if self.is_cut(from, to) || random.chance(*loss_permille) {
             self.lost += 1;
             return [None, None];
         }

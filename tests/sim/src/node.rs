@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::health::Monitor;
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
 use kv_core::reactor::{
@@ -39,6 +40,8 @@ const TOMBSTONE_MS: u64 = 8_000;
 /// The retention of streams. It barely exceeds how far back a client reads, so that change logs are
 /// truncated in a run.
 const STREAM_VISIBLE_MS: u64 = 5_000;
+/// The first probation of a node that was unhealthy.
+const PROBATION_US: u64 = 1_000_000;
 /// The interval between TTL scans.
 const EXPIRE_US: u64 = 100_000;
 /// The phases of a vector index build. Each is long enough for a fault to occur in it.
@@ -103,6 +106,8 @@ pub struct Node {
     pub slots: Vec<ReactorSlot>,
     /// The metadata view that the front ends use.
     pub view: Arc<View>,
+    /// The health monitor of the latest start.
+    pub health: Arc<Monitor>,
     transfers: BTreeMap<u64, Transfer>,
     /// The number of outputs after which the node crashes in the middle of a step.
     pub crash_after: Option<u64>,
@@ -135,6 +140,7 @@ impl Node {
             generation: 0,
             slots: Vec::new(),
             view: Arc::default(),
+            health: Arc::new(Monitor::new(NodeId(id), 0, Vec::new(), PROBATION_US)),
             transfers: BTreeMap::new(),
             crash_after: None,
             is_stopping: false,
@@ -175,6 +181,13 @@ impl Node {
         let admission = Arc::new(kv_core::admission::Controller::default());
         let snapshot_bandwidth = Arc::new(SnapshotBandwidth::default());
         let has_synced_writes = Arc::default();
+        let (node, peers) = (NodeId(self.id), seeds.clone().map(NodeId).collect());
+        self.health = Arc::new(Monitor::new(
+            node,
+            self.disk.incarnation,
+            peers,
+            PROBATION_US,
+        ));
         for reactor in 0..REACTORS {
             let config = Config {
                 node: NodeId(self.id),
@@ -191,6 +204,7 @@ impl Node {
                 reservations: reservations.clone(),
                 snapshot_bandwidth: snapshot_bandwidth.clone(),
                 admission: admission.clone(),
+                health: self.health.clone(),
                 has_synced_writes: Arc::clone(&has_synced_writes),
             };
             let reactor =
@@ -227,6 +241,7 @@ impl Node {
                 entries => entries,
             },
             balance_delay_us: STEADY_US,
+            probation_us: PROBATION_US,
             low_space_backoff_us: LOW_SPACE_US,
             regions: REGIONS,
             leaderless: LEADERLESS,

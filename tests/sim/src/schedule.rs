@@ -71,6 +71,11 @@ pub enum Fault {
         from: u64,
         to: u64,
     },
+    /// Breaks only the direct link, so that other nodes can relay its frames.
+    Break {
+        from: u64,
+        to: u64,
+    },
     Restore {
         from: u64,
         to: u64,
@@ -551,10 +556,14 @@ impl ScheduleBuilder<'_> {
             self.push(at, Fault::Isolate { node: from });
             self.push(end, Fault::Reconnect { node: from });
         } else if from != to {
-            self.push(at, Fault::Cut { from, to });
+            let fault = |from, to| match end.is_multiple_of(2) {
+                true => Fault::Cut { from, to },
+                false => Fault::Break { from, to },
+            };
+            self.push(at, fault(from, to));
             self.push(end, Fault::Restore { from, to });
             if self.random.chance(500) {
-                self.push(at, Fault::Cut { from: to, to: from });
+                self.push(at, fault(to, from));
                 self.push(end, Fault::Restore { from: to, to: from });
             }
         }

@@ -136,7 +136,7 @@ impl World {
     }
 }
 
-fn put(table: u64, name: String) -> Write {
+pub(super) fn put(table: u64, name: String) -> Write {
     let hash = partition_key(&[Part::S(&name)]);
     let mut item: Item = [("pk".to_owned(), AttributeValue::S(name))].into();
     let key = item::encode(&item);

@@ -7,7 +7,8 @@
 use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
     Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_forks, run_with_growth, run_with_leaderless, run_with_regions,
+    run_with_contention, run_with_forks, run_with_growth, run_with_lasting_fault,
+    run_with_leaderless, run_with_regions,
 };
 use rayon::prelude::*;
 
@@ -118,6 +119,11 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::MovesWithoutJointQuorum
         | Mutant::CopiesBeforeEpoch
         | Mutant::FiltersBeforeMerge => run_with_leaderless,
+        Mutant::UnhealthyNodeKeepsLeaders
+        | Mutant::UnhealthyNodeKeepsMetadata
+        | Mutant::BalancesOntoUnhealthyNode
+        | Mutant::SlownessIgnoresPeers
+        | Mutant::NeverRelays => run_with_lasting_fault,
         _ => run,
     }
 }

@@ -2,15 +2,15 @@
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
-//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS` and `REPLAY_SEEDS`.
-//! `FIRST_SEED` sets the first seed of the main scenario. The test runner selects these tests by
-//! the prefix `simulation_`.
+//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS`, `LASTING_SEEDS` and
+//! `REPLAY_SEEDS`. `FIRST_SEED` sets the first seed of the main scenario. The test runner selects
+//! these tests by the prefix `simulation_`.
 
 use kv_sim::backup::Tally;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_forks, run_with_growth, run_with_leaderless,
-    run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    run_with_contention, run_with_forks, run_with_growth, run_with_lasting_fault,
+    run_with_leaderless, run_with_lying_gossip, run_with_regions, run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -188,6 +188,12 @@ fn simulation_keeps_the_causal_history_of_leaderless_tables() {
         std::array::from_fn(|at| sums[at] + own[at])
     });
     assert!(!covered.contains(&0), "the seeds covered only {covered:?}");
+}
+
+#[test]
+fn simulation_serves_all_requests_during_a_lasting_fault() {
+    let seeds = setting("LASTING_SEEDS", 9);
+    run_seeds(run_with_lasting_fault, Some("lasting"), 0, seeds);
 }
 
 #[test]

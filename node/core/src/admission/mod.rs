@@ -9,6 +9,7 @@
 //! | `memory` | Accounts for memory that all partitions of a node share. |
 //! | [`capacity`] | Throughput limits for the whole cluster, and fairness between tables. |
 //! | [`background`] | Limits the share of time that background work may use under contention. |
+//! | [`backlog`] | Limits the requests that wait for partitions that do not respond. |
 //! | [`snapshot_bandwidth`] | Divides the node's bandwidth for replica moves among its reactors. |
 //! | [`space_backoff`] | Rejects new learners for a while after the disk was low on space. |
 //!
@@ -16,6 +17,7 @@
 //! front ends limit their own memory for connections, bodies and responses. See `docs/limits.md`.
 
 pub mod background;
+pub mod backlog;
 pub mod capacity;
 mod controller;
 mod memory;

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use super::reservations::RangeReservations;
 use crate::admission::Controller;
 use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
+use crate::health::Monitor;
 use crate::ids::NodeId;
 use crate::meta_replica::IndexPhases;
 use crate::partition::consumers::STREAM_RETENTION_MS;
@@ -41,6 +42,8 @@ pub struct Config {
     pub snapshot_bandwidth: Arc<SnapshotBandwidth>,
     /// The node's admission controller, shared by all its reactors.
     pub admission: Arc<Controller>,
+    /// The node's health monitor, shared by all its reactors.
+    pub health: Arc<Monitor>,
     /// Whether any reactor of the node has synced a write since the node's last mark.
     pub has_synced_writes: Arc<AtomicBool>,
 }
@@ -73,6 +76,8 @@ pub struct Tuning {
     pub balance_delay_us: u64,
     /// How long a node initially rejects learners after it was low on disk space, in µs.
     pub low_space_backoff_us: u64,
+    /// How long a node initially gets no leaders after it was unhealthy, in µs.
+    pub probation_us: u64,
     pub regions: RegionTuning,
     pub leaderless: LeaderlessTuning,
 }
@@ -91,6 +96,7 @@ impl Default for Tuning {
             dedup_entries_max: crate::admission::DEDUP_ENTRIES_MAX,
             balance_delay_us: BALANCE_DELAY_US,
             low_space_backoff_us: 300_000_000,
+            probation_us: 30_000_000,
             regions: RegionTuning::default(),
             leaderless: LeaderlessTuning::default(),
         }

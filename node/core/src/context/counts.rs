@@ -32,6 +32,8 @@ pub struct Counts {
     pub flushes: u64,
     pub stale_routes: u64,
     pub bad_frames: u64,
+    /// Frames that were passed on between two other nodes.
+    pub relayed_frames: u64,
     /// Forwarded requests that the network delivered a second time.
     pub replays: u64,
     /// Acknowledged requests that carried global index entries.

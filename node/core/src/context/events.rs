@@ -65,8 +65,10 @@ impl Context {
             Some(Reason::Shutdown)
         } else if self.admission.clock_ahead {
             Some(Reason::ClockSkew)
+        } else if self.admission.reject_writes {
+            Some(Reason::LowDiskSpace)
         } else {
-            self.admission.reject_writes.then_some(Reason::LowDiskSpace)
+            self.health.symptom.map(|_| Reason::Unhealthy)
         }
     }
 }

@@ -4,8 +4,8 @@
 //!   push ─► ... ─► finish ─► Output::Append n ─► Input::Appended n ─► the waiting groups
 //! ```
 //!
-//! Invariant: writes reach the disk in the order in which they were pushed, in one append per step.
-//! The append is synced if any of its writes requires that.
+//! Invariant: writes reach the disk in the order in which they were pushed, in at most one append
+//! per step. The append is synced if any of its writes requires that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,10 +14,18 @@ use crate::consensus::GroupLog;
 use crate::ids::GroupId;
 use crate::store::LogWrite;
 
+/// The most appends that a reactor has in flight. Further writes wait in the batch, so that a
+/// stalled disk does not block the reactor.
+pub const APPENDS_MAX: u64 = 64;
+/// Followers accept no more entries while this many bytes wait.
+const WAITING_BYTES_MAX: usize = 8 << 20;
+
 /// Collects log writes, and decides which appends are synced and which groups wait for them.
 #[derive(Debug, Default)]
 pub struct LogBatch {
     writes: Vec<LogWrite>,
+    /// The size of the entries in `writes`, in bytes.
+    bytes: usize,
     /// The groups that must be told when this batch is durable.
     groups: BTreeSet<GroupId>,
     sync: bool,
@@ -43,6 +51,7 @@ impl LogBatch {
 
     /// Adds a write that a crash may lose.
     pub fn push(&mut self, write: LogWrite) {
+        self.bytes += write.entries.iter().map(GroupLog::size).sum::<usize>();
         self.writes.push(write);
     }
 
@@ -82,11 +91,21 @@ impl LogBatch {
         self.sync |= sync;
     }
 
-    /// Ends the step. Returns its append, unless nothing was written.
+    fn must_wait(&self) -> bool {
+        self.last >= self.appended + APPENDS_MAX
+    }
+
+    /// Whether the disk is so far behind that entries from leaders must be dropped.
+    pub fn is_backlogged(&self) -> bool {
+        self.must_wait() && self.bytes >= WAITING_BYTES_MAX
+    }
+
+    /// Ends the step. Returns its append, unless nothing was written or the writes must wait.
     pub fn finish(&mut self) -> Option<Output> {
-        if self.writes.is_empty() {
+        if self.writes.is_empty() || self.must_wait() {
             return None;
         }
+        self.bytes = 0;
         self.last += 1;
         if self.sync {
             self.last_with_data = self.last;
@@ -112,6 +131,18 @@ impl LogBatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn writes_wait_while_the_disk_is_far_behind() {
+        let mut log = LogBatch::default();
+        for number in 1..APPENDS_MAX + 3 {
+            log.push_for(GroupId(number), LogWrite::default());
+            assert_eq!(log.finish().is_some(), number <= APPENDS_MAX);
+        }
+        log.on_appended(APPENDS_MAX);
+        assert!(matches!(log.finish(), Some(Output::Append { writes, .. }) if writes.len() == 2));
+        assert_eq!(log.on_appended(APPENDS_MAX + 1).len(), 2);
+    }
 
     #[test]
     fn syncs_only_appends_that_require_it() {

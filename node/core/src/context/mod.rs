@@ -46,6 +46,7 @@ use crate::admission::background::Scheduler;
 use crate::admission::space_backoff::SpaceBackoff;
 use crate::consensus::warnings::RaftWarnings;
 use crate::gateway::Gateway;
+use crate::health::Assessment;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, TRANSACTIONS_TABLE, TableState};
@@ -90,6 +91,8 @@ pub struct Context {
     /// How far the median of those clocks and this node's is ahead of the monotonic clock, in ms.
     median_ahead_ms: Option<i64>,
     pub is_shutting_down: bool,
+    /// The health of this node and of its links, as of the last tick.
+    pub health: Arc<Assessment>,
 }
 
 impl Context {
@@ -108,7 +111,7 @@ impl Context {
             log: LogBatch::default(),
             outbox: Outbox::new(config.version),
             raft_warnings: RaftWarnings::default(),
-            gateway: Gateway::new(config.admission.clone()),
+            gateway: Gateway::new(config.admission.clone(), config.reactors),
             next_request: 0,
             admission: AdmissionState {
                 dedup_entries_max: config.tuning.dedup_entries_max,
@@ -120,6 +123,7 @@ impl Context {
             clocks: BTreeMap::new(),
             median_ahead_ms: None,
             is_shutting_down: false,
+            health: Arc::default(),
             config,
         }
     }

@@ -92,6 +92,37 @@ impl Context {
         }
     }
 
+    /// Redirects the frames of this step that would take a broken link. A frame that this node
+    /// passes on for another keeps its way, so that none travels in a circle.
+    pub fn use_relays(&mut self) {
+        if self.health.relays.is_empty() {
+            return;
+        }
+        for output in &mut self.outbox.outputs {
+            if let Output::Send { to, lane, frame } = output
+                && let Some(relay) = self.health.relays.get(to)
+                && !wire::health::is_relayed(frame)
+            {
+                *frame = wire::health::relay(*to, *lane == Lane::Bulk, frame);
+                *to = *relay;
+            }
+        }
+    }
+
+    /// Passes a frame of the node `from` on to `to`.
+    pub fn pass_on(&mut self, from: NodeId, to: NodeId, is_bulk: bool, frame: &[u8]) {
+        if to == self.config.node || to == from {
+            self.counts.bad_frames += 1;
+            return;
+        }
+        self.counts.relayed_frames += 1;
+        self.outbox.push(Output::Send {
+            to,
+            lane: if is_bulk { Lane::Bulk } else { Lane::Small },
+            frame: wire::health::relayed(from, frame),
+        });
+    }
+
     pub fn send_reply(&mut self, to: ReplyTo, reply: ForwardResponse) {
         let reply = ForwardResponse {
             attempt: to.attempt,

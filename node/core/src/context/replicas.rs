@@ -6,7 +6,7 @@ use super::Context;
 use super::io::{Fatal, Output};
 use super::piggyback::AcknowledgedIndex;
 use crate::consensus::{GroupLog, RaftGroup, Tick};
-use crate::events::LeaderHistory;
+use crate::events::{LeaderHistory, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta_replica::{Metadata, Sends};
 use crate::mutants::{Mutant, active};
@@ -228,9 +228,37 @@ impl Context {
             let Some(replica) = self.replicas.get_mut(&id) else {
                 continue;
             };
-            if let Some(to) = replica.group.best_successor() {
+            if let Some(to) = replica.group.best_successor(&self.health.avoided) {
                 replica.leaders.transfer(&mut replica.group, to, reason);
                 self.dirty.insert(id);
+            }
+        }
+    }
+
+    /// Transfers the leadership of each group that has a healthy voter to take it. Unlike a node
+    /// that stops, an unhealthy one is a better leader than none.
+    pub fn transfer_leaders_to_healthy_nodes(&mut self) {
+        for (id, replica) in &mut self.replicas {
+            let group = &mut replica.group;
+            if !group.may_propose()
+                || *id == GroupId::META && active(Mutant::UnhealthyNodeKeepsMetadata)
+            {
+                continue;
+            }
+            // A replica that is leaving would pass the leadership on again.
+            let target = self.view.group(*id).map_or(&[][..], |it| &it.target);
+            let stays = |replica: &ReplicaId| {
+                target.is_empty() || target.iter().any(|member| member.replica == replica.0)
+            };
+            let voters = group.voters().iter().copied().map(ReplicaId);
+            let others: Vec<_> = voters
+                .filter(|it| *it != group.replica && stays(it))
+                .collect();
+            let avoided = &self.health.avoided;
+            let to = group.best_successor_among(&others, avoided, self.now);
+            if let Some(to) = to.filter(|to| !group.is_on(*to, avoided)) {
+                replica.leaders.transfer(group, to, Some(Reason::Unhealthy));
+                self.dirty.insert(*id);
             }
         }
     }

@@ -16,6 +16,10 @@ pub enum Kind {
     NodeFailed,
     NodeDraining,
     NodeRemoved,
+    NodeUnhealthy,
+    NodeRecovered,
+    LinkBroken,
+    LinkRestored,
     TableCreated,
     TableDeleted,
     IndexBuildStarted,
@@ -70,17 +74,22 @@ pub enum Reason {
     Restart,
     Shutdown,
     Size,
+    SlowReactor,
+    SlowReads,
+    SlowSyncs,
     Split,
     Transfer,
     UnderReplicated,
+    Unhealthy,
     Unknown,
     Unreachable,
+    UnreliableNetwork,
     Warning,
     Throttled(Throttle),
 }
 
 impl Kind {
-    pub const ALL: [Kind; 35] = [
+    pub const ALL: [Kind; 39] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -92,6 +101,10 @@ impl Kind {
         Kind::NodeFailed,
         Kind::NodeDraining,
         Kind::NodeRemoved,
+        Kind::NodeUnhealthy,
+        Kind::NodeRecovered,
+        Kind::LinkBroken,
+        Kind::LinkRestored,
         Kind::TableCreated,
         Kind::TableDeleted,
         Kind::IndexBuildStarted,
@@ -132,6 +145,10 @@ impl Kind {
             Kind::NodeFailed => "node_failed",
             Kind::NodeDraining => "node_draining",
             Kind::NodeRemoved => "node_removed",
+            Kind::NodeUnhealthy => "node_unhealthy",
+            Kind::NodeRecovered => "node_recovered",
+            Kind::LinkBroken => "link_broken",
+            Kind::LinkRestored => "link_restored",
             Kind::TableCreated => "table_created",
             Kind::TableDeleted => "table_deleted",
             Kind::IndexBuildStarted => "index_build_started",
@@ -173,6 +190,10 @@ impl Kind {
             Kind::NodeFailed => "a node was marked failed",
             Kind::NodeDraining => "a node is being drained",
             Kind::NodeRemoved => "a node was removed",
+            Kind::NodeUnhealthy => "this node is much slower than its peers",
+            Kind::NodeRecovered => "this node is as fast as its peers again",
+            Kind::LinkBroken => "the link to a node is broken; another node relays its messages",
+            Kind::LinkRestored => "the link to a node works again",
             Kind::TableCreated => "a table was created",
             Kind::TableDeleted => "a table was deleted",
             Kind::IndexBuildStarted => "an index build started",
@@ -206,6 +227,8 @@ impl Kind {
             self,
             Kind::NodeDown
                 | Kind::NodeFailed
+                | Kind::NodeUnhealthy
+                | Kind::LinkBroken
                 | Kind::RegionDown
                 | Kind::RegionSuspended
                 | Kind::RegionRemoved
@@ -234,6 +257,7 @@ impl Kind {
                 Reason::Shutdown,
                 Reason::LowDiskSpace,
                 Reason::ClockSkew,
+                Reason::Unhealthy,
                 Reason::MembershipChange,
                 Reason::LeaderBalancing,
                 Reason::Load,
@@ -264,6 +288,12 @@ impl Kind {
             Kind::SnapshotInstalled => vec![Reason::NewReplica, Reason::FellBehind],
             Kind::NodeUp => vec![Reason::Joined, Reason::Restart, Reason::Reachable],
             Kind::NodeDown => vec![Reason::Unreachable, Reason::Restart],
+            Kind::NodeUnhealthy | Kind::NodeRecovered => vec![
+                Reason::SlowSyncs,
+                Reason::SlowReads,
+                Reason::SlowReactor,
+                Reason::UnreliableNetwork,
+            ],
             Kind::NodeFailed => vec![Reason::RepairDelayExpired, Reason::Requested],
             Kind::NodeDraining
             | Kind::NodeRemoved
@@ -276,8 +306,8 @@ impl Kind {
                 Throttle::ALL.map(Reason::Throttled).to_vec()
             }
             Kind::HintsDelivered => vec![Reason::Completed],
-            Kind::RegionUp | Kind::RepairResumed => vec![Reason::Reachable],
-            Kind::RegionDown | Kind::RepairStalled => vec![Reason::Unreachable],
+            Kind::RegionUp | Kind::RepairResumed | Kind::LinkRestored => vec![Reason::Reachable],
+            Kind::RegionDown | Kind::RepairStalled | Kind::LinkBroken => vec![Reason::Unreachable],
             Kind::RegionSuspended => vec![Reason::Size, Reason::LowDiskSpace],
             Kind::RegionRemoved => vec![Reason::Unreachable, Reason::Size],
             Kind::TableReplicaAdded => vec![Reason::Requested, Reason::Completed],
@@ -321,11 +351,16 @@ impl Reason {
             Reason::Restart => "restart",
             Reason::Shutdown => "shutdown",
             Reason::Size => "size",
+            Reason::SlowReactor => "slow_reactor",
+            Reason::SlowReads => "slow_reads",
+            Reason::SlowSyncs => "slow_syncs",
             Reason::Split => "split",
             Reason::Transfer => "transfer",
             Reason::UnderReplicated => "under_replicated",
+            Reason::Unhealthy => "unhealthy",
             Reason::Unknown => "unknown",
             Reason::Unreachable => "unreachable",
+            Reason::UnreliableNetwork => "unreliable_network",
             Reason::Warning => "warning",
             Reason::Throttled(throttle) => throttle.name(),
         }

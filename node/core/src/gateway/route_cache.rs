@@ -105,6 +105,14 @@ impl RouteCache {
         news
     }
 
+    /// The presumed leader of a group.
+    pub fn leader(&self, view: &View, group: GroupId) -> Option<NodeId> {
+        match self.records.get(&group) {
+            Some((_, leader)) => *leader,
+            None => view.read_delegate(group)?.leader(),
+        }
+    }
+
     pub fn set_leader(&mut self, view: &View, group: GroupId, leader: Option<NodeId>) {
         if let Some((_, known)) = self.records.get_mut(&group) {
             *known = leader;

@@ -4,7 +4,7 @@
 //!   Request ─► route of the row ─► Forward to the presumed leader ─► response ─► client
 //!                 ▲                                                     │
 //!                 ├── back-off ◄── not leader, stale route, not applied ┤
-//!                 └── another replica, same request id ◄── timeout ─────┘
+//!                 └── same request id ◄── timeout, new leader, link down ┘
 //! ```
 //!
 //! A request keeps its id across attempts, so a late, lost or repeated attempt is never applied
@@ -19,19 +19,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use prost::Message as _;
 
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
 use crate::admission::Controller;
+use crate::admission::backlog::{Backlog, Ticket};
 use crate::api::{ArchiveRequest, Caller, Consistency, Error, Operation, Response, Rows};
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::GroupRecord;
+use crate::mutants::{Mutant, active};
 use crate::time::{HlcTimestamp, Now, TICK_US};
 use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 
 /// The timeout of one attempt, in µs.
 const ATTEMPT_TIMEOUT_US: u64 = 1_000_000;
+/// An attempt is checked at this interval for a new leader or an unreachable target, in µs.
+const CHECK_US: u64 = 200_000;
 /// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
 const BACK_OFF_US: u64 = 10_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
@@ -72,8 +77,12 @@ struct Pending {
     sent: u32,
     /// The node to which the current attempt was sent.
     target: Option<NodeId>,
-    /// When the current attempt times out or the back-off ends, in monotonic µs.
+    /// When the current attempt was sent, in monotonic µs, and the presumed leader at that time.
+    sent_at: (u64, Option<NodeId>),
+    /// When the current attempt is checked or the back-off ends, in monotonic µs.
     until: u64,
+    /// The place in the backlog, from the first attempt on.
+    ticket: Option<Ticket>,
     /// The leader that the last response named.
     leader_hint: Option<NodeId>,
     /// Whether an attempt that may have been proposed got no definite response.
@@ -105,6 +114,9 @@ pub struct Gateway {
     /// Nodes that the first attempt avoids. The suspicion may be wrong, so later attempts ignore
     /// it.
     pub suspects: BTreeSet<NodeId>,
+    /// Nodes that do not respond to probes. They get an attempt only if a replica names them.
+    pub unreachable: BTreeSet<NodeId>,
+    pub backlog: Backlog,
     /// Routes that partitions have reported and that the view does not have yet.
     routes: RouteCache,
     clocks: PartitionClocks,
@@ -114,9 +126,10 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    pub fn new(admission: Arc<Controller>) -> Gateway {
+    pub fn new(admission: Arc<Controller>, reactors: u32) -> Gateway {
         Gateway {
             admission,
+            backlog: Backlog::new(reactors),
             ..Gateway::default()
         }
     }
@@ -129,6 +142,20 @@ impl Gateway {
     pub fn group_of(&self, view: &View, table: u64, row: &[u8]) -> Option<GroupId> {
         let route = self.routes.lookup(view, table, row, false)?;
         Some(route.group.group())
+    }
+
+    /// Checks that no row of a transaction is in a partition whose requests are being rejected.
+    ///
+    /// # Errors
+    /// See [`Backlog::admit`].
+    pub fn admit_rows<'a>(
+        &self,
+        view: &View,
+        rows: impl Iterator<Item = &'a Bytes>,
+        now: Now,
+    ) -> Result<(), Error> {
+        let mut routes = rows.filter_map(|row| view.route(row));
+        routes.try_for_each(|route| self.backlog.admit(route.group.group(), now.mono_us))
     }
 
     /// The HLC timestamp of the partition that serves a row, as far as this gateway knows.
@@ -186,7 +213,9 @@ impl Gateway {
                 pauses: 0,
                 sent: 0,
                 target: None,
+                sent_at: (0, None),
                 until: 0,
+                ticket: None,
                 leader_hint: None,
                 uncertain: false,
                 last_error,
@@ -201,7 +230,7 @@ impl Gateway {
             return;
         };
         if now.mono_us >= pending.deadline_us {
-            return self.expire(id, actions);
+            return self.expire(id, now, actions);
         }
         let (row, table, back) = match &pending.forward.operation {
             Some(Operation::Write(w)) => (&w.row, w.table, false),
@@ -225,7 +254,12 @@ impl Gateway {
                     return self.back_off(id, now);
                 }
                 None => {
-                    return self.complete(id, Err(Error::TableNotFound(String::new())), actions);
+                    return self.complete(
+                        id,
+                        Err(Error::TableNotFound(String::new())),
+                        now,
+                        actions,
+                    );
                 }
             },
             None => return,
@@ -240,7 +274,7 @@ impl Gateway {
         let Some(CachedRoute { group, leader }) = route.filter(|_| !is_deleted) else {
             let is_gone = is_deleted || view.state.table_of_keyspace(table).is_none();
             if view.state.is_loaded() && is_gone && !pending.uncertain {
-                return self.complete(id, Err(Error::TableNotFound(String::new())), actions);
+                return self.complete(id, Err(Error::TableNotFound(String::new())), now, actions);
             }
             pending.last_error = "the partition is not known to this node yet";
             return self.back_off(id, now);
@@ -249,15 +283,33 @@ impl Gateway {
         if members.is_empty() {
             return self.back_off(id, now);
         }
-        let next_member = NodeId(members[pending.attempts as usize % members.len()].node);
-        let known = leader.filter(|_| pending.attempts % 3 != 2);
-        let mut target = pending.leader_hint.take().or(known).unwrap_or(next_member);
-        if pending.attempts == 0 && self.suspects.contains(&target) {
-            let mut others = members.iter().map(|member| NodeId(member.node));
-            if let Some(other) = others.find(|node| !self.suspects.contains(node)) {
-                target = other;
-            }
+        // The cluster's own requests are few, and some must not be given up.
+        if pending.requester == Requester::Client
+            && let Err(error) = self.backlog.admit(group.group(), now.mono_us)
+        {
+            return match pending.sent {
+                0 => self.complete(id, Err(error), now, actions),
+                _ => self.expire(id, now, actions),
+            };
         }
+        if pending.ticket.is_none() {
+            let bytes = pending.forward.encoded_len();
+            pending.ticket = Some(self.backlog.enter(group.group(), bytes, now.mono_us));
+        }
+        let is_first = pending.attempts == 0;
+        let is_likely = |node: &NodeId| {
+            !(self.unreachable.contains(node) || is_first && self.suspects.contains(node))
+        };
+        let is_news = leader != pending.sent_at.1;
+        let known = leader.filter(|_| is_news || pending.attempts % 3 != 2);
+        let turn = pending.attempts as usize;
+        let member = |at: usize| NodeId(members[(turn + at) % members.len()].node);
+        let mut candidates = known.into_iter().chain((0..members.len()).map(member));
+        let target = { pending.leader_hint.take() }
+            .or_else(|| candidates.find(is_likely))
+            .or(known)
+            .unwrap_or(member(0));
+        pending.sent_at = (now.mono_us, leader);
         if !pending.uncertain {
             let left_ms = (pending.deadline_us - now.mono_us) / 1000;
             let time = self.clocks.of(group.group(), now);
@@ -271,10 +323,8 @@ impl Gateway {
         pending.forward.attempt = pending.sent;
         pending.sent += 1;
         pending.target = Some(target);
-        self.timer(
-            id,
-            (now.mono_us + ATTEMPT_TIMEOUT_US).min(self.pending[&id].deadline_us),
-        );
+        let check_at = (now.mono_us + CHECK_US).min(pending.deadline_us);
+        self.timer(id, check_at);
         let mut forward = self.pending[&id].forward.clone();
         if let Some(cut) = truncate_page(&mut forward, &group)
             && let Some(pending) = self.pending.get_mut(&id)
@@ -292,6 +342,9 @@ impl Gateway {
                 pending.requester == Requester::Client && tokens.contains(&pending.token);
             if is_cancelled {
                 self.timers.remove(&(pending.until, *id));
+                if let Some(ticket) = pending.ticket.take() {
+                    self.backlog.leave(ticket, false, 0);
+                }
             }
             !is_cancelled
         });
@@ -356,7 +409,7 @@ impl Gateway {
             {
                 paged.split_boundary = pending.page_limits.remove(&reply.attempt);
             }
-            return self.complete(id, Ok(response), actions);
+            return self.complete(id, Ok(response), now, actions);
         }
         let rejection = reply.rejection.and_then(|r| Rejection::try_from(r).ok());
         // A later attempt is in flight and may still succeed. Only a rejection that the partition
@@ -383,21 +436,22 @@ impl Gateway {
             Some(Rejection::ConditionFailed) => self.complete(
                 id,
                 Err(Error::ConditionFailed { item: reply.item }),
+                now,
                 actions,
             ),
             Some(Rejection::Validation) => {
-                self.complete(id, Err(Error::Validation(reply.message)), actions)
+                self.complete(id, Err(Error::Validation(reply.message)), now, actions)
             }
             Some(why @ (Rejection::Conflict | Rejection::InProgress)) => {
                 let same_token = why == Rejection::InProgress;
-                self.complete(id, Err(Error::Conflict { same_token }), actions)
+                self.complete(id, Err(Error::Conflict { same_token }), now, actions)
             }
             Some(Rejection::Throttled | Rejection::CollectionFull) if !pending.uncertain => {
-                self.complete(id, Err(reply.into_throttle_error()), actions)
+                self.complete(id, Err(reply.into_throttle_error()), now, actions)
             }
             Some(Rejection::Expired) => {
                 pending.target = None;
-                self.expire(id, actions);
+                self.expire(id, now, actions);
             }
             _ if pending.target != Some(from) => {}
             Some(Rejection::StaleRoute) if self.routes.learn(view, reply.records, from) => {
@@ -411,7 +465,9 @@ impl Gateway {
             Some(Rejection::NotLeader | Rejection::StaleRoute) => {
                 let leader = Some(NodeId(reply.leader)).filter(|n| n.0 > 0);
                 let group = GroupId(reply.group);
-                self.routes.set_leader(view, group, leader);
+                if leader.is_some() || self.routes.leader(view, group) == Some(from) {
+                    self.routes.set_leader(view, group, leader);
+                }
                 pending.last_error = "the partition has no leader yet";
                 // Try a newly named leader immediately, but only a limited number of times.
                 if leader.is_some_and(|leader| leader != from) && pending.attempts < 8 {
@@ -458,7 +514,7 @@ impl Gateway {
         let has_passed = time > HlcTimestamp(pending.forward.deadline);
         // The partition remembers an attempt of unknown outcome only until the old deadline.
         if has_expired || has_passed && pending.uncertain {
-            self.expire(id, actions);
+            self.expire(id, now, actions);
         } else if !pending.uncertain && pending.attempts < 8 {
             self.attempt(id, view, now, actions);
         } else {
@@ -475,17 +531,33 @@ impl Gateway {
             .filter(|(at, _)| *at <= now.mono_us)
         {
             self.timers.remove(&(at, id));
-            if let Some(pending) = self.pending.get_mut(&id) {
-                if pending.target.take().is_some() {
-                    // The attempt timed out. It may have been proposed, and its leader may be down.
-                    let operation = pending.forward.operation.as_ref();
-                    pending.uncertain |= operation.is_some_and(Operation::is_mutation);
-                    let group = GroupId(pending.forward.group);
-                    self.routes.set_leader(view, group, None);
-                }
-                self.attempt(id, view, now, actions);
+            self.on_timer(id, view, now, actions);
+        }
+    }
+
+    fn on_timer(&mut self, id: RequestId, view: &View, now: Now, actions: &mut Vec<GatewayAction>) {
+        let Some(pending) = self.pending.get_mut(&id) else {
+            return;
+        };
+        if let Some(target) = pending.target {
+            let (group, (sent_us, old_leader)) = (GroupId(pending.forward.group), pending.sent_at);
+            let leader = self.routes.leader(view, group);
+            let has_new_leader = leader != old_leader && leader.is_some_and(|it| it != target);
+            let timeout_at = (sent_us + ATTEMPT_TIMEOUT_US).min(pending.deadline_us);
+            let has_timed_out = now.mono_us >= timeout_at;
+            if !has_timed_out && !has_new_leader && !self.unreachable.contains(&target) {
+                return self.timer(id, timeout_at.min(now.mono_us + CHECK_US));
+            }
+            // The attempt may have been proposed, and its leader may be down.
+            let operation = pending.forward.operation.as_ref();
+            pending.uncertain |= operation.is_some_and(Operation::is_mutation)
+                && (has_timed_out || !active(Mutant::AbandonedAttemptIsCertain));
+            pending.target = None;
+            if leader == Some(target) {
+                self.routes.set_leader(view, group, None);
             }
         }
+        self.attempt(id, view, now, actions);
     }
 
     /// When [`Gateway::on_time`] must be called next, in monotonic µs.
@@ -493,7 +565,7 @@ impl Gateway {
         self.timers.keys().next().map(|(at, _)| *at)
     }
 
-    fn expire(&mut self, id: RequestId, actions: &mut Vec<GatewayAction>) {
+    fn expire(&mut self, id: RequestId, now: Now, actions: &mut Vec<GatewayAction>) {
         let Some(pending) = self.pending.get(&id) else {
             return;
         };
@@ -504,17 +576,25 @@ impl Gateway {
         } else {
             Error::Unavailable(pending.last_error.into())
         };
-        self.complete(id, Err(error), actions);
+        self.complete(id, Err(error), now, actions);
     }
 
     fn complete(
         &mut self,
         id: RequestId,
         result: Result<Response, Error>,
+        now: Now,
         actions: &mut Vec<GatewayAction>,
     ) {
         if let Some(pending) = self.pending.remove(&id) {
             self.timers.remove(&(pending.until, id));
+            if let Some(ticket) = pending.ticket {
+                let is_lost = matches!(
+                    result,
+                    Err(Error::Unavailable(_) | Error::OutcomeUnknown(_))
+                );
+                self.backlog.leave(ticket, !is_lost, now.mono_us);
+            }
             actions.push(GatewayAction::Reply {
                 requester: pending.requester,
                 token: pending.token,
@@ -571,7 +651,9 @@ mod tests {
             pauses: 0,
             sent,
             target: Some(NodeId(2)),
+            sent_at: (0, None),
             until: 0,
+            ticket: None,
             leader_hint: None,
             uncertain: sent > 1,
             last_error: "",
@@ -829,6 +911,23 @@ mod tests {
                 "{attempts}: {actions:?}"
             );
         }
+    }
+
+    #[test]
+    fn follows_an_election_before_the_attempt_times_out() {
+        let (mut gateway, view) = (Gateway::default(), view());
+        start_write(&mut gateway, None, now(0, 7_000));
+        let mut actions = Vec::new();
+        gateway.on_time(&view, now(CHECK_US, 7_200), &mut actions);
+        assert!(actions.is_empty());
+        let leader = Some(NodeId(4));
+        gateway.routes.set_leader(&view, GroupId(5), leader);
+        gateway.on_time(&view, now(2 * CHECK_US, 7_400), &mut actions);
+        assert!(matches!(
+            actions[..],
+            [GatewayAction::Forward(NodeId(4), _)]
+        ));
+        assert!(gateway.pending[&ID].uncertain);
     }
 
     #[test]

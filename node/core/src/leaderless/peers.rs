@@ -80,7 +80,10 @@ impl Liveness {
 
     /// Whether a request should prefer other nodes.
     pub fn is_suspect(&self, cx: &Context, node: NodeId) -> bool {
-        self.silent.contains(&node) || Liveness::is_reported_down(cx, node)
+        self.silent.contains(&node)
+            || cx.health.avoided.contains(&node)
+            || cx.health.unreachable.contains(&node)
+            || Liveness::is_reported_down(cx, node)
     }
 
     /// Whether background work should not wait for the node.

@@ -647,6 +647,9 @@ pub struct NodeReport {
     /// The node is transferring its leaders away and accepts no new ones.
     #[prost(bool, tag = "10")]
     pub evicts_leaders: bool,
+    /// The node has been much slower than its peers for so long that it counts as down.
+    #[prost(bool, tag = "35")]
+    pub is_unhealthy: bool,
     /// The node's CPU time, in µs per second.
     #[prost(uint64, tag = "11")]
     pub cpu_us: u64,

@@ -278,7 +278,8 @@ impl MetadataClient {
 }
 
 /// Whether views come from a local metadata replica. A replica that hears from no leader may
-/// have been removed from the group, and would never be notified.
+/// have been removed from the group, and would never be notified. A follower whose disk has stalled
+/// applies nothing.
 pub fn has_live_metadata_replica(cx: &Context) -> bool {
     cx.replicas.get(&GroupId::META).is_some_and(|r| {
         cx.now.mono_us
@@ -286,6 +287,7 @@ pub fn has_live_metadata_replica(cx: &Context) -> bool {
                 .last_leader_contact(cx.now)
                 .saturating_add(META_SILENT_US)
             && r.group.leader().is_some()
+            && (r.group.is_leader() || !cx.health.is_stalled())
             && r.metadata().is_some_and(|m| m.state.is_loaded())
     })
 }

@@ -12,7 +12,7 @@ use crate::meta::wire::{
     NodeEvent, PlacementChange, ReleaseRestartLock, SetTargets,
 };
 use crate::scheduler::load::Step;
-use crate::scheduler::reports::{DOWN_US, health};
+use crate::scheduler::reports::{DOWN_US, NodeStatus, health};
 use crate::scheduler::{plan, restart_lock};
 use crate::time::Now;
 use crate::wire::{RequestId, TransferLeader};
@@ -254,6 +254,31 @@ impl Metadata {
         count
     }
 
+    fn recent_report(&self, node: &Node, now: Now) -> Option<NodeStatus> {
+        let report = self.reports.node(node.id)?;
+        let is_recent = now.mono_us < report.at_us + DOWN_US;
+        (is_recent && report.incarnation == node.incarnation).then_some(report)
+    }
+
+    /// Returns an unhealthy node that is treated as down, so that it is replaced unless it recovers.
+    /// It still votes, so that happens to one node at a time, and only while no other is down.
+    fn dispensable_unhealthy_node(&self, now: Now) -> Option<u64> {
+        let mut unhealthy = Vec::new();
+        for node in self.state.nodes.values() {
+            match (node.state(), self.recent_report(node, now)) {
+                (NodeState::Removed | NodeState::Joining, _) => {}
+                (_, None) => return None,
+                (_, Some(report)) if report.is_unhealthy => unhealthy.push(node),
+                (_, Some(_)) if node.down_since_ms > 0 => return None,
+                _ => {}
+            }
+        }
+        let first = unhealthy
+            .iter()
+            .min_by_key(|node| (!node.failed, node.down_since_ms == 0));
+        first.map(|node| node.id)
+    }
+
     /// Finds the nodes that have gone down, have come back, or have been down for too long.
     fn node_changes(&self, now: Now) -> Vec<NodeChange> {
         if now.mono_us < self.served_from + DOWN_US {
@@ -277,10 +302,10 @@ impl Metadata {
             node.down_since_ms > 0 && is_late(node) && now.mono_us > begins && !restarts(node)
         };
         let mut changes = Vec::new();
+        let unhealthy = self.dispensable_unhealthy_node(now);
         for node in self.state.nodes.values() {
-            let is_reporting = self.reports.node(node.id).is_some_and(|h| {
-                now.mono_us < h.at_us + DOWN_US && h.incarnation == node.incarnation
-            });
+            let is_reporting =
+                self.recent_report(node, now).is_some() && unhealthy != Some(node.id);
             let is_silent = !is_reporting && !self.registered_at.contains_key(&node.id);
             let event = match node.state() {
                 NodeState::Up | NodeState::Draining if is_silent && node.down_since_ms == 0 => {
@@ -445,6 +470,31 @@ mod tests {
         );
         assert_eq!(changes(6, late), [(3, NodeEvent::MarkFailed)]);
         assert_eq!(changes(6, 2 * DOWN_US), [], "the whole cluster was down");
+    }
+
+    #[test]
+    fn an_unhealthy_node_is_marked_down_only_while_all_others_are_up() {
+        let down = |reporting: &[u64], unhealthy: &[u64]| -> Vec<u64> {
+            let now = Now {
+                mono_us: 2 * DOWN_US,
+                wall_ms: 1,
+            };
+            let mut metadata = Metadata::new(ReplicaState::default(), cluster(3));
+            for &node in reporting {
+                let report = NodeReport {
+                    node,
+                    is_unhealthy: unhealthy.contains(&node),
+                    ..Default::default()
+                };
+                let state = &metadata.state;
+                metadata.reports.record(report, state, now.mono_us);
+            }
+            let changes = metadata.node_changes(now).into_iter();
+            changes.map(|change| change.node).collect()
+        };
+        assert_eq!(down(&[1, 2, 3], &[2]), [2]);
+        assert_eq!(down(&[1, 2, 3], &[2, 3]), [2]);
+        assert_eq!(down(&[1, 2], &[2]), [3]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Config, Tuning};
+use crate::health::Monitor;
 use crate::ids::NodeId;
 use crate::version;
 
@@ -28,5 +29,6 @@ pub fn config() -> Config {
         snapshot_bandwidth: Arc::default(),
         has_synced_writes: Arc::default(),
         admission: Arc::default(),
+        health: Arc::new(Monitor::new(NodeId(1), 1, Vec::new(), 1)),
     }
 }

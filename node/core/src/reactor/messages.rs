@@ -58,7 +58,11 @@ impl Reactor {
                 self.cx.note_clock(from, wall_ms, 0);
                 self.on_peer_message(from, kind);
             }
-            Err(_) => self.cx.counts.bad_frames += 1,
+            Ok(Frame::Relay { to, is_bulk, frame }) => self.cx.pass_on(from, to, is_bulk, &frame),
+            Ok(Frame::Relayed { from, frame }) if from != self.cx.config.node => {
+                self.on_frame(from, &frame)
+            }
+            Ok(Frame::Relayed { .. }) | Err(_) => self.cx.counts.bad_frames += 1,
         }
     }
 

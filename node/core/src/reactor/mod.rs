@@ -37,6 +37,7 @@ pub use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
 pub use crate::context::config::{Config, LeaderlessTuning, RegionTuning, Tuning};
 pub use crate::context::counts::Counts;
 pub use crate::context::io::{self, Fatal, Input, Lane, MetaError, Output, Request};
+pub use crate::context::log_batch::APPENDS_MAX;
 pub use crate::context::reservations::RangeReservations;
 pub use crate::gateway::GATEWAY_STEP_US;
 pub use crate::meta_replica::{BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus};

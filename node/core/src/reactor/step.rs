@@ -59,6 +59,7 @@ impl Reactor {
         }
         self.leaderless.replicas.end_step(&mut self.cx);
         self.cx.outbox.send_raft_frames(now);
+        self.cx.use_relays();
         self.cx.outbox.outputs.extend(self.cx.log.finish());
         std::mem::take(&mut self.cx.outbox.outputs)
     }
@@ -159,7 +160,7 @@ impl Reactor {
             Input::View(view) => self.on_view(view),
             Input::Cancel(tokens) => {
                 self.cx.gateway.cancel(&tokens);
-                self.leaderless.gateway.cancel(&tokens);
+                self.leaderless.gateway.cancel(&mut self.cx, &tokens);
             }
             Input::Suspects(suspects) => self.cx.gateway.suspects = suspects,
             Input::RejectWrites(reject) => {

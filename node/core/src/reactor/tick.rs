@@ -1,8 +1,11 @@
 //! The periodic work of a reactor, and the share of time that its background work may use.
 
+use std::sync::Arc;
+
 use super::Reactor;
 use crate::admission::background::Work;
 use crate::meta_client::requests::has_live_metadata_replica;
+use crate::mutants::{Mutant, active};
 use crate::replica::backpressure::tick_backpressure;
 use crate::replica::heartbeats::tick_groups;
 use crate::replica::membership::drive_members;
@@ -29,6 +32,7 @@ impl Reactor {
         self.tick_capacity(delay_us);
         self.last_tick = self.cx.now.mono_us;
         self.cx.ticks += 1;
+        self.tick_health();
         // Heartbeats precede other messages, and the work below sees role changes.
         tick_groups(&mut self.cx);
         // Transfer leadership only occasionally for low disk space. If all disks are full, it would
@@ -38,6 +42,8 @@ impl Reactor {
         self.cx.compare_clocks();
         if self.cx.admission.clock_ahead || self.cx.is_shutting_down || is_full {
             self.cx.transfer_all_leaders();
+        } else if self.cx.health.symptom.is_some() && !active(Mutant::UnhealthyNodeKeepsLeaders) {
+            self.cx.transfer_leaders_to_healthy_nodes();
         }
         if self.lifecycle.end_deferral(&self.cx) {
             self.reapply_view();
@@ -68,6 +74,15 @@ impl Reactor {
         if let Some(number) = self.flush.running() {
             self.leaderless.replicas.on_flush(number);
         }
+    }
+
+    fn tick_health(&mut self) {
+        let (config, now_us) = (&self.cx.config, self.cx.now.mono_us);
+        let monitor = &config.health;
+        monitor.on_reactor_tick(config.reactor, self.reporter.cpu_us, now_us);
+        self.cx.health = Arc::clone(&monitor.assessment());
+        let unreachable = &self.cx.health.unreachable;
+        self.cx.gateway.unreachable.clone_from(unreachable);
     }
 
     /// Runs the metadata client, the metadata leader's control loops and the reports.

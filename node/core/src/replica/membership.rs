@@ -59,13 +59,15 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
         is_caught_up,
     ) {
         Step::Wait => return,
-        Step::TransferLeader(among) => match group.best_successor_among(&among, now) {
-            Some(to) => {
-                let reason = Some(Reason::MembershipChange);
-                replica.leaders.transfer(group, to, reason);
+        Step::TransferLeader(among) => {
+            match group.best_successor_among(&among, &cx.health.avoided, now) {
+                Some(to) => {
+                    let reason = Some(Reason::MembershipChange);
+                    replica.leaders.transfer(group, to, reason);
+                }
+                None => return,
             }
-            None => return,
-        },
+        }
         Step::Change(change) => {
             // If the proposal is dropped, the next tick tries again.
             if group

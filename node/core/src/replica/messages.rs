@@ -40,7 +40,8 @@ impl Lifecycle {
             // Snapshots arrive only as chunks.
             return;
         }
-        if cx.admission.reject_entries && id != GroupId::META && carries_entries(&message) {
+        let is_full = cx.admission.reject_entries && id != GroupId::META;
+        if (is_full || cx.log.is_backlogged()) && carries_entries(&message) {
             return;
         }
         if replica.group.has_lost_entries(&message.message) {

@@ -11,6 +11,7 @@ use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::TableState;
 use crate::meta::wire::{ConsumerReport, DiskMark, GroupReport, NodeReport};
 use crate::meta_client::MetadataClient;
+use crate::mutants::{Mutant, active};
 use crate::partition::membership::{highest_replica, members};
 use crate::replica::snapshot::Snapshots;
 use crate::wire::{PeerMessage, Target};
@@ -112,6 +113,8 @@ impl Reporter {
         marks: &[DiskMark],
     ) {
         let low_space = cx.low_space_backoff.is_in_effect(cx.now.mono_us);
+        let is_avoided = cx.health.avoided.contains(&cx.config.node)
+            && !active(Mutant::BalancesOntoUnhealthyNode);
         for to in meta_client.leader_candidates(cx) {
             let report = NodeReport {
                 node: cx.config.node.0,
@@ -123,7 +126,9 @@ impl Reporter {
                 cpu_us: self.cpu_us,
                 evicts_leaders: cx.is_shutting_down
                     || cx.admission.reject_writes
-                    || cx.admission.clock_ahead,
+                    || cx.admission.clock_ahead
+                    || is_avoided,
+                is_unhealthy: cx.health.counts_as_down(),
                 low_space,
                 full: low_space && cx.full_disk_backoff.is_in_effect(cx.now.mono_us),
                 #[cfg(feature = "next")]

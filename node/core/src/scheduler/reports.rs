@@ -23,6 +23,8 @@ pub struct NodeStatus {
     pub incarnation: u64,
     /// Whether the node is transferring its leaders away and rejects new ones.
     pub evicts_leaders: bool,
+    /// Whether the node has been unhealthy for so long that it counts as down.
+    pub is_unhealthy: bool,
     /// Whether the node is low on disk space and rejects new replicas, except for repairs.
     pub low_space: bool,
     /// Whether the node has no space even for repairs.
@@ -60,6 +62,7 @@ impl Reports {
                     at_us: now_us,
                     incarnation: report.incarnation,
                     evicts_leaders: report.evicts_leaders,
+                    is_unhealthy: report.is_unhealthy,
                     low_space: report.low_space,
                     full: report.full,
                     cpu_us: report.cpu_us,

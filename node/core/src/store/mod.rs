@@ -189,6 +189,12 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
         self.write(batch).map(|()| true)
     }
 
+    /// Returns for how many calls of this method the oldest read in progress has waited for the
+    /// disk. One caller samples it periodically.
+    fn sample_reads(&self) -> u64 {
+        0
+    }
+
     /// Makes all earlier writes durable.
     fn flush(&self) -> Result<()>;
 

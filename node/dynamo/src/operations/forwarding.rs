@@ -8,9 +8,11 @@
 //!   of other tables may sign for any region, as in a cluster without peers.
 //! - A region runs a forwarded call only on a table that it shares with the forwarding region.
 //! - Only the forwarding region knows the caller's access key, so it checks the key's limits.
+//! - Clients that have moved from a lost region still sign for it, and many describe their tables
+//!   when they start. Those calls run locally if the region does not respond.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -27,6 +29,8 @@ use crate::input::{self, Text, table_name_of};
 
 /// The largest body that is forwarded, in bytes. This is far above any valid request.
 const BODY_BYTES_MAX: usize = 256 << 10;
+/// How long a call that may run locally instead waits for the other region.
+const FALLBACK_AFTER: Duration = Duration::from_secs(2);
 
 /// The members that name the table of a call.
 #[derive(Deserialize)]
@@ -65,6 +69,14 @@ impl Operation {
                 | Operation::GetResourcePolicy
                 | Operation::PutResourcePolicy
                 | Operation::DeleteResourcePolicy
+        )
+    }
+
+    /// Returns whether any replica can respond with what an application needs to use the table.
+    fn may_fall_back(self) -> bool {
+        matches!(
+            self,
+            Operation::DescribeTable | Operation::DescribeTimeToLive
         )
     }
 
@@ -132,7 +144,15 @@ pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
         body: Bytes::copy_from_slice(body),
         history: Bytes::new(),
     };
-    let response = global.forward(context.region, call, context.deadline).await;
+    let may_fall_back = context.operation.may_fall_back();
+    let deadline = match may_fall_back {
+        true => context.deadline.min(Instant::now() + FALLBACK_AFTER),
+        false => context.deadline,
+    };
+    let response = global.forward(context.region, call, deadline).await;
+    if response.is_err() && may_fall_back {
+        return Ok(false);
+    }
     let ForwardedResponse { status, body } = response.map_err(|error| match error {
         api::Error::Unavailable(message) => Error::Unavailable(message),
         api::Error::OutcomeUnknown(message) => Error::Internal(message),

@@ -353,7 +353,11 @@ impl Control for NodeControl {
         let space = self.space.space().ok();
         let reason = self.not_ready();
         let fingerprint = self.transport.get().map(|t| t.fingerprint());
+        let health = self.mailboxes.health.assessment();
+        let symptom = health.reported_symptom().map(|it| health.describe(it));
         Ok(GetNodeStatusResponse {
+            symptom: symptom.unwrap_or_default(),
+            broken_links: health.broken_links.iter().map(|peer| peer.0).collect(),
             node_id: self.node.0,
             ready: reason.is_none(),
             not_ready_reason: reason.unwrap_or_default().to_owned(),

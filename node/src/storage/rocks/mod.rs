@@ -9,6 +9,7 @@
 //!
 //! - `options`: RocksDB options and memory budgets.
 //! - `read`: point reads, scans and snapshots.
+//! - `progress`: finds reads that are stuck on the disk.
 //! - `row_cache`: the cache for frequently read items.
 //! - `stage` and `job`: staged data, and the durable record of an install.
 //! - `headroom`: the free space check before writes and flushes.
@@ -29,6 +30,7 @@
 mod headroom;
 mod options;
 mod pace;
+mod progress;
 mod read;
 mod row_cache;
 mod sample;
@@ -52,6 +54,7 @@ use rocksdb::{
 use self::headroom::Headroom;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
+use self::progress::ReadProgress;
 use self::read::{LiveReader, OwnedSnapshot};
 use self::row_cache::RowCache;
 use self::stage::{Stage, Staging};
@@ -94,6 +97,7 @@ pub struct RocksStore {
     db: Arc<Db>,
     all: LiveReader,
     cached: LiveReader,
+    progress: Arc<ReadProgress>,
     /// Must be invalidated before every change to items in the engine.
     row_cache: Arc<RowCache>,
     dir: PathBuf,
@@ -150,9 +154,11 @@ impl RocksStore {
         let headroom = Headroom::new(dir.clone(), config.family_buffer_bytes());
         let db = Arc::new(db);
         let row_cache = Arc::new(RowCache::new(config.row_cache_bytes()));
+        let progress = Arc::default();
         let store = RocksStore {
-            all: LiveReader::new(&db, &row_cache, ReadTier::All),
-            cached: LiveReader::new(&db, &row_cache, ReadTier::BlockCache),
+            all: LiveReader::new(&db, &row_cache, &progress, ReadTier::All),
+            cached: LiveReader::new(&db, &row_cache, &progress, ReadTier::BlockCache),
+            progress,
             row_cache,
             db,
             dir,
@@ -340,7 +346,11 @@ impl Store for RocksStore {
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>> {
-        Ok(Box::new(OwnedSnapshot::take(&self.db)))
+        Ok(Box::new(OwnedSnapshot::take(&self.db, &self.progress)))
+    }
+
+    fn sample_reads(&self) -> u64 {
+        self.progress.sample()
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<()> {

@@ -10,6 +10,7 @@ use rocksdb::{
 };
 use self_cell::self_cell;
 
+use super::progress::ReadProgress;
 use super::row_cache::RowCache;
 use super::{Db, family, store_error};
 
@@ -21,22 +22,21 @@ pub(super) const SKIPPED_ROWS_MAX: u64 = 1000;
 pub fn visit<D: DBAccess>(
     mut iterator: DBRawIteratorWithThreadMode<'_, D>,
     reverse: bool,
+    progress: &ReadProgress,
     visit: &mut Visitor<'_>,
 ) -> Result<()> {
-    if reverse {
-        iterator.seek_to_last()
-    } else {
-        iterator.seek_to_first()
-    }
+    progress.track(|| match reverse {
+        true => iterator.seek_to_last(),
+        false => iterator.seek_to_first(),
+    });
     while let Some((key, value)) = iterator.item() {
         if !visit(key, value) {
             break;
         }
-        if reverse {
-            iterator.prev()
-        } else {
-            iterator.next()
-        }
+        progress.track(|| match reverse {
+            true => iterator.prev(),
+            false => iterator.next(),
+        });
     }
     // An iterator that hits a corrupt block just stops, so check its status.
     iterator
@@ -60,18 +60,25 @@ pub fn bounds(range: &KeyRange) -> Option<ReadOptions> {
 pub struct LiveReader {
     db: Arc<Db>,
     row_cache: Arc<RowCache>,
+    progress: Arc<ReadProgress>,
     tier: ReadTier,
     /// Reused, because point reads are frequent.
     get: ReadOptions,
 }
 
 impl LiveReader {
-    pub fn new(db: &Arc<Db>, row_cache: &Arc<RowCache>, tier: ReadTier) -> LiveReader {
+    pub fn new(
+        db: &Arc<Db>,
+        row_cache: &Arc<RowCache>,
+        progress: &Arc<ReadProgress>,
+        tier: ReadTier,
+    ) -> LiveReader {
         let mut get = ReadOptions::default();
         get.set_read_tier(tier);
         LiveReader {
             db: db.clone(),
             row_cache: row_cache.clone(),
+            progress: progress.clone(),
             tier,
             get,
         }
@@ -88,7 +95,10 @@ impl LiveReader {
 
 impl Reader for LiveReader {
     fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
-        let read = || self.get_from_engine(column_family, key);
+        let read = || {
+            self.progress
+                .track(|| self.get_from_engine(column_family, key))
+        };
         match column_family {
             ColumnFamily::Data => self.row_cache.get(key, read),
             _ => read(),
@@ -107,6 +117,7 @@ impl Reader for LiveReader {
         visit(
             self.db.raw_iterator_cf_opt(family, options),
             reverse,
+            &self.progress,
             visitor,
         )
     }
@@ -117,24 +128,24 @@ type EngineSnapshot<'a> = SnapshotWithThreadMode<'a, Db>;
 self_cell!(
     /// A snapshot that keeps its database open.
     pub struct OwnedSnapshot {
-        owner: Arc<Db>,
+        owner: (Arc<Db>, Arc<ReadProgress>),
         #[covariant]
         dependent: EngineSnapshot,
     }
 );
 
 impl OwnedSnapshot {
-    pub fn take(db: &Arc<Db>) -> OwnedSnapshot {
-        OwnedSnapshot::new(db.clone(), |db| db.snapshot())
+    pub fn take(db: &Arc<Db>, progress: &Arc<ReadProgress>) -> OwnedSnapshot {
+        OwnedSnapshot::new((db.clone(), progress.clone()), |(db, _)| db.snapshot())
     }
 }
 
 impl Reader for OwnedSnapshot {
     fn get(&self, column_family: ColumnFamily, key: &[u8]) -> Result<Option<Bytes>> {
-        let family = family(self.borrow_owner(), column_family);
-        let found = self
-            .borrow_dependent()
-            .get_pinned_cf(family, key)
+        let (db, progress) = self.borrow_owner();
+        let family = family(db, column_family);
+        let found = progress
+            .track(|| self.borrow_dependent().get_pinned_cf(family, key))
             .map_err(|error| store_error("get", error))?;
         Ok(found.map(|value| Bytes::copy_from_slice(&value)))
     }
@@ -146,10 +157,12 @@ impl Reader for OwnedSnapshot {
         // A snapshot scan reads a whole partition once, and would evict the blocks that requests
         // use.
         options.fill_cache(false);
-        let family = family(self.borrow_owner(), range.column_family);
+        let (db, progress) = self.borrow_owner();
+        let family = family(db, range.column_family);
         visit(
             self.borrow_dependent().raw_iterator_cf_opt(family, options),
             reverse,
+            progress,
             visitor,
         )
     }

@@ -37,7 +37,7 @@ pub fn split_sample(store: &RocksStore, range: &KeyRange, count: usize) -> Resul
 
 /// Scans twice: once for the total size and once for the split keys.
 fn split_by_scanning(store: &RocksStore, range: &KeyRange, count: usize) -> Result<Vec<Bytes>> {
-    let snapshot = super::read::OwnedSnapshot::take(&store.db);
+    let snapshot = super::read::OwnedSnapshot::take(&store.db, &store.progress);
     let mut total = 0;
     snapshot.scan(range, false, &mut |key, value| {
         total += (key.len() + value.len()) as u64;

@@ -1,5 +1,6 @@
 //! The `Degraded` condition, which reports the most serious of a cluster's problems.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -132,16 +133,16 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
         progress::replica_problem(plan.get(), observed.view(), |id| name_of(nodes, id));
     let full = full(inputs);
     // A full disk accepts no replicas, so it is reported as the cause of under-replication.
-    let is_explained = full.is_some() || is_only_restarting(inputs, facts);
+    // So is an unhealthy node.
+    let unhealthy = unhealthy(inputs);
+    let is_explained = full.is_some() || unhealthy.is_some() || is_only_restarting(inputs, facts);
     let is_reported =
         |update: &ConditionUpdate| !is_explained || update.reason != Reason::UnderReplicated;
     if let Some(update) = replica_problem.filter(is_reported) {
         return update;
     }
-    if let Some(update) = unresponsive(inputs, facts) {
-        return update;
-    }
-    if let Some(update) = full {
+    let others = unhealthy.or_else(|| unresponsive(inputs, facts));
+    if let Some(update) = others.or(full).or_else(|| broken_links(inputs)) {
         return update;
     }
     if let Some(why) = &plan.get().ca_rejected {
@@ -228,6 +229,50 @@ fn unresponsive(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdat
             parts.join("; "),
         )
     })
+}
+
+/// Reports nodes that are much slower than their peers.
+fn unhealthy(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
+    let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
+    let found = view.nodes.iter().filter_map(|(&id, node)| {
+        let symptom = Some(&node.status.as_ref()?.symptom).filter(|it| !it.is_empty())?;
+        Some(format!("{} {symptom}", name_of(&inventory.nodes, id)))
+    });
+    let found: Vec<String> = found.collect();
+    let message = format!(
+        "{}; other nodes take over its leaders, and it is replaced if this lasts for \
+         spec.repair.after",
+        found.join(", and ")
+    );
+    (!found.is_empty())
+        .then(|| ConditionUpdate::yes(ConditionType::Degraded, Reason::NodesUnhealthy, message))
+}
+
+/// Reports pairs of nodes that need a relay.
+fn broken_links(inputs: &Inputs<'_>) -> Option<ConditionUpdate> {
+    /// More links than this are only counted.
+    const NAMED_MAX: usize = 10;
+    let (inventory, view) = (inputs.observed.inventory(), inputs.observed.view());
+    let mut links = BTreeSet::new();
+    for (&id, node) in &view.nodes {
+        let peers = node.status.iter().flat_map(|it| &it.broken_links);
+        links.extend(peers.map(|&peer| (id.min(NodeId(peer)), id.max(NodeId(peer)))));
+    }
+    let name = |id| name_of(&inventory.nodes, id);
+    let named = links.iter().take(NAMED_MAX);
+    let mut named: Vec<String> = named
+        .map(|&(a, b)| format!("{} and {}", name(a), name(b)))
+        .collect();
+    if links.len() > NAMED_MAX {
+        named.push(format!("{} more pairs", links.len() - NAMED_MAX));
+    }
+    let message = format!(
+        "the link between {} is broken, so other nodes relay their messages; check the network \
+         and the NetworkPolicies between them",
+        named.join(", and between ")
+    );
+    (!links.is_empty())
+        .then(|| ConditionUpdate::yes(ConditionType::Degraded, Reason::LinksBroken, message))
 }
 
 /// Reports nodes that reject writes because they are low on disk space.

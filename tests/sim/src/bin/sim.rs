@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_forks, run_with_growth, run_with_leaderless,
-    run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    run_with_contention, run_with_forks, run_with_growth, run_with_lasting_fault,
+    run_with_leaderless, run_with_lying_gossip, run_with_regions, run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -53,6 +53,9 @@ struct Arguments {
     /// Take backups while all disks are rolled back, or a copy of them uses the same bucket.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless"])]
     forks: bool,
+    /// Impair one node or link for good, and require progress during the fault.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless", "forks"])]
+    lasting: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -98,6 +101,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         capacity,
         leaderless,
         forks,
+        lasting,
         soak,
         traffic,
     } = arguments;
@@ -120,6 +124,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if capacity => (run_with_capacity, " WORLD=capacity"),
         _ if leaderless => (run_with_leaderless, " WORLD=leaderless"),
         _ if forks => (run_with_forks, " WORLD=forks"),
+        _ if lasting => (run_with_lasting_fault, " WORLD=lasting"),
         _ => (run, ""),
     };
     let mut total = Counts::default();

@@ -31,6 +31,11 @@ pub(super) fn describe_frame(frame: &Bytes) -> String {
                 parts.collect::<String>()
             )
         }
+        Ok(wire::Frame::Relay { to, frame, .. }) => format!("for {to}: {}", describe_frame(&frame)),
+        Ok(wire::Frame::Relayed { from, frame }) => {
+            format!("of {from}: {}", describe_frame(&frame))
+        }
+        Err(_) if wire::kind_name(frame) == "probe" => "probe".to_owned(),
         Err(error) => error.to_string(),
     }
 }

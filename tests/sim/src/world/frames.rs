@@ -9,7 +9,7 @@ use kv_core::ids::GroupId;
 use kv_core::ids::NodeId;
 use kv_core::reactor::Input;
 use kv_core::version;
-use kv_core::wire;
+use kv_core::wire::{self, health::Probe};
 
 impl World {
     pub(crate) fn send(&mut self, from: u64, to: NodeId, frame: Bytes) {
@@ -26,6 +26,12 @@ impl World {
             return self.fail(format!(
                 "node {from} sends to node {to}, which does not exist"
             ));
+        }
+        if wire::health::is_relayed(&frame)
+            && let Ok(wire::Frame::Relayed { from, .. }) = wire::decode(&frame, |_| false)
+            && self.network.is_cut(from.0, to.0)
+        {
+            return;
         }
         if let Some(traffic) = &mut self.traffic {
             traffic.count(from, to.0, &frame);
@@ -90,6 +96,9 @@ impl World {
     pub(super) fn arrive(&mut self, node: u64, from: u64, frame: Bytes) {
         if !self.node(node).is_running() {
             return self.deliver_to_copy(node, from, frame);
+        }
+        if let Some(probe) = Probe::of_frame(&frame) {
+            return self.node(node).health.on_probe(NodeId(from), probe);
         }
         let Ok(receivers) = wire::receivers(&frame, REACTORS) else {
             return self.fail(format!("node {from} sent an undecodable frame"));

@@ -53,6 +53,7 @@ impl World {
             }
             self.wake(id, reactor, 0);
         }
+        self.push_at(0, id, LocalEvent::HealthTick);
     }
 
     pub(crate) fn crash(&mut self, id: u64) {

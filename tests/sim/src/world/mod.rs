@@ -3,6 +3,7 @@
 //! - `event_queue`: the event queue.
 //! - `clients`: requests and responses of the single-item workload.
 //! - `frames`: delivery of frames between nodes.
+//! - `health`: the nodes' health monitors.
 //! - `lifecycle`: starting, crashing and stepping nodes.
 //! - `checks`: periodic and final checks.
 //! - `outputs`: execution of reactor outputs.
@@ -14,6 +15,7 @@ mod clients;
 mod describe;
 mod event_queue;
 mod frames;
+mod health;
 mod lifecycle;
 mod outputs;
 mod tables;
@@ -94,6 +96,7 @@ pub(super) enum LocalEvent {
     },
     /// The current sync of the log completes.
     Synced,
+    HealthTick,
     Read {
         reactor: u32,
         id: u64,
@@ -209,6 +212,8 @@ pub struct World {
     pub(super) port: Option<crate::regions::Port>,
     /// Set while frames are counted.
     pub(super) traffic: Option<crate::traffic::Traffic>,
+    /// Set in the scenario of lasting faults.
+    pub(super) requests: Option<crate::lasting::Requests>,
     next_uuid: u64,
     /// The times of the last successful write and strong read, by partition.
     progress: Vec<(u64, u64)>,
@@ -306,6 +311,7 @@ impl World {
             was_balanced: false,
             port: None,
             traffic: None,
+            requests: None,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -549,6 +555,7 @@ impl World {
                 }
             }
             LocalEvent::Synced => self.synced(node),
+            LocalEvent::HealthTick => self.tick_health(node),
             LocalEvent::BackupWorkers(sleep) => self.poll_backup_workers(node, sleep),
             LocalEvent::Read {
                 reactor,

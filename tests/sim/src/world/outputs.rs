@@ -18,6 +18,7 @@ use kv_core::store::ColumnFamily;
 use kv_core::store::Error;
 use kv_core::store::Reader as _;
 use kv_core::store::Store as _;
+use kv_core::time::TICK_US;
 use kv_core::wire;
 
 impl World {
@@ -25,6 +26,13 @@ impl World {
         let at = self.at_us;
         self.trace.mix(&fingerprint(&output));
         self.observe_leaderless(id, &output);
+        if self
+            .requests
+            .as_mut()
+            .is_some_and(|it| it.take(&output, at))
+        {
+            return;
+        }
         let Some(output) = self.divert(id, reactor, output) else {
             return;
         };
@@ -62,7 +70,7 @@ impl World {
                     },
                     &mut random,
                 ) {
-                    Ok(Some(after)) => self.push_at(after, id, LocalEvent::Synced),
+                    Ok(Some(after)) => self.begin_sync(id, after),
                     Ok(None) => {}
                     Err(_) => self.crash(id),
                 }
@@ -91,6 +99,9 @@ impl World {
                     operation: Box::new(operation),
                     raw,
                 };
+                if after > TICK_US {
+                    self.node(id).disk.slow_reads.push((at, at + after));
+                }
                 if after == 0 {
                     self.dispatch_local(id, event)
                 } else {
@@ -247,13 +258,14 @@ impl World {
             Ok(done) => done,
             Err(_) => return self.crash(id),
         };
+        self.end_sync(id, &done);
         for pending in done {
             let result = self.invariants.on_synced(id, &pending.writes);
             self.check(result);
             self.deliver(id, pending.reactor, Input::Appended(pending.number));
         }
         if let Some(after) = next {
-            self.push_at(after, id, LocalEvent::Synced);
+            self.begin_sync(id, after);
         }
     }
 

@@ -8,7 +8,7 @@ pub mod follower_leases;
 mod messages;
 mod quiesce;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageType, Snapshot};
@@ -789,9 +789,23 @@ impl RaftGroup {
         !self.installing && self.raw.has_ready()
     }
 
-    /// Returns the other active voter with the longest log. Returns `None` if there is none, if
-    /// this replica is not the leader, or if a transfer is already in progress.
-    pub fn best_successor(&self) -> Option<ReplicaId> {
+    /// Whether a replica is on one of these nodes.
+    pub fn is_on(&self, replica: ReplicaId, nodes: &BTreeSet<NodeId>) -> bool {
+        let node = self.members.get(&replica);
+        node.is_some_and(|node| nodes.contains(node))
+    }
+
+    /// Orders successors by their health and then by the length of their logs.
+    fn rank(&self, replica: ReplicaId, avoided: &BTreeSet<NodeId>) -> impl Ord + use<> {
+        let matched = self.progress(replica).map_or(0, |it| it.matched);
+        let is_healthy = !self.is_on(replica, avoided);
+        (is_healthy, matched, std::cmp::Reverse(replica))
+    }
+
+    /// Returns the other active voter with the longest log, and prefers nodes outside `avoided`.
+    /// Returns `None` if there is none, if this replica is not the leader, or if a transfer is
+    /// already in progress.
+    pub fn best_successor(&self, avoided: &BTreeSet<NodeId>) -> Option<ReplicaId> {
         if !self.may_propose() {
             return None;
         }
@@ -802,20 +816,19 @@ impl RaftGroup {
             .prs()
             .iter()
             .filter(|(id, p)| **id != self.replica.0 && voters.contains(id) && p.recent_active);
-        progress
-            .max_by_key(|(id, p)| (p.matched, std::cmp::Reverse(**id)))
-            .map(|(id, _)| ReplicaId(*id))
+        let candidates = progress.map(|(id, _)| ReplicaId(*id));
+        candidates.max_by_key(|id| self.rank(*id, avoided))
     }
 
-    /// Returns the reachable, caught-up voter in `among` that has the longest log.
-    pub fn best_successor_among(&self, among: &[ReplicaId], now: Now) -> Option<ReplicaId> {
+    /// Like [`Self::best_successor`], for the voters in `among` that are reachable and caught up.
+    pub fn best_successor_among(
+        &self,
+        among: &[ReplicaId],
+        avoided: &BTreeSet<NodeId>,
+        now: Now,
+    ) -> Option<ReplicaId> {
         let caught_up = among.iter().filter(|id| self.is_caught_up(**id, now));
-        caught_up
-            .max_by_key(|id| {
-                let matched = self.raw.raft.prs().get(id.0).map_or(0, |p| p.matched);
-                (matched, std::cmp::Reverse(**id))
-            })
-            .copied()
+        caught_up.copied().max_by_key(|id| self.rank(*id, avoided))
     }
 
     /// Sets the node of each replica from a snapshot.

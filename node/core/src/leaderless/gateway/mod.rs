@@ -173,11 +173,14 @@ impl QuorumGateway {
     }
 
     /// Forgets the requests with these tokens. Anti-entropy completes a write that has begun.
-    pub fn cancel(&mut self, tokens: &BTreeSet<u64>) {
+    pub fn cancel(&mut self, cx: &mut Context, tokens: &BTreeSet<u64>) {
         self.pending.retain(|id, pending| {
             let is_cancelled = pending.token.is_some_and(|token| tokens.contains(&token));
             if is_cancelled {
                 self.timers.remove(&(pending.until_us, *id));
+                if let Some(ticket) = pending.ticket.take() {
+                    cx.gateway.backlog.leave(ticket, false, cx.now.mono_us);
+                }
             }
             !is_cancelled
         });

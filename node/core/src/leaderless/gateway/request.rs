@@ -11,6 +11,7 @@ use prost::Message as _;
 use super::Shared;
 use super::plan::Plan;
 use super::results::{self, Merged};
+use crate::admission::backlog::Ticket;
 use crate::admission::{Charge, MemoryKind, Throttle};
 use crate::api::{
     Action, ArchiveRequest, Error, Operation, Response, ReturnValues, Row, RowSource, Rows,
@@ -90,6 +91,8 @@ pub(super) struct Pending {
     /// The message of a replica that has throttled the request.
     throttled: Option<String>,
     memory: Vec<Charge>,
+    /// The place in the backlog, until the client has its response.
+    pub ticket: Option<Ticket>,
 }
 
 impl Pending {
@@ -113,6 +116,7 @@ impl Pending {
             attempts: 0,
             throttled: None,
             memory: vec![memory],
+            ticket: None,
         }
     }
 
@@ -137,6 +141,13 @@ impl Pending {
         let Some(group) = self.route(cx).filter(|group| group.is_leaderless()) else {
             return self.fail(cx, Error::TableNotFound(String::new()));
         };
+        if self.ticket.is_none() {
+            let (backlog, now_us) = (&mut cx.gateway.backlog, cx.now.mono_us);
+            if let Err(error) = backlog.admit(group.group(), now_us) {
+                return self.fail(cx, error);
+            }
+            self.ticket = Some(backlog.enter(group.group(), self.operation.encoded_len(), now_us));
+        }
         self.group = group;
         self.memory.truncate(1);
         match &self.operation {
@@ -373,8 +384,10 @@ impl Pending {
         let state = || results::partition_state(&cx.view, &self.group, cx.now);
         let response = match &self.operation {
             Operation::Write(_) => {
-                let mut members = self.done.iter().copied();
-                self.issuer = members.find(|node| self.group.replica_on(*node).is_some());
+                // A replica may read quickly, and yet be slow to store the dot.
+                self.issuer = self.done.iter().copied().find(|node| {
+                    self.group.replica_on(*node).is_some() && !cx.health.avoided.contains(node)
+                });
                 return self.prepare_write(cx, shared, &item());
             }
             Operation::Get(_) => Response::Get(results::get_response(&item(), self.plan.is_causal)),
@@ -592,7 +605,9 @@ impl Pending {
     }
 
     pub fn on_timer(&mut self, cx: &mut Context, shared: &mut Shared) -> Progress {
-        if cx.now.mono_us >= self.deadline_us {
+        let backlog = &cx.gateway.backlog;
+        let is_shed = backlog.admit(self.group.group(), cx.now.mono_us).is_err();
+        if cx.now.mono_us >= self.deadline_us || is_shed {
             shared.counts.failures += u64::from(self.token.is_some());
             let error = self.timeout_error();
             return self.fail(cx, error);
@@ -642,6 +657,11 @@ impl Pending {
     }
 
     fn reply(&mut self, cx: &mut Context, result: Result<Response, Error>) {
+        if let Some(ticket) = self.ticket.take() {
+            cx.gateway
+                .backlog
+                .leave(ticket, result.is_ok(), cx.now.mono_us);
+        }
         if let Some(token) = self.token.take() {
             cx.outbox.push(Output::Reply { token, result });
         }

@@ -20,8 +20,12 @@ impl Coordinator {
             gets,
             deadline_us,
         } = read;
-        if let Err(throttle) = cx.config.admission.admit_transaction(self.len()) {
-            let result = Err(TransactError::Failed(throttle.into()));
+        let rows = gets.iter().map(|get| &get.row);
+        let admitted = cx.gateway.admit_rows(&cx.view, rows, cx.now);
+        let admitted =
+            admitted.and_then(|()| Ok(cx.config.admission.admit_transaction(self.len())?));
+        if let Err(error) = admitted {
+            let result = Err(TransactError::Failed(error));
             return cx.outbox.push(Output::TransactResult { token, result });
         }
         self.next += 1;

@@ -59,6 +59,10 @@ impl Coordinator {
         if let Err(throttle) = cx.config.admission.admit_transaction(self.len()) {
             return cx.outbox.push(reject(throttle.into()));
         }
+        let rows = writes.iter().map(|write| &write.row);
+        if let Err(error) = cx.gateway.admit_rows(&cx.view, rows, cx.now) {
+            return cx.outbox.push(reject(error));
+        }
         let Some(table) = cx.records_table() else {
             let message = "the table of transaction records does not exist yet";
             return cx.outbox.push(reject(Error::Unavailable(message.into())));

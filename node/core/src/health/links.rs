@@ -1,0 +1,187 @@
+//! Follows the probes between this node and its peers, and chooses a relay for each broken link.
+//!
+//! In each *round*, a node sends a numbered probe to every peer, which echoes the number in its own
+//! next probe. A missing echo reveals a failure in either direction. Silence is counted in rounds,
+//! so a node that was paused itself suspects nobody.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Assessment, REPORTED_AFTER_US};
+use crate::ids::NodeId;
+use crate::mutants::{Mutant, active};
+use crate::wire::health::{Measures, Probe};
+
+/// The minimum interval between rounds, in µs.
+const ROUND_US: u64 = 400_000;
+/// In a large cluster, the interval is this long per peer instead, in µs.
+const ROUND_PER_PEER_US: u64 = 25_000;
+/// A link is silent if more rounds than this have no echo. On a healthy link, up to two have none.
+const UNANSWERED_MAX: u64 = 3;
+/// A link is unreliable if it has fallen silent this often in the last 64 rounds.
+const SILENCES_MAX: u32 = 3;
+/// A node is isolated if no link has had an echo for this many rounds.
+const ISOLATED_ROUNDS: u64 = 12;
+
+#[derive(Debug, Default)]
+struct Link {
+    /// The peer's latest probe, and the round in which it arrived.
+    probe: Option<(Probe, u64)>,
+    /// The latest round that the peer has echoed, or else the one in which it became a peer.
+    echoed: u64,
+    /// The latest round in which the peer's host has refused a connection.
+    refused: u64,
+    /// Bit n is set if the link was silent n rounds ago.
+    silences: u64,
+    relayed_since_us: Option<u64>,
+}
+
+impl Link {
+    fn is_silent(&self, round: u64) -> bool {
+        round - self.echoed > UNANSWERED_MAX
+    }
+
+    fn is_unreliable(&self) -> bool {
+        (self.silences & !(self.silences >> 1)).count_ones() >= SILENCES_MAX
+    }
+
+    fn is_bad(&self, round: u64) -> bool {
+        self.is_silent(round) || self.is_unreliable()
+    }
+
+    /// The peer's latest probe, unless it is outdated.
+    fn recent(&self, round: u64) -> Option<&Probe> {
+        let (probe, arrived) = self.probe.as_ref()?;
+        (round - arrived <= UNANSWERED_MAX).then_some(probe)
+    }
+}
+
+/// The links from this node to its peers.
+#[derive(Debug)]
+pub(super) struct Links {
+    /// The upper half is the node's incarnation, so rounds grow across restarts.
+    round: u64,
+    next_round_us: u64,
+    links: BTreeMap<NodeId, Link>,
+}
+
+impl Links {
+    pub fn new(incarnation: u64) -> Links {
+        Links {
+            round: incarnation << 32,
+            next_round_us: 0,
+            links: BTreeMap::new(),
+        }
+    }
+
+    pub fn on_probe(&mut self, from: NodeId, probe: Probe) {
+        let Some(link) = self.links.get_mut(&from) else {
+            return;
+        };
+        let known = link.probe.as_ref().map_or(0, |(known, _)| known.round);
+        if probe.round <= known {
+            return;
+        }
+        if probe.round >> 32 != known >> 32 {
+            // The peer has restarted, which explains its silence.
+            link.silences = 0;
+        }
+        if probe.echo <= self.round {
+            link.echoed = link.echoed.max(probe.echo);
+        }
+        link.probe = Some((probe, self.round));
+    }
+
+    pub fn on_refused(&mut self, peer: NodeId) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.refused = self.round;
+        }
+    }
+
+    /// Begins a round with the current peers if one is due, and returns whether it was.
+    pub fn advance(&mut self, peers: impl FnOnce() -> BTreeSet<NodeId>, now_us: u64) -> bool {
+        if now_us < self.next_round_us {
+            return false;
+        }
+        let peers = peers();
+        self.next_round_us = now_us + ROUND_US.max(ROUND_PER_PEER_US * peers.len() as u64);
+        self.links.retain(|peer, _| peers.contains(peer));
+        self.round += 1;
+        for peer in peers {
+            let link = self.links.entry(peer).or_insert_with(|| Link {
+                echoed: self.round,
+                ..Link::default()
+            });
+            link.silences = link.silences << 1 | u64::from(link.is_silent(self.round));
+        }
+        true
+    }
+
+    /// Returns the probes of the current round.
+    pub fn probes(
+        &self,
+        measures: Measures,
+        is_avoided: bool,
+    ) -> impl Iterator<Item = (NodeId, Probe)> {
+        let bad = self.links.iter().filter(|(_, it)| it.is_bad(self.round));
+        let bad_links: Vec<u64> = bad.map(|(peer, _)| peer.0).collect();
+        self.links.iter().map(move |(peer, link)| {
+            let probe = Probe {
+                round: self.round,
+                echo: link.probe.as_ref().map_or(0, |(probe, _)| probe.round),
+                measures,
+                is_avoided,
+                bad_links: bad_links.clone(),
+            };
+            (*peer, probe)
+        })
+    }
+
+    /// Returns the measures that peers have sent recently.
+    pub fn measures(&self) -> impl Iterator<Item = Measures> {
+        let probes = self.links.values().filter_map(|it| it.recent(self.round));
+        probes.map(|probe| probe.measures)
+    }
+
+    /// Whether most links are unreliable. A single one could be the fault of either end.
+    pub fn are_mostly_unreliable(&self) -> bool {
+        let unreliable = self.links.values().filter(|it| it.is_unreliable()).count();
+        unreliable > 1 && 2 * unreliable > self.links.len()
+    }
+
+    /// Returns a peer that has good links to this node and to `to`.
+    fn relay_to(&self, to: NodeId) -> Option<NodeId> {
+        let good = self.links.iter().filter(|(_, it)| !it.is_bad(self.round));
+        let probes = good.filter_map(|(peer, link)| Some((*peer, link.recent(self.round)?)));
+        let candidates = probes.filter(|(_, probe)| !probe.bad_links.contains(&to.0));
+        // The relays for different peers differ, which spreads the work.
+        let best = candidates.min_by_key(|(peer, probe)| (probe.is_avoided, peer.0 ^ to.0));
+        best.map(|(peer, _)| peer)
+            .filter(|_| !active(Mutant::NeverRelays))
+    }
+
+    /// Returns the part of the assessment that concerns the peers.
+    pub fn assess(&mut self, now_us: u64) -> Assessment {
+        let round = self.round;
+        let bad = self.links.iter().filter(|(_, link)| link.is_bad(round));
+        let is_cut_off = |link: &Link| round - link.echoed.max(link.refused) > ISOLATED_ROUNDS;
+        let mut found = Assessment {
+            relays: { bad.filter_map(|(peer, _)| Some((*peer, self.relay_to(*peer)?))) }.collect(),
+            is_isolated: self.links.len() > 1 && self.links.values().all(is_cut_off),
+            ..Assessment::default()
+        };
+        for (peer, link) in &mut self.links {
+            if link.recent(round).is_some_and(|probe| probe.is_avoided) {
+                found.avoided.insert(*peer);
+            }
+            if !found.relays.contains_key(peer) {
+                link.relayed_since_us = None;
+                found
+                    .unreachable
+                    .extend(link.is_silent(round).then_some(*peer));
+            } else if now_us >= *link.relayed_since_us.get_or_insert(now_us) + REPORTED_AFTER_US {
+                found.broken_links.insert(*peer);
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,293 @@
+//! The scenario of lasting faults: one node or link is impaired and never heals. The cluster must
+//! serve all requests *during* the fault, and must soon be as fast as before.
+//!
+//! A seed selects the fault, the size of the cluster, and whether the metadata leader is affected.
+
+use std::collections::BTreeMap;
+
+use kv_core::api::leaderless::Replication;
+use kv_core::api::{Consistency, Get, Operation};
+use kv_core::ids::NodeId;
+use kv_core::meta::records::TableState;
+use kv_core::meta::wire::{Change, NodeChange};
+use kv_core::reactor::{Input, Output, Request, Tuning};
+use kv_core::tables::TableSettingsChange;
+
+use crate::node::REACTORS;
+use crate::schedule::{Plan, Scenario};
+use crate::traffic::put;
+use crate::workload::{ACCOUNT, caller};
+use crate::world::World;
+use crate::{Options, Outcome, bootstrap, growth};
+
+const SECOND: u64 = 1_000_000;
+const TABLES: [&str; 2] = ["raft", "leaderless"];
+const REQUEST_EVERY_US: u64 = 20_000;
+const DEADLINE_US: u64 = 10 * SECOND;
+const FAULT_US: u64 = 30 * SECOND;
+/// No request may take longer than this.
+const PAUSE_MAX_US: u64 = 3 * SECOND;
+/// From this long after the fault began, no request may take longer than `FAST_US`.
+const ADAPTS_WITHIN_US: u64 = 5 * SECOND;
+/// It allows for the few frames that the network delays.
+const FAST_US: u64 = 150_000;
+/// The tokens of this scenario begin here.
+const FIRST_TOKEN: u64 = 1 << 40;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Impairment {
+    SlowSyncs,
+    StalledSyncs,
+    StalledReads,
+    Starved,
+    BrokenLink,
+    OneWayLink,
+    PacketLoss,
+    Crash,
+    AllDisksSlow,
+}
+
+const IMPAIRMENTS: [Impairment; 9] = [
+    Impairment::SlowSyncs,
+    Impairment::StalledSyncs,
+    Impairment::StalledReads,
+    Impairment::Starved,
+    Impairment::BrokenLink,
+    Impairment::OneWayLink,
+    Impairment::PacketLoss,
+    Impairment::Crash,
+    Impairment::AllDisksSlow,
+];
+
+/// The requests of a run, with times in simulated µs.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    /// By token: the start and a description.
+    open: BTreeMap<u64, (u64, String)>,
+    /// The start, the duration or else the error, and the description.
+    ended: Vec<(u64, Result<u64, String>, String)>,
+    count: u64,
+}
+
+impl Requests {
+    /// Records an output if it responds to one of these requests, and returns whether it does.
+    pub fn take(&mut self, output: &Output, at_us: u64) -> bool {
+        let (token, error) = match output {
+            Output::Reply { token, result } => {
+                (token, result.as_ref().err().map(|e| e.to_string()))
+            }
+            Output::MetaResponse { token, result } => {
+                (token, result.as_ref().err().map(|e| e.to_string()))
+            }
+            _ => return false,
+        };
+        let Some((began_us, what)) = self.open.remove(token) else {
+            return false;
+        };
+        let result = error.map_or(Ok(at_us - began_us), Err);
+        self.ended.push((began_us, result, what));
+        true
+    }
+}
+
+/// Runs one seed. 36 consecutive seeds cover every case.
+pub fn run(options: Options) -> Outcome {
+    let (seed, kinds) = (options.seed, IMPAIRMENTS.len() as u64);
+    let impairment = IMPAIRMENTS[(seed % kinds) as usize];
+    let nodes = [3, 5][(seed / kinds / 2 % 2) as usize];
+    let plan = Plan {
+        scenario: Scenario::Traffic,
+        nodes,
+        flush_log_bytes: Tuning::default().flush_log_bytes,
+        drift_ppm: vec![0; nodes as usize],
+        operator_requests: Vec::new(),
+        ..growth::plan()
+    };
+    let mut world = World::with_plan(options, plan);
+    world.requests = Some(Requests::default());
+    let result = world.endure(impairment, (seed / kinds).is_multiple_of(2));
+    world.check(result.map_err(|why| format!("{impairment:?} on {nodes} nodes: {why}")));
+    world.outcome()
+}
+
+impl World {
+    fn endure(&mut self, impairment: Impairment, hits_metadata: bool) -> Result<(), String> {
+        let tables = self.create_lasting_tables()?;
+        let mut gateways: Vec<u64> = self.ids().collect();
+        self.send_requests(&tables, &gateways, 10 * SECOND);
+        let leader = self.nodes[0].view.meta_leader.map_or(1, |node| node.0);
+        let next = |node: u64| node % self.plan.nodes + 1;
+        let victim = if hits_metadata { leader } else { next(leader) };
+        let (other, began_us, elections) = (next(victim), self.at_us, self.elections());
+        self.impair(impairment, victim, other);
+        let has_victim = !matches!(
+            impairment,
+            Impairment::BrokenLink | Impairment::OneWayLink | Impairment::AllDisksSlow
+        );
+        gateways.retain(|node| *node != victim || !has_victim);
+        self.send_requests(&tables, &gateways, FAULT_US);
+        let (view, health) = (
+            &self.nodes[other as usize - 1].view,
+            &self.nodes[other as usize - 1].health,
+        );
+        let down = view.state.nodes.values().filter(|it| it.down_since_ms > 0);
+        let down: Vec<u64> = down.map(|node| node.id).collect();
+        let names_link = health.assessment().broken_links.contains(&NodeId(victim));
+        match impairment {
+            // Random loss can spare a node for long enough that it counts as healthy again.
+            Impairment::PacketLoss => {}
+            Impairment::AllDisksSlow if self.elections() > elections => {
+                return Err("a leader moved".to_owned());
+            }
+            Impairment::BrokenLink | Impairment::OneWayLink if !names_link => {
+                return Err("the link is not reported".to_owned());
+            }
+            _ if down != Vec::from_iter(has_victim.then_some(victim)) => {
+                return Err(format!("the nodes {down:?} are down"));
+            }
+            _ => {}
+        }
+        self.run_until(self.at_us + DEADLINE_US);
+        self.check_requests(impairment, began_us)
+    }
+
+    fn impair(&mut self, impairment: Impairment, victim: u64, other: u64) {
+        const NEVER_US: u64 = 1_000_000 * SECOND;
+        match impairment {
+            Impairment::SlowSyncs => self.node(victim).disk.speed.sync_us = 600_000,
+            Impairment::StalledSyncs => self.node(victim).disk.speed.sync_us = NEVER_US,
+            Impairment::StalledReads => self.node(victim).disk.speed.read_us = NEVER_US,
+            Impairment::Starved => self.node(victim).cpu_wait_us = 250_000,
+            Impairment::BrokenLink => {
+                let links = [(victim, other), (other, victim)];
+                self.network.lossy.extend(links.map(|link| (link, 1000)));
+            }
+            Impairment::OneWayLink => drop(self.network.lossy.insert((victim, other), 1000)),
+            Impairment::PacketLoss => {
+                let links = self.ids().flat_map(|peer| [(victim, peer), (peer, victim)]);
+                self.network.lossy.extend(links.map(|link| (link, 400)));
+            }
+            Impairment::Crash => self.crash(victim),
+            Impairment::AllDisksSlow => {
+                for node in &mut self.nodes {
+                    node.disk.speed.sync_us = 200_000;
+                }
+            }
+        }
+    }
+
+    fn elections(&self) -> u64 {
+        let slots = self.nodes.iter().flat_map(|node| &node.slots);
+        slots.map(|slot| slot.reactor.counts().elections).sum()
+    }
+
+    fn create_lasting_tables(&mut self) -> Result<Vec<u64>, String> {
+        self.run_until(3 * SECOND);
+        let quorum = Replication {
+            n: 3,
+            r: 2,
+            w: 2,
+            sloppy_quorum: false,
+        };
+        for (name, tag) in TABLES.into_iter().zip([Vec::new(), quorum.tags()]) {
+            let mut change = bootstrap::create_table(name, self.at_us + tag.len() as u64, 10);
+            if let Change::CreateTable(new) = &mut change {
+                (new.stream, new.indexes) = (None, Vec::new());
+                new.settings = Some(TableSettingsChange {
+                    tag,
+                    ..TableSettingsChange::default()
+                });
+            }
+            self.send_meta_request(1, 0, change);
+        }
+        self.run_until(8 * SECOND);
+        let state = &self.nodes[0].view.state;
+        let active = |name| {
+            let table = state.table_named(ACCOUNT, name);
+            let table = table.filter(|table| table.state() == TableState::Active);
+            table
+                .map(|it| it.id)
+                .ok_or(format!("table {name} is not active"))
+        };
+        TABLES.into_iter().map(active).collect()
+    }
+
+    /// Sends puts, strong reads and metadata commands through random gateways.
+    fn send_requests(&mut self, tables: &[u64], gateways: &[u64], for_us: u64) {
+        let until_us = self.at_us + for_us;
+        while self.at_us < until_us && self.failure.is_none() {
+            let node = gateways[self.random.below(gateways.len() as u64) as usize];
+            let (at, kind) = (self.at_us, self.random.below(10));
+            let which = usize::from(self.random.chance(300));
+            let write = put(tables[which], self.random.below(10_000).to_string());
+            let deadline_us = self.node(node).clock.mono_us(at) + DEADLINE_US;
+            let requests = self.requests.get_or_insert_default();
+            requests.count += 1;
+            let token = FIRST_TOKEN + requests.count;
+            let request = |operation| {
+                Input::Request(Request {
+                    token,
+                    caller: caller(),
+                    operation,
+                    deadline_us,
+                })
+            };
+            let (what, input) = match kind {
+                // The command is rejected, but only after it has been committed.
+                0 => {
+                    let change = Change::NodeChange(NodeChange::default());
+                    (
+                        "a metadata command",
+                        Input::Meta {
+                            token,
+                            change,
+                            deadline_us,
+                        },
+                    )
+                }
+                1..4 => {
+                    let get = Get {
+                        table: write.table,
+                        row: write.row,
+                        consistency: Consistency::Strong as i32,
+                        ..Get::default()
+                    };
+                    ("a read", request(Operation::Get(get)))
+                }
+                _ => ("a write", request(Operation::Write(write))),
+            };
+            let what = format!("{what} ({token}, {}) through node {node}", TABLES[which]);
+            requests.open.insert(token, (at, what));
+            let reactor = if kind == 0 {
+                0
+            } else {
+                self.random.below(REACTORS.into())
+            };
+            self.deliver(node, reactor as u32, input);
+            self.run_until(at + REQUEST_EVERY_US);
+        }
+    }
+
+    fn check_requests(&mut self, impairment: Impairment, fault_us: u64) -> Result<(), String> {
+        let requests = self.requests.take().unwrap_or_default();
+        if let Some((_, what)) = requests.open.values().next() {
+            return Err(format!("{what} got no response"));
+        }
+        for (began_us, result, what) in requests.ended {
+            let limit_us = match impairment {
+                Impairment::PacketLoss => DEADLINE_US,
+                Impairment::AllDisksSlow => PAUSE_MAX_US,
+                _ if began_us < fault_us + ADAPTS_WITHIN_US => PAUSE_MAX_US,
+                _ => FAST_US,
+            };
+            let since_ms = (began_us as i64 - fault_us as i64) / 1000;
+            let why = match result {
+                Ok(took_us) if took_us <= limit_us => continue,
+                Ok(took_us) => format!("took {} ms", took_us / 1000),
+                Err(error) => format!("failed: {error}"),
+            };
+            return Err(format!("{since_ms} ms after the fault began, {what} {why}"));
+        }
+        Ok(())
+    }
+}
