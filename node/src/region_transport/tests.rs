@@ -231,10 +231,10 @@ async fn skips_endpoints_that_are_down() {
     let mut west = pair.west_as_peer();
     west.endpoints
         .extend(["127.0.0.1:1".into(), "127.0.0.1:2".into()]);
-    pair.east.network.configure("east", vec![west]);
     for _ in 0..3 {
+        west.endpoints.rotate_left(1);
+        pair.east.network.configure("east", vec![west.clone()]);
         assert_eq!(pair.east.call("west", 0).await, Ok("east".into()));
-        pair.east.network.reconnect("west");
     }
 }
 

@@ -436,7 +436,9 @@ impl Runtime {
 pub fn deliver(mailboxes: &Mailboxes, from: NodeId, frame: Bytes) {
     let reactors = mailboxes.senders.len() as u32;
     if let Some(probe) = Probe::of_frame(&frame) {
-        return mailboxes.health.on_probe(from, probe);
+        return mailboxes
+            .health
+            .on_probe(from, probe, mailboxes.clock.mono_us());
     }
     if from != mailboxes.node {
         trace_forward(from, &frame);

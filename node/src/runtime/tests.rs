@@ -236,7 +236,7 @@ fn reactor_task(
         0,
         Arc::default(),
         Arc::default(),
-        Arc::default(),
+        &mailboxes,
         Arc::default(),
     );
     let now = mailboxes.clock.now();

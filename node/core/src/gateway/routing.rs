@@ -26,6 +26,7 @@ use super::route_cache::{CachedRoute, RouteCache, is_future_group};
 use crate::admission::Controller;
 use crate::admission::backlog::{Backlog, Ticket};
 use crate::api::{ArchiveRequest, Caller, Consistency, Error, Operation, Response, Rows};
+use crate::health::Assessment;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::GroupRecord;
@@ -114,8 +115,9 @@ pub struct Gateway {
     /// Nodes that the first attempt avoids. The suspicion may be wrong, so later attempts ignore
     /// it.
     pub suspects: BTreeSet<NodeId>,
-    /// Nodes that do not respond to probes. They get an attempt only if a replica names them.
-    pub unreachable: BTreeSet<NodeId>,
+    /// Its avoided nodes count as suspects. Its unreachable nodes get an attempt only if a replica
+    /// names them.
+    pub health: Arc<Assessment>,
     pub backlog: Backlog,
     /// Routes that partitions have reported and that the view does not have yet.
     routes: RouteCache,
@@ -298,7 +300,8 @@ impl Gateway {
         }
         let is_first = pending.attempts == 0;
         let is_likely = |node: &NodeId| {
-            !(self.unreachable.contains(node) || is_first && self.suspects.contains(node))
+            let is_suspect = self.suspects.contains(node) || self.health.avoided.contains(node);
+            !(self.health.unreachable.contains(node) || is_first && is_suspect)
         };
         let is_news = leader != pending.sent_at.1;
         let known = leader.filter(|_| is_news || pending.attempts % 3 != 2);
@@ -545,7 +548,7 @@ impl Gateway {
             let has_new_leader = leader != old_leader && leader.is_some_and(|it| it != target);
             let timeout_at = (sent_us + ATTEMPT_TIMEOUT_US).min(pending.deadline_us);
             let has_timed_out = now.mono_us >= timeout_at;
-            if !has_timed_out && !has_new_leader && !self.unreachable.contains(&target) {
+            if !has_timed_out && !has_new_leader && !self.health.unreachable.contains(&target) {
                 return self.timer(id, timeout_at.min(now.mono_us + CHECK_US));
             }
             // The attempt may have been proposed, and its leader may be down.

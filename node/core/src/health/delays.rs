@@ -26,6 +26,13 @@ struct Limits {
     light_load: u64,
 }
 
+impl Limits {
+    /// A peer with much less work says nothing about a node that is merely busy.
+    fn is_comparable(&self, own: Measure, peer: Measure) -> bool {
+        own.load <= self.light_load || peer.load >= own.load / 2
+    }
+}
+
 const SYNCS: Limits = Limits {
     typical_us: 50_000,
     stall_us: 500_000,
@@ -136,10 +143,10 @@ impl Delays {
 pub(super) fn diagnose(own: &Measures, peers: &[Measures]) -> Option<Symptom> {
     let is_outlier = |of: fn(&Measures) -> Measure, limits: &Limits| {
         let own = of(own);
-        // A peer with much less work says nothing about a node that is merely busy.
-        let is_comparable =
-            |peer: &Measure| own.load <= limits.light_load || peer.load >= own.load / 2;
-        let comparable = peers.iter().map(of).filter(is_comparable);
+        let comparable = peers
+            .iter()
+            .map(of)
+            .filter(|it| limits.is_comparable(own, *it));
         (own.typical_us >= limits.typical_us || own.stall_us >= limits.stall_us)
             && is_majority(comparable.map(|it| it.delay_us() <= own.delay_us() / FASTER_DIVISOR))
     };
@@ -148,8 +155,10 @@ pub(super) fn diagnose(own: &Measures, peers: &[Measures]) -> Option<Symptom> {
         Symptom::SlowReads => is_outlier(|it| it.reads, &READS),
         Symptom::SlowReactor => is_outlier(|it| it.reactors, &REACTORS),
         Symptom::UnreliableNetwork => {
+            let is_comparable = |it: &&Measures| REACTORS.is_comparable(own.reactors, it.reactors);
+            let comparable = peers.iter().filter(is_comparable);
             own.has_unreliable_network
-                && is_majority(peers.iter().map(|it| !it.has_unreliable_network))
+                && is_majority(comparable.map(|it| !it.has_unreliable_network))
         }
     })
 }

@@ -2,9 +2,10 @@
 //!
 //! In each *round*, a node sends a numbered probe to every peer, which echoes the number in its own
 //! next probe. A missing echo reveals a failure in either direction. Silence is counted in rounds,
-//! so a node that was paused itself suspects nobody.
+//! so a node that was paused itself suspects nobody. TCP turns packet loss into delays, so the
+//! round trips are measured too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Assessment, REPORTED_AFTER_US};
 use crate::ids::NodeId;
@@ -19,6 +20,10 @@ const ROUND_PER_PEER_US: u64 = 25_000;
 const UNANSWERED_MAX: u64 = 3;
 /// A link is unreliable if it has fallen silent this often in the last 64 rounds.
 const SILENCES_MAX: u32 = 3;
+/// A round trip is late from this long on, in µs. Linux retransmits after at least 200 ms.
+const LATE_US: u64 = 150_000;
+/// A link is also unreliable if its round trips have turned late this often in the last 32 rounds.
+const LATE_SPELLS_MAX: u32 = 4;
 /// A node is isolated if no link has had an echo for this many rounds.
 const ISOLATED_ROUNDS: u64 = 12;
 
@@ -32,6 +37,10 @@ struct Link {
     refused: u64,
     /// Bit n is set if the link was silent n rounds ago.
     silences: u64,
+    /// The same for late round trips.
+    late: u32,
+    /// When the latest probe arrived, in monotonic µs.
+    arrived_us: u64,
     relayed_since_us: Option<u64>,
 }
 
@@ -41,7 +50,8 @@ impl Link {
     }
 
     fn is_unreliable(&self) -> bool {
-        (self.silences & !(self.silences >> 1)).count_ones() >= SILENCES_MAX
+        let spells = |rounds: u64| (rounds & !(rounds >> 1)).count_ones();
+        spells(self.silences) >= SILENCES_MAX || spells(self.late.into()) >= LATE_SPELLS_MAX
     }
 
     fn is_bad(&self, round: u64) -> bool {
@@ -61,6 +71,8 @@ pub(super) struct Links {
     /// The upper half is the node's incarnation, so rounds grow across restarts.
     round: u64,
     next_round_us: u64,
+    /// When the current round and the few before it began, in monotonic µs.
+    began_us: VecDeque<u64>,
     links: BTreeMap<NodeId, Link>,
 }
 
@@ -69,11 +81,12 @@ impl Links {
         Links {
             round: incarnation << 32,
             next_round_us: 0,
+            began_us: VecDeque::new(),
             links: BTreeMap::new(),
         }
     }
 
-    pub fn on_probe(&mut self, from: NodeId, probe: Probe) {
+    pub fn on_probe(&mut self, from: NodeId, probe: Probe, now_us: u64) {
         let Some(link) = self.links.get_mut(&from) else {
             return;
         };
@@ -83,12 +96,18 @@ impl Links {
         }
         if probe.round >> 32 != known >> 32 {
             // The peer has restarted, which explains its silence.
-            link.silences = 0;
+            (link.silences, link.late) = (0, 0);
         }
-        if probe.echo <= self.round {
+        if let Some(age) = self.round.checked_sub(probe.echo) {
             link.echoed = link.echoed.max(probe.echo);
+            let began_us = usize::try_from(age)
+                .ok()
+                .and_then(|it| self.began_us.get(it));
+            let trip_us =
+                began_us.map(|it| now_us.saturating_sub(it.saturating_add(probe.held_us)));
+            link.late |= u32::from(trip_us >= Some(LATE_US));
         }
-        link.probe = Some((probe, self.round));
+        (link.probe, link.arrived_us) = (Some((probe, self.round)), now_us);
     }
 
     pub fn on_refused(&mut self, peer: NodeId) {
@@ -106,11 +125,14 @@ impl Links {
         self.next_round_us = now_us + ROUND_US.max(ROUND_PER_PEER_US * peers.len() as u64);
         self.links.retain(|peer, _| peers.contains(peer));
         self.round += 1;
+        self.began_us.push_front(now_us);
+        self.began_us.truncate(2 * UNANSWERED_MAX as usize);
         for peer in peers {
             let link = self.links.entry(peer).or_insert_with(|| Link {
                 echoed: self.round,
                 ..Link::default()
             });
+            link.late <<= 1;
             link.silences = link.silences << 1 | u64::from(link.is_silent(self.round));
         }
         true
@@ -121,6 +143,7 @@ impl Links {
         &self,
         measures: Measures,
         is_avoided: bool,
+        now_us: u64,
     ) -> impl Iterator<Item = (NodeId, Probe)> {
         let bad = self.links.iter().filter(|(_, it)| it.is_bad(self.round));
         let bad_links: Vec<u64> = bad.map(|(peer, _)| peer.0).collect();
@@ -128,6 +151,7 @@ impl Links {
             let probe = Probe {
                 round: self.round,
                 echo: link.probe.as_ref().map_or(0, |(probe, _)| probe.round),
+                held_us: now_us.saturating_sub(link.arrived_us),
                 measures,
                 is_avoided,
                 bad_links: bad_links.clone(),
@@ -178,7 +202,10 @@ impl Links {
                 found
                     .unreachable
                     .extend(link.is_silent(round).then_some(*peer));
-            } else if now_us >= *link.relayed_since_us.get_or_insert(now_us) + REPORTED_AFTER_US {
+            } else if now_us >= *link.relayed_since_us.get_or_insert(now_us) + REPORTED_AFTER_US
+                // An overloaded peer also responds late.
+                && link.silences != 0
+            {
                 found.broken_links.insert(*peer);
             }
         }

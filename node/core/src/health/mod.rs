@@ -58,7 +58,7 @@ pub enum Symptom {
     SlowReads,
     /// A reactor is starved of CPU, or blocked.
     SlowReactor,
-    /// The links to most peers keep failing.
+    /// The links to most peers keep failing, or lose packets.
     UnreliableNetwork,
 }
 
@@ -130,7 +130,7 @@ impl Assessment {
             Symptom::SlowReads => ("has a slow disk: a read takes", reads),
             Symptom::SlowReactor => ("is starved of CPU or blocked: its timers lag by", reactors),
             Symptom::UnreliableNetwork => {
-                return "keeps losing its connections to most other nodes".to_owned();
+                return "loses packets on its links to most other nodes".to_owned();
             }
         };
         format!("{what} {} ms", measure.delay_us() / 1000)
@@ -195,8 +195,8 @@ impl Monitor {
         self.delays.lock().on_reactor_tick(reactor, cpu_us, now_us);
     }
 
-    pub fn on_probe(&self, from: NodeId, probe: Probe) {
-        self.links.lock().on_probe(from, probe);
+    pub fn on_probe(&self, from: NodeId, probe: Probe, now_us: u64) {
+        self.links.lock().on_probe(from, probe, now_us);
     }
 
     /// Records that a peer's host has refused a connection. The network works then, and the peer's
@@ -226,7 +226,7 @@ impl Monitor {
         let events = self.events(view, &self.assessment(), &new).into_iter();
         let mut actions: Vec<_> = events.map(Box::new).map(MonitorAction::Event).collect();
         if is_due {
-            let probes = links.probes(measures, is_avoided);
+            let probes = links.probes(measures, is_avoided, now_us);
             actions.extend(probes.map(|(to, probe)| MonitorAction::Send(to, probe.frame())));
         }
         let disk_stall_us = measures.syncs.stall_us.max(measures.reads.stall_us);

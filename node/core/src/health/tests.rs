@@ -12,6 +12,8 @@ struct Cluster {
     syncs: Vec<(u64, usize)>,
     began_us: Vec<u64>,
     cut: BTreeSet<(u64, u64)>,
+    /// The nodes whose probes are retransmitted.
+    late: BTreeSet<u64>,
     exits: BTreeSet<u64>,
 }
 
@@ -25,6 +27,7 @@ impl Cluster {
             syncs: vec![(1_000, 100); nodes as usize],
             began_us: vec![SECOND; nodes as usize],
             cut: BTreeSet::new(),
+            late: BTreeSet::new(),
             exits: BTreeSet::new(),
         };
         cluster.run(3 * SECOND);
@@ -53,8 +56,10 @@ impl Cluster {
         for action in monitor.tick(&View::default(), 0, now) {
             match action {
                 MonitorAction::Send(to, frame) if !self.cut.contains(&(monitor.node.0, to.0)) => {
+                    let is_late = self.late.contains(&monitor.node.0) || self.late.contains(&to.0);
+                    let arrives_us = self.now_us + if is_late { 200_000 } else { 0 };
                     let probe = Probe::of_frame(&frame).unwrap();
-                    self.monitors[to.0 as usize - 1].on_probe(monitor.node, probe);
+                    self.monitors[to.0 as usize - 1].on_probe(monitor.node, probe, arrives_us);
                 }
                 MonitorAction::Exit(_) => drop(self.exits.insert(monitor.node.0)),
                 _ => {}
@@ -157,6 +162,19 @@ fn a_node_whose_links_keep_failing_is_unhealthy() {
         cluster.run(3 * SECOND);
         cluster.cut.clear();
         cluster.run(2 * SECOND);
+    }
+    assert_eq!(cluster.of(1).symptom, Some(Symptom::UnreliableNetwork));
+    assert_eq!(cluster.unhealthy(), [1]);
+}
+
+#[test]
+fn retransmissions_reveal_packet_loss() {
+    let mut cluster = Cluster::new(3);
+    for _ in 0..5 {
+        cluster.late.insert(1);
+        cluster.run(800_000);
+        cluster.late.clear();
+        cluster.run(1_200_000);
     }
     assert_eq!(cluster.of(1).symptom, Some(Symptom::UnreliableNetwork));
     assert_eq!(cluster.unhealthy(), [1]);

@@ -81,8 +81,7 @@ impl Reactor {
         let monitor = &config.health;
         monitor.on_reactor_tick(config.reactor, self.reporter.cpu_us, now_us);
         self.cx.health = Arc::clone(&monitor.assessment());
-        let unreachable = &self.cx.health.unreachable;
-        self.cx.gateway.unreachable.clone_from(unreachable);
+        self.cx.gateway.health = self.cx.health.clone();
     }
 
     /// Runs the metadata client, the metadata leader's control loops and the reports.

@@ -62,6 +62,9 @@ pub struct Probe {
     /// The latest round of the receiver that has reached the sender.
     #[prost(uint64, tag = "2")]
     pub echo: u64,
+    /// The time since that round reached the sender, in µs.
+    #[prost(uint64, tag = "6")]
+    pub held_us: u64,
     #[prost(message, required, tag = "3")]
     pub measures: Measures,
     /// Whether the sender should get no leaders.

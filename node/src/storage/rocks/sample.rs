@@ -112,7 +112,7 @@ fn boundary_key(store: &RocksStore, range: &KeyRange, last: bool) -> Result<Opti
     let iterator = store
         .db
         .raw_iterator_cf_opt(super::family(&store.db, range.column_family), options);
-    super::read::visit(iterator, last, &mut |key, _| {
+    super::read::visit(iterator, last, &store.progress, &mut |key, _| {
         found = Some(Bytes::copy_from_slice(key));
         false
     })?;

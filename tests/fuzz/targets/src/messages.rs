@@ -25,6 +25,7 @@ fn check_stable_encoding<M: Message + Default>(bytes: &Bytes) -> Option<M> {
 
 pub fn frame(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
+    let _ = wire::health::Probe::of_frame(&bytes);
     let Ok(target) = wire::target(&bytes) else {
         return;
     };
@@ -38,6 +39,9 @@ pub fn frame(bytes: &[u8]) {
                 panic!("the frame changed its type in a round trip");
             };
             assert_eq!(wire::encode(version, target, wall_ms, kind), encoded);
+        }
+        Ok(Frame::Relay { frame: inner, .. } | Frame::Relayed { frame: inner, .. }) => {
+            frame(&inner)
         }
         Ok(Frame::Raft { wall_ms, messages }) => {
             assert_eq!(target, Target::Every);

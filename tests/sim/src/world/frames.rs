@@ -98,7 +98,9 @@ impl World {
             return self.deliver_to_copy(node, from, frame);
         }
         if let Some(probe) = Probe::of_frame(&frame) {
-            return self.node(node).health.on_probe(NodeId(from), probe);
+            let receiver = &self.nodes[node as usize - 1];
+            let now_us = receiver.clock.mono_us(self.at_us);
+            return receiver.health.on_probe(NodeId(from), probe, now_us);
         }
         let Ok(receivers) = wire::receivers(&frame, REACTORS) else {
             return self.fail(format!("node {from} sent an undecodable frame"));
