@@ -6,7 +6,9 @@
 - Backups: `s3` (an S3 server), `backups` (requests and waits) and `ledger` (checked transfers).
 - Pipelines: `pipelines` (workers, a webhook and a model) and `kafka` (a broker).
 - Consistency checks: `load` sends requests, and `models` checks the responses.
+- Availability: `traffic` measures latencies and failures.
 - Fault injection: `disk`, `netns`, `cgroup`, `shim` and `proxy` (a slow link that can be cut).
+  `faults` switches disk, link and CPU faults on and off while the nodes run.
 - Inspection: `metrics`, `certificates` and `markdown` (the commands in the documentation).
 - Test support: `fixtures`, `wait` (polling) and `parts` (test selection).
 """

@@ -181,6 +181,7 @@ PARTS = {
             "processes (transport)", (*WORKSPACE, "--lib"), "--ignored", "--nocapture", MEASUREMENT
         ),
     ],
+    "faults": [BUILD_PROGRAMS, pytest("faults", "e2e", "faults")],
     "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
     "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],
