@@ -82,7 +82,7 @@ def write_or_read(client, rng):
 
 
 def measure(rides, names, request, inject, **options):
-    """Injects a fault under traffic to some nodes. Returns the traffic and the time of the fault."""
+    """Injects a fault during traffic. Returns the traffic and the time of the fault."""
     traffic = Traffic([rides.url(name) for name in names], request, **options)
     time.sleep(1)
     began = time.monotonic()
@@ -276,8 +276,11 @@ def test_a_table_without_a_quorum_does_not_affect_other_tables_behind_a_proxy(cl
     def write_healthy(client, rng):
         client.put(healthy, rng.choice(writable[healthy]), 1)
 
-    puts = [{"TableName": broken, "Item": {"id": {"S": lost[n % len(lost)]}}} for n in range(2000)]
-    traffic, _ = measure(rides, [proxy], write_healthy, lambda: Flood(rides.url(proxy), "PutItem", puts), clients_each=4, think=0.2)
+    # A proxy has at most 768 requests in flight to each of the four remaining nodes.
+    puts = [{"TableName": broken, "Item": {"id": {"S": lost[n % len(lost)]}}} for n in range(4000)]
+    flood = Flood(rides.url(proxy), "PutItem", puts)
+    traffic, _ = measure(rides, [proxy], write_healthy, flood.start, clients_each=4, think=0.2)
+    assert flood.sent >= len(puts)
     assert_only_paused(traffic, log_result, seconds=1)
 
 

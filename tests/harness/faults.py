@@ -69,7 +69,10 @@ export LD_PRELOAD={disk}:{source}"""
 
     def affected_calls(self, name, kind):
         """Returns how many `SYNCS` or `READS` of a node have been delayed or stalled."""
-        return NUMBER.unpack_from((self.folder / "disks" / name).read_bytes(), kind + NUMBER.size)[0]
+        path = self.folder / "disks" / name
+        # A node that is just starting has not created or extended its file yet.
+        content = path.read_bytes() if path.exists() else b""
+        return NUMBER.unpack_from(content.ljust(4 * NUMBER.size, b"\0"), kind + NUMBER.size)[0]
 
     def _set_delay(self, name, kind, milliseconds):
         # The file must not be replaced or truncated, because the node has mapped it.

@@ -20,19 +20,22 @@ FAILURES = (ApiError, OSError, http.client.HTTPException)
 
 
 class Region(Cluster):
-    """A cluster with its own operator, CA and region name. `peers` has an endpoint by name."""
+    """A cluster with its own operator, CA and region name. `peers` has an endpoint by name.
+
+    `documents` has the further documents of the manifest, such as that of a cache.
+    """
 
     def __init__(self, root, name, nodes):
         (root / name).mkdir()
         super().__init__(root / name, nodes)
-        self.name, self.peers = name, {}
+        self.name, self.peers, self.documents = name, {}, ""
         self.configure()
 
     def configure(self, regions=None, **spec):
         """Writes the manifest. `regions` and `spec` add fields to `spec.regions` and `spec`."""
         peers = [{"name": name, "endpoint": endpoint, "secretName": name} for name, endpoint in self.peers.items()]
         regions = {"name": self.name, "peers": peers} | (regions or {})
-        self.write("spec: " + json.dumps({"nodes": len(self.names), "regions": regions} | spec) + "\n")
+        self.write("spec: " + json.dumps({"nodes": len(self.names), "regions": regions} | spec) + "\n" + self.documents)
 
     def regions(self, *arguments):
         """Runs `kv-operator local regions`, and returns its output."""
@@ -92,11 +95,16 @@ class Region(Cluster):
 
 
 class World:
-    """Running regions that all trust each other. Iterating yields the regions."""
+    """Running regions that all trust each other. Iterating yields the regions.
 
-    def __init__(self, root, count=2, nodes=3, pair=True, disk_mebibytes=None):
+    `prepare` is called with each region before it starts.
+    """
+
+    def __init__(self, root, count=2, nodes=3, pair=True, disk_mebibytes=None, prepare=None):
         self.all = [Region(root, name, nodes) for name in NAMES[:count]]
         for region in self:
+            if prepare:
+                prepare(region)
             if disk_mebibytes:
                 region.mount_disks(disk_mebibytes)
             region.start(wait=False)

@@ -76,6 +76,8 @@ class Flood:
         self.address, self.operation = url.removeprefix("http://"), operation
         self.sent, self.stopping = 0, threading.Event()
         self.thread = threading.Thread(target=lambda: asyncio.run(self._run(requests)), daemon=True)
+
+    def start(self):
         self.thread.start()
         STARTED.append(self)
 
