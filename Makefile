@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-local run run-regions check test test-full test-status sim operator-sim soak fuzz advisories bench images dist kind-up kind-down generate fmt clean
+.PHONY: help setup build build-local run run-regions check test test-full test-status sim operator-sim soak chaos fuzz advisories bench images dist kind-up kind-down generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -50,6 +50,10 @@ soak: setup ## Run both simulators until a seed fails or until Ctrl-C
 	scripts/build sim test-tools
 	@$(BIN)/sim --soak & $(BIN)/sim --soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim --soak & \
 	  wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
+
+chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=2; needs root)
+	@[ -n "$(RINGKV_BIN)" ] || scripts/setup build
+	@scripts/chaos $(SEED:%=--seed %) $(DURATION:%=--duration %) $(THREADS:%=--threads %)
 
 fuzz: setup ## Fuzz a parser (TARGET=condition, SECONDS=60)
 	@scripts/fuzz "$(TARGET)" $(or $(SECONDS),60)

@@ -2,7 +2,6 @@
 
 import contextlib
 import ctypes
-import os
 import uuid
 
 from .binaries import run, system

@@ -114,7 +114,7 @@ def test():
         setup(),
         # These builds use the CPU while other steps wait for downloads.
         Step("RocksDB", ("scripts/rocksdb",), background=True),
-        Step("Test clients", ("scripts/setup", "python", "faults", "java")),
+        Step("Test clients", ("scripts/setup", "python", "faults", "go", "java")),
         Step(tools, ("scripts/kind", "prepare"), background=True),
         FORMAT_SCHEMA,
         *rust_lints(WORKSPACE),
@@ -132,6 +132,7 @@ def test():
             background=True,
         ),
         Step("Test runner", ("scripts/pytest", "tests/runner"), counter=count_pytest),
+        Step("Chaos checkers", ("scripts/pytest", "tests/chaos"), counter=count_pytest),
         cargo_test(
             "Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT
         ),
@@ -182,6 +183,8 @@ PARTS = {
         ),
     ],
     "faults": [BUILD_PROGRAMS, pytest("faults", "e2e", "faults")],
+    # A fixed seed keeps the coverage the same. Three minutes have every kind of fault.
+    "chaos": [BUILD_PROGRAMS, Step("chaos", ("scripts/chaos", "--seed=1", "--duration=3m"), RELEASE)],
     "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],
     "access": [BUILD_PROGRAMS, pytest("access", "e2e", "access")],
     "cache": [BUILD_PROGRAMS, pytest("cache", "e2e", "cache")],

@@ -1,0 +1,179 @@
+"""Two regions and a proxy as real processes, on file systems that can lose power."""
+
+import contextlib
+import shutil
+
+from harness import cache
+from harness.disk import Disk
+from harness.faults import READS, SYNCS, Faults
+from harness.regions import World
+from harness.wait import eventually
+
+from .schedule import NODES
+
+#: The images are sparse. A region's own file system also holds the nodes that scaling adds.
+NODE_MEBIBYTES, REGION_MEBIBYTES = 2048, 6144
+SLOW_SYNC_MILLISECONDS = 300
+LOSS_PERCENT = 20
+SETTLE_SECONDS = 180
+PROXY = cache.proxy_name(1)
+
+
+def endpoint_name(region, name):
+    return f"{region.name}/{name}"
+
+
+class Deployment:
+    """Create it inside the namespace. `threads` is the number of reactors per node."""
+
+    def __init__(self, root, namespace, threads=None):
+        self.root, self.namespace, self.threads = root, namespace, threads
+        self.faults, self.region_disks, self.regions, self.size = {}, {}, {}, NODES
+
+    def start(self):
+        (self.root / "backups").mkdir()
+        self.world = World(self.root, nodes=NODES, prepare=self._prepare)
+        self.home, self.remote = self.world
+        for (_, far), link in self.world.links.items():
+            # The nodes' configurations cannot be read during a power cut.
+            link.targets = self.regions[far].listeners().copy
+        self.home.documents = cache.cache_document()
+        self.scale(NODES)
+        self.home.wait_for_condition("BackupReady", "True")
+        cache.wait_for_proxy(self.home)
+        #: The region and the URL of each node and proxy that clients use. Scaling removes none.
+        self.endpoints = {endpoint_name(region, name): (region.name, region.url(name)) for region in self.world for name in region.names}
+        self.endpoints[endpoint_name(self.home, PROXY)] = self.home.name, self.home.url(PROXY)
+        # The harness does not sync the Secrets and the mount points that it has created.
+        for region in self.world:
+            for disk in (self.region_disks[region.name], *region.disks.values()):
+                disk.sync()
+
+    def _prepare(self, region):
+        self.regions[region.name] = region
+        if self.threads:
+            region.env["RINGKV_THREADS"] = str(self.threads)
+        self.faults[region.name] = Faults(region, self.namespace, network=len(self.regions))
+        self.region_disks[region.name] = Disk(region.dir, region.root / "region.ext4", REGION_MEBIBYTES)
+        region.mount_disks(NODE_MEBIBYTES)
+
+    def scale(self, size):
+        """Changes the size of the home region without waiting."""
+        self.size = size
+        backup = {"location": {"url": f"file://{self.root / 'backups'}"}, "interval": "5s"}
+        self.home.configure(nodes=size, backup=backup, storage={"policy": "Delete"}, drainSeconds=1)
+
+    def states(self, region):
+        return {node["name"]: node["state"] for node in region.status().get("nodes", [])}
+
+    def first_nodes_are_up(self):
+        return all(self.states(region).items() >= {(name, "Up") for name in region.names} for region in self.world)
+
+    def settle(self):
+        """Waits until scaling has ended and all nodes are up."""
+
+        def is_settled():
+            return list(self.states(self.home).values()) == ["Up"] * self.size and self.home.condition("Progressing")[0] == "False"
+
+        eventually(lambda: f"{self.size} nodes in {self.home.status()}", is_settled, SETTLE_SECONDS, every=0.5)
+        for region in self.world:
+            region.wait_ready()
+
+    @contextlib.contextmanager
+    def inject(self, fault):
+        """Injects a fault for the length of a block, and yields its description.
+
+        `sick` lists the endpoints that need not serve. After the block, `hits` has the number of
+        disk calls or packets that the fault has affected, if it can count them.
+        """
+        region, faults = self.regions[fault.region], self.faults[fault.region]
+        node, other = self._node(region, fault.node), region.names[fault.other]
+        target, sick, count, restore = node, [node], None, None
+        match fault.kind:
+            case "kill":
+                region.kill_node(node)
+            case "kill proxy":
+                target, sick = PROXY, [PROXY]
+                region.kill_node(PROXY)
+            case "freeze":
+                faults.freeze(node)
+            case "starve":
+                faults.starve(node)
+            case "power cut":
+                restore = self._cut_power(region, [region.disks[node]], lambda: region.kill_node(node))
+            case "region power cut":
+                target, sick = "all", [*region.names, PROXY]
+                restore = self._cut_power(region, [self.region_disks[region.name], *region.disks.values()], region.kill_all)
+            case "slow syncs":
+                count = self._call_counter(faults, node, SYNCS)
+                faults.slow_syncs(node, SLOW_SYNC_MILLISECONDS)
+            case "stalled syncs":
+                count = self._call_counter(faults, node, SYNCS)
+                faults.stall_syncs(node)
+            case "stalled reads":
+                count = self._call_counter(faults, node, READS)
+                faults.stall_reads(node)
+            case "broken link" | "one-way link":
+                target, sick, count = f"{node} to {other}", [], self.namespace.dropped
+                (faults.cut if fault.kind == "broken link" else faults.cut_one_way)(node, other)
+            case "packet loss":
+                count = self.namespace.dropped
+                faults.lose_packets(node, LOSS_PERCENT)
+            case "isolation":
+                count = self.namespace.dropped
+                faults.isolate(node)
+            case "region link":
+                target, sick, restore = "all", [], self.world.heal
+                self.world.cut(*self.world)
+            case _:
+                raise ValueError(f"unknown fault: {fault.kind}")
+        description = {"kind": fault.kind, "target": endpoint_name(region, target), "sick": [endpoint_name(region, name) for name in sick]}
+        yield description
+        if count:
+            description["hits"] = count()
+        faults.heal()
+        if restore:
+            restore()
+
+    def _node(self, region, position):
+        if position < NODES:
+            return region.names[position]
+        added = [path.name for path in (region.dir / "nodes").iterdir() if path.name not in region.names and region.is_running(path.name)]
+        return max(added, key=lambda name: int(name.rpartition("-")[2]), default=region.names[-1])
+
+    def _call_counter(self, faults, node, kind):
+        before = faults.affected_calls(node, kind)
+        return lambda: faults.affected_calls(node, kind) - before
+
+    def _cut_power(self, region, disks, kill):
+        """Discards the unsynced data of `disks`. Returns a function that restores the power."""
+        # A running operator would take the empty mount point for a lost volume.
+        region.kill_operator()
+        for disk in disks:
+            disk.cut_power()
+        kill()
+        for disk in reversed(disks):
+            disk.unmount()
+
+        def restore():
+            for disk in disks:
+                disk.mount()
+            region.start(wait=False)
+
+        return restore
+
+    def save_logs(self, folder):
+        """Copies the logs of the operators, and of the nodes and proxies that still exist."""
+        for region in self.regions.values():
+            (folder / region.name).mkdir(parents=True)
+            for path in region.root.glob("operator*.log"):
+                shutil.copy(path, folder / region.name)
+            for path in (*region.dir.glob("nodes/*/log*"), *region.dir.glob("caches/*/log*")):
+                with contextlib.suppress(OSError):
+                    shutil.copy(path, folder / region.name / f"{path.parent.name}.{path.name}")
+
+    def close(self):
+        for region in self.regions.values():
+            region.close()
+        for disk in self.region_disks.values():
+            disk.close()

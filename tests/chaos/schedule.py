@@ -1,0 +1,67 @@
+"""The faults of a run. They depend only on the seed and the duration."""
+
+import random
+from dataclasses import dataclass
+
+from harness.regions import NAMES
+
+#: The home region has the proxy and the backups, and is the one that scales.
+HOME, REMOTE = NAMES[:2]
+NODES = 3
+KINDS = (
+    "kill",
+    "kill proxy",
+    "freeze",
+    "starve",
+    "power cut",
+    "region power cut",
+    "slow syncs",
+    "stalled syncs",
+    "stalled reads",
+    "broken link",
+    "one-way link",
+    "packet loss",
+    "isolation",
+    "region link",
+)
+#: Outlasts the timeouts after which a node is marked down or gives up on its disk.
+LONG_SECONDS = 75
+LONG_SHARE = 0.04
+FAULTS_PER_SIZE = 3
+
+
+@dataclass(frozen=True)
+class Fault:
+    kind: str
+    region: str
+    #: The positions of the node and of the other end of its link. `NODES` is the newest node.
+    node: int
+    other: int
+    #: The healthy time before the fault, and its length.
+    pause: float
+    seconds: float
+    #: The number of nodes that the home region starts scaling to before the pause.
+    size: int
+
+
+def schedule(seed, seconds):
+    """Returns the faults that begin within `seconds`. Each round has every kind once.
+
+    A longer run with the same seed begins with the same faults.
+    """
+    rng, faults, elapsed, size = random.Random(seed), [], 0, NODES
+    while True:
+        for kind in rng.sample(KINDS, len(KINDS)):
+            if len(faults) % FAULTS_PER_SIZE == 1:
+                size = NODES + rng.randint(1, 2) if size == NODES else NODES
+            region = HOME if kind == "kill proxy" or rng.random() < 0.75 else REMOTE
+            # Only the first nodes have file systems of their own.
+            node = rng.randrange(NODES if kind == "power cut" else NODES + 1)
+            other = rng.choice([n for n in range(NODES) if n != node and (node, n) != (NODES, NODES - 1)])
+            # The first round has no long fault, so that a short run covers all kinds.
+            is_long = len(faults) >= len(KINDS) and rng.random() < LONG_SHARE
+            pause, length = round(rng.uniform(1, 3), 1), LONG_SECONDS if is_long else round(rng.uniform(10, 12), 1)
+            if elapsed + pause >= seconds:
+                return faults
+            faults.append(Fault(kind, region, node, other, pause, length, size))
+            elapsed += pause + length
