@@ -81,7 +81,7 @@ class Run:
         add_replica(TABLE, home, remote)
         for region in (home, remote):
             backups.put_all(region.client(retries=5), TABLE, initial_accounts(region.name))
-            self.consumers[region.name] = Consumer(region.urls(), region.describe(TABLE)["LatestStreamArn"])
+            self.consumers[region.name] = Consumer(region)
         backups.protect(client, TABLE)
 
     def _inject_faults(self):

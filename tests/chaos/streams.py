@@ -7,16 +7,18 @@ from harness.client import RawClient
 from harness.load import FAILURES
 
 from .checkers import Replay
-from .workload import CLIENT_SECONDS
+from .workload import CLIENT_SECONDS, TABLE
 
 POLL_SECONDS = 1
+PAGE_RECORDS = 200
 
 
 class Consumer:
     """Passes each record to `replay` once, and those of a shard before those of its children."""
 
-    def __init__(self, urls, arn):
-        self.urls, self.arn, self.replay = itertools.cycle(urls), arn, Replay()
+    def __init__(self, region):
+        self.region, self.urls = region.name, itertools.cycle(region.urls())
+        self.arn, self.replay = region.describe(TABLE)["LatestStreamArn"], Replay()
         self.iterators, self.positions, self.finished = {}, {}, set()
         self.last_error, self.stopping, self.lock = None, threading.Event(), threading.Lock()
         self.thread = threading.Thread(target=self._run, daemon=True)
@@ -32,7 +34,7 @@ class Consumer:
 
     def _run(self):
         while not self.stopping.wait(POLL_SECONDS):
-            client = RawClient(next(self.urls), CLIENT_SECONDS, "dynamodbstreams")
+            client = RawClient(next(self.urls), CLIENT_SECONDS, "dynamodbstreams", self.region)
             try:
                 for shard in client.call("DescribeStream", StreamArn=self.arn)["StreamDescription"]["Shards"]:
                     if shard["ShardId"] not in self.finished and shard.get("ParentShardId") in (None, *self.finished):
@@ -45,13 +47,13 @@ class Consumer:
         # After an error, the consumer resumes from its last record, as a restarted one would.
         iterator = self.iterators.pop(shard, None) or self._resume(client, shard)
         while iterator:
-            page = client.call("GetRecords", ShardIterator=iterator)
+            page = client.call("GetRecords", ShardIterator=iterator, Limit=PAGE_RECORDS)
             with self.lock:
                 for record in page["Records"]:
                     self.replay.apply(record)
                     self.positions[shard] = record["dynamodb"]["SequenceNumber"]
             iterator = page.get("NextShardIterator")
-            if iterator and len(page["Records"]) < 100:
+            if iterator and len(page["Records"]) < PAGE_RECORDS:
                 self.iterators[shard] = iterator
                 return
         self.finished.add(shard)

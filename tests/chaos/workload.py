@@ -103,7 +103,7 @@ class Client:
 
     def __init__(self, id, endpoint, region, url, registers, history, seed):
         self.id, self.endpoint, self.region, self.registers, self.history = id, endpoint, region, registers, history
-        self.connection, self.rng = RawClient(url, CLIENT_SECONDS), random.Random(f"{seed} {id}")
+        self.connection, self.rng = RawClient(url, CLIENT_SECONDS, region=region), random.Random(f"{seed} {id}")
         self.values = itertools.count(id * 10**9 + 1)
         self.last_lease = None
         #: The number of requests since the last error.

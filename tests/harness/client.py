@@ -68,10 +68,10 @@ class RawClient:
     connection fails.
     """
 
-    def __init__(self, address, seconds=12, service="dynamodb"):
+    def __init__(self, address, seconds=12, service="dynamodb", region=REGION):
         host, port = address.removeprefix("http://").rsplit(":", 1)
         self.connection = http.client.HTTPConnection(host, int(port), timeout=seconds)
-        self.address = address
+        self.address, self.authorization = address, AUTHORIZATION.replace(REGION, region)
         self.target = {"dynamodb": "DynamoDB_20120810.", "dynamodbstreams": "DynamoDBStreams_20120810."}[service]
 
     def call(self, operation, **parameters):
@@ -83,7 +83,7 @@ class RawClient:
             "Content-Type": "application/x-amz-json-1.0",
             "X-Amz-Target": self.target + operation,
             "X-Amz-Date": "20260101T000000Z",
-            "Authorization": AUTHORIZATION,
+            "Authorization": self.authorization,
         }
         try:
             if self.connection.sock is None:
