@@ -74,11 +74,12 @@ def write(client, rng):
     client.put(TABLE, rng.choice(KEYS), 1)
 
 
+def read(client, rng):
+    client.get(TABLE, rng.choice(KEYS))
+
+
 def write_or_read(client, rng):
-    if rng.random() < 0.5:
-        write(client, rng)
-    else:
-        client.get(TABLE, rng.choice(KEYS))
+    rng.choice((write, read))(client, rng)
 
 
 def measure(rides, names, request, inject, **options):
@@ -126,7 +127,8 @@ def test_writes_only_pause_when_the_syncs_of_one_node_stall(cluster, log_result)
     assert_only_paused(traffic, log_result)
 
 
-def test_requests_only_pause_when_the_reads_of_one_node_stall(cluster, log_result):
+@pytest.mark.parametrize("send", [read, write_or_read])
+def test_requests_only_pause_when_the_reads_of_one_node_stall(cluster, log_result, send):
     rides = cluster()
     rides.write("spec:\n  nodes: 3\n  drainSeconds: 0\n")
     faults = start(rides)
@@ -136,7 +138,7 @@ def test_requests_only_pause_when_the_reads_of_one_node_stall(cluster, log_resul
     rides.stop()
     rides.start()
     victim, others = choose_victim(rides)
-    traffic, _ = measure(rides, others, write_or_read, lambda: faults.stall_reads(victim))
+    traffic, _ = measure(rides, others, send, lambda: faults.stall_reads(victim))
     assert faults.affected_calls(victim, READS) > 0
     assert_only_paused(traffic, log_result)
 
