@@ -16,12 +16,14 @@ from harness import backups, cache
 from harness.client import RawClient, create_table
 from harness.faults import READS, SYNCS, Faults
 from harness.load import FAILURES
+from harness.metrics import scrape
 from harness.netns import Namespace
 from harness.regions import World, add_replica, wait_until_identical
 from harness.traffic import Flood, Traffic
 from harness.wait import eventually
 from test_leaderless import definition as leaderless_definition
-from test_log_events import find
+from test_log_events import find, wait_for
+from test_readiness import probe
 
 pytestmark = pytest.mark.part("faults")
 
@@ -115,6 +117,11 @@ def test_writes_become_fast_again_while_one_disk_is_slow(cluster, log_result):
     traffic, began = measure(rides, others, write, lambda: faults.slow_syncs(victim, SLOW_SYNC_MILLISECONDS))
     assert faults.affected_calls(victim, SYNCS) > 0
     assert_fast(traffic, began + RECOVERY_SECONDS, log_result)
+    assert f"{victim} has a slow disk: a sync takes" in rides.wait_for_condition("Degraded", "True", "NodesUnhealthy")
+    assert probe(rides, victim, "/readyz")[0] == 200, "it can still forward requests"
+    faults.heal()
+    wait_for(rides, "node_recovered", node=victim, reason="slow_syncs")
+    rides.wait_for_condition("Degraded", "False")
 
 
 @pytest.mark.part("test")
@@ -125,6 +132,37 @@ def test_writes_only_pause_when_the_syncs_of_one_node_stall(cluster, log_result)
     traffic, _ = measure(rides, others, write, lambda: faults.stall_syncs(victim))
     assert faults.affected_calls(victim, SYNCS) > 0
     assert_only_paused(traffic, log_result)
+    assert victim in rides.wait_for_condition("Degraded", "True", "NodesUnhealthy")
+    assert probe(rides, victim, "/readyz")[0] == 503
+    assert 'ringkv_node_unhealthy{reason="slow_syncs"} 1' in scrape(rides, victim)
+    assert find(rides, "node_unhealthy", node=victim, reason="slow_syncs")
+    assert find(rides, "leader_transferred", previous_node=victim, reason="unhealthy")
+
+
+def test_a_node_whose_disk_stays_slow_is_replaced(cluster, log_result):
+    rides = cluster()
+    rides.write("spec: {nodes: 3, drainSeconds: 0, repair: {after: 10s}}\n")
+    faults = start(rides)
+    victim, others = choose_victim(rides)
+    traffic = Traffic([rides.url(name) for name in others], write)
+    faults.slow_syncs(victim, SLOW_SYNC_MILLISECONDS)
+    eventually("the node is replaced", lambda: [node["name"] for node in rides.status()["nodes"]] == [*others, "rides-4"], 180, every=1)
+    traffic.close()
+    assert_only_paused(traffic, log_result)
+    rides.wait_for_condition("Degraded", "False")
+
+
+def test_a_node_exits_after_its_disk_has_stalled_for_a_minute(cluster):
+    rides = cluster()
+    faults = start(rides)
+    victim, others = choose_victim(rides)
+    rides.kill_operator()
+    faults.stall_syncs(victim)
+    began = time.monotonic()
+    rides.client(others[0]).put_item(TableName=TABLE, Item={"id": {"S": "a"}})
+    eventually("the node exits", lambda: not rides.is_running(victim), 80, every=0.5)
+    assert time.monotonic() - began > 55
+    assert "unlike its peers" in (rides.node_dir(victim) / "log").read_text()
 
 
 @pytest.mark.parametrize("send", [read, write_or_read])
@@ -206,6 +244,22 @@ def test_no_request_fails_while_the_link_between_two_nodes_is_broken(cluster, na
     log_result(f"{namespace.dropped()} packets dropped; {traffic.report()}")
     assert namespace.dropped() > 0
     assert not traffic.errors(), traffic.report()
+    assert " and ".join(sorted([leader, other])) in rides.wait_for_condition("Degraded", "True", "LinksBroken")
+    assert "ringkv_broken_links 1" in scrape(rides, leader)
+    faults.heal()
+    wait_for(rides, "link_restored", node=other, logged_by=leader)
+
+
+def test_an_isolated_node_is_not_ready(cluster, namespace):
+    rides = cluster()
+    faults = start(rides, namespace)
+    victim, *others = rides.names
+    for other in others:
+        faults.cut(victim, other)
+    eventually("the node is not ready", lambda: probe(rides, victim, "/readyz")[0] == 503, 15, every=0.2)
+    assert [probe(rides, other, "/readyz")[0] for other in others] == [200, 200]
+    faults.heal()
+    eventually("the node is ready", lambda: probe(rides, victim, "/readyz")[0] == 200, 15, every=0.2)
 
 
 def test_no_request_fails_while_one_node_loses_packets(cluster, namespace, log_result):
@@ -223,8 +277,9 @@ def test_requests_only_pause_while_one_node_is_starved_of_cpu(cluster, log_resul
     faults = start(rides)
     victim, others = choose_victim(rides)
     traffic, began = measure(rides, others, write_or_read, lambda: faults.starve(victim))
-    log_result(f"p90 {traffic.p90(began + RECOVERY_SECONDS) * 1000:.0f} ms")
-    assert_only_paused(traffic, log_result)
+    assert_fast(traffic, began + RECOVERY_SECONDS, log_result)
+    assert traffic.longest() < PAUSE_SECONDS
+    assert find(rides, "node_unhealthy", node=victim, reason="slow_reactor")
 
 
 # Proxies and regions

@@ -63,6 +63,41 @@ groups:
         NetworkPolicies and the connectivity between Kubernetes nodes on port 7001.
       condition: Degraded NodesUnresponsive
       runbook_url: docs/runbooks/alerts.md#ringkvpeerunreachable
+  - alert: RingkvNodeUnhealthy
+    expr: max by (namespace, ringkv_cluster, pod, reason) (ringkv_node_unhealthy) == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} is much slower than its peers ({{ $labels.reason }})
+      description: >-
+        Other nodes have taken over its leaders. Check its volume, its CPU limit and its Kubernetes
+        node. The operator replaces it after `spec.repair.after`. To replace it now, run `kubectl
+        ringkv replace`.
+      condition: Degraded NodesUnhealthy
+      runbook_url: docs/runbooks/alerts.md#ringkvnodeunhealthy
+  - alert: RingkvDiskStalled
+    # A node exits after a minute unless its peers have stalled too, so the range remembers it.
+    expr: max by (namespace, ringkv_cluster, pod) (max_over_time(ringkv_disk_stall_seconds[5m])) > 10
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: The disk of node {{ $labels.namespace }}/{{ $labels.pod }} has stalled
+      description: >-
+        A sync or a read has not returned for {{ $value | humanizeDuration }}. If this fires for
+        several nodes, requests fail. Check the storage system and the kernel's log.
+      runbook_url: docs/runbooks/alerts.md#ringkvdiskstalled
+  - alert: RingkvLinkBroken
+    expr: ringkv_broken_links > 0
+    for: 2m
+    labels: {severity: warning}
+    annotations:
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} cannot reach {{ $value }} peers directly
+      description: >-
+        Other nodes relay its messages. Find the link with `kubectl ringkv status -n
+        {{ $labels.namespace }} -c {{ $labels.ringkv_cluster }}`, and check the NetworkPolicies and
+        the connectivity between the Kubernetes nodes on port 7001.
+      condition: Degraded LinksBroken
+      runbook_url: docs/runbooks/alerts.md#ringkvlinkbroken
   - alert: RingkvFrequentRestarts
     # Aggregated by pod, because a recreated pod has a new address and therefore a new series.
     expr: >-
