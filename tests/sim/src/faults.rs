@@ -58,7 +58,7 @@ impl World {
     fn inject_other(&mut self, fault: Fault) {
         match fault {
             Fault::Cut { from, to } => self.network.cut(from, to),
-            Fault::Break { from, to } => drop(self.network.lossy.insert((from, to), 1000)),
+            Fault::Break { from, to } => drop(self.network.broken.insert((from, to))),
             Fault::Restore { from, to } => self.network.restore(from, to),
             Fault::Isolate { node } => self.isolate(node, true),
             Fault::Reconnect { node } => self.isolate(node, false),

@@ -160,12 +160,12 @@ impl World {
             Impairment::Starved => self.node(victim).cpu_wait_us = 250_000,
             Impairment::BrokenLink => {
                 let links = [(victim, other), (other, victim)];
-                self.network.lossy.extend(links.map(|link| (link, 1000)));
+                self.network.broken.extend(links);
             }
-            Impairment::OneWayLink => drop(self.network.lossy.insert((victim, other), 1000)),
+            Impairment::OneWayLink => drop(self.network.broken.insert((victim, other))),
             Impairment::PacketLoss => {
                 let links = self.ids().flat_map(|peer| [(victim, peer), (peer, victim)]);
-                self.network.lossy.extend(links.map(|link| (link, 400)));
+                self.network.lossy.extend(links.map(|link| (link, 200)));
             }
             Impairment::Crash => self.crash(victim),
             Impairment::AllDisksSlow => {
@@ -277,6 +277,8 @@ impl World {
             let limit_us = match impairment {
                 Impairment::PacketLoss => DEADLINE_US,
                 Impairment::AllDisksSlow => PAUSE_MAX_US,
+                // The node is also slow to transfer its leaders.
+                Impairment::Starved if began_us < fault_us + 2 * ADAPTS_WITHIN_US => PAUSE_MAX_US,
                 _ if began_us < fault_us + ADAPTS_WITHIN_US => PAUSE_MAX_US,
                 _ => FAST_US,
             };

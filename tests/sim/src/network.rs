@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::random::Random;
 
+/// The first retransmission timeout of Linux, in µs. It doubles with each further loss.
+const RETRANSMISSION_US: u64 = 200_000;
+
 /// The current loss, duplication and latency of the network.
 #[derive(Clone, Copy, Debug)]
 pub struct NetworkConditions {
@@ -34,7 +37,10 @@ pub struct Network {
     pub conditions: NetworkConditions,
     /// The pairs of nodes, as (from, to), between which no frame passes, even through a relay.
     cut: BTreeSet<(u64, u64)>,
-    /// The direct links that lose frames, with their loss per thousand.
+    /// The direct links that pass no frame.
+    pub broken: BTreeSet<(u64, u64)>,
+    /// The direct links that lose packets, with their loss per thousand. As in TCP, the frame and
+    /// those behind it wait for a retransmission.
     pub lossy: BTreeMap<(u64, u64), u64>,
     /// The links that hold their frames back, and the simulated time at which they release them.
     held: BTreeMap<(u64, u64), u64>,
@@ -47,6 +53,7 @@ impl Default for Network {
         Network {
             conditions: NetworkConditions::NORMAL,
             cut: BTreeSet::new(),
+            broken: BTreeSet::new(),
             lossy: BTreeMap::new(),
             held: BTreeMap::new(),
             lost: 0,
@@ -62,7 +69,7 @@ impl Network {
 
     pub fn restore(&mut self, from: u64, to: u64) {
         self.cut.remove(&(from, to));
-        self.lossy.remove(&(from, to));
+        self.broken.remove(&(from, to));
     }
 
     /// Holds back the frames of a link until `until_us`, as a full buffer would.
@@ -72,6 +79,7 @@ impl Network {
 
     pub fn restore_all(&mut self) {
         self.cut.clear();
+        self.broken.clear();
         self.lossy.clear();
         self.held.clear();
         self.conditions = NetworkConditions::NORMAL;
@@ -79,6 +87,18 @@ impl Network {
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {
         self.cut.contains(&(from, to))
+    }
+
+    /// Holds a lossy link back until a packet has passed. The frames that wait leave together.
+    fn lose_packets(&mut self, from: u64, to: u64, at_us: u64, random: &mut Random) {
+        let Some(loss_permille) = self.lossy.get(&(from, to)) else {
+            return;
+        };
+        let until_us = self.held.entry((from, to)).or_default();
+        if *until_us <= at_us {
+            let losses = (0..4).take_while(|_| random.chance(*loss_permille));
+            *until_us = at_us + losses.map(|n| RETRANSMISSION_US << n).sum::<u64>();
+        }
     }
 
     /// Returns the delays in µs after which a frame arrives: none if it is lost, and two if it is
@@ -91,14 +111,14 @@ impl Network {
         random: &mut Random,
     ) -> [Option<u64>; 2] {
         let conditions = self.conditions;
-        let loss_permille = self
-            .lossy
-            .get(&(from, to))
-            .unwrap_or(&conditions.loss_permille);
-        if self.is_cut(from, to) || random.chance(*loss_permille) {
+        if self.is_cut(from, to)
+            || self.broken.contains(&(from, to))
+            || random.chance(conditions.loss_permille)
+        {
             self.lost += 1;
             return [None, None];
         }
+        self.lose_packets(from, to, at_us, random);
         let held_us = self
             .held
             .get(&(from, to))

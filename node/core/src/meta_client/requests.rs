@@ -242,7 +242,9 @@ impl MetadataClient {
         // Reactor 0 hosts the node's metadata replica, if there is one. While that replica is
         // stale, asking this node is pointless, even if it was the leader once.
         let is_stale = cx.config.reactor == 0 && !has_live_metadata_replica(cx);
-        let hint = self.leader_hint.filter(|leader| *leader != me || !is_stale);
+        let may_respond =
+            |node: &NodeId| (*node != me || !is_stale) && !cx.health.unreachable.contains(node);
+        let hint = self.leader_hint.filter(may_respond);
         let rotation = match hint {
             Some(leader) if tries % 3 != 2 => return Some(leader),
             Some(_) => tries / 3,
@@ -252,8 +254,8 @@ impl MetadataClient {
         if known.is_empty() {
             known = cx.config.seeds.clone();
         }
-        if is_stale && known.iter().any(|node| *node != me) {
-            known.retain(|node| *node != me);
+        if known.iter().any(may_respond) {
+            known.retain(may_respond);
         }
         // Different nodes start with different candidates.
         let rotation = rotation as usize + me.0 as usize;

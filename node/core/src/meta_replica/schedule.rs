@@ -263,19 +263,20 @@ impl Metadata {
     /// Returns an unhealthy node that is treated as down, so that it is replaced unless it recovers.
     /// It still votes, so that happens to one node at a time, and only while no other is down.
     fn dispensable_unhealthy_node(&self, now: Now) -> Option<u64> {
-        let mut unhealthy = Vec::new();
+        let (mut unhealthy, mut is_any_silent) = (Vec::new(), false);
         for node in self.state.nodes.values() {
             match (node.state(), self.recent_report(node, now)) {
                 (NodeState::Removed | NodeState::Joining, _) => {}
-                (_, None) => return None,
                 (_, Some(report)) if report.is_unhealthy => unhealthy.push(node),
-                (_, Some(_)) if node.down_since_ms > 0 => return None,
-                _ => {}
+                _ if node.down_since_ms > 0 => return None,
+                (_, report) => is_any_silent |= report.is_none(),
             }
         }
         let first = unhealthy
             .iter()
             .min_by_key(|node| (!node.failed, node.down_since_ms == 0));
+        // The node that replaces it is silent until its first report, which must not bring it back.
+        let first = first.filter(|node| node.down_since_ms > 0 || !is_any_silent);
         first.map(|node| node.id)
     }
 
@@ -495,6 +496,30 @@ mod tests {
         assert_eq!(down(&[1, 2, 3], &[2]), [2]);
         assert_eq!(down(&[1, 2, 3], &[2, 3]), [2]);
         assert_eq!(down(&[1, 2], &[2]), [3]);
+    }
+
+    #[test]
+    fn an_unhealthy_node_stays_down_while_its_replacement_starts() {
+        let mut state = cluster(4);
+        let unhealthy = state.nodes.get_mut(&2).unwrap();
+        unhealthy.set_state(NodeState::Down);
+        unhealthy.down_since_ms = 1;
+        let mut metadata = Metadata::new(ReplicaState::default(), state);
+        let now = Now {
+            mono_us: 2 * DOWN_US,
+            wall_ms: 2,
+        };
+        metadata.registered_at.insert(4, now.mono_us);
+        for node in 1..=3 {
+            let report = NodeReport {
+                node,
+                is_unhealthy: node == 2,
+                ..Default::default()
+            };
+            let state = &metadata.state;
+            metadata.reports.record(report, state, now.mono_us);
+        }
+        assert_eq!(metadata.node_changes(now), []);
     }
 
     #[test]
