@@ -18,6 +18,8 @@ from .workload import BANK_TOTAL, BANKS, WEIGHTS, accounts, number_in
 
 #: A request through a healthy endpoint must succeed if it begins this long after a fault did.
 PROGRESS_SECONDS = 5
+#: Packet loss is random, so a node needs more probes to be sure of it.
+PACKET_LOSS_PROGRESS_SECONDS = 20
 #: The time that Porcupine gets for one register.
 PORCUPINE_TIMEOUT = "60s"
 #: A systematic error would otherwise fill the memory with violations.
@@ -159,13 +161,18 @@ def outages(history, faults):
     return last
 
 
+def progress_limit(fault):
+    """The seconds that the cluster has to adapt to a fault."""
+    return PACKET_LOSS_PROGRESS_SECONDS if fault["kind"] == "packet loss" else PROGRESS_SECONDS
+
+
 def progress(history, faults):
-    """During each fault, healthy endpoints stop failing within `PROGRESS_SECONDS`."""
+    """During each fault, healthy endpoints stop failing within its `progress_limit`."""
     return [
         f"{fault['kind']} of {fault['target']} at {fault['begin']:.0f} s: {entry['kind']} through {entry['endpoint']} "
         f"began {entry['begin'] - fault['begin']:.1f} s later and failed with {entry['error']}"
         for fault, entry in zip(faults, outages(history, faults), strict=True)
-        if entry and entry["begin"] - fault["begin"] > PROGRESS_SECONDS
+        if entry and entry["begin"] - fault["begin"] > progress_limit(fault)
     ]
 
 

@@ -188,7 +188,7 @@ class Run:
             lines.append("Requests: " + ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common()) + ".")
             for name, consumer in self.consumers.items():
                 lines.append(f"Stream in {name}: {consumer.replay.records} records, of which {consumer.replay.expiries} are expiries.")
-            lines += ["", f"{'Time':>6}  {'Fault':18}{'Target':32}{'Hits':>6}  Last failure at a healthy endpoint (limit: {checkers.PROGRESS_SECONDS} s)"]
+            lines += ["", f"{'Time':>6}  {'Fault':18}{'Target':32}{'Hits':>6}  Last failure at a healthy endpoint"]
             for fault, entry in zip(self.faults, checkers.outages(self.history, self.faults), strict=True):
                 last = f"began after {entry['begin'] - fault['begin']:.1f} s" if entry else "none"
                 lines.append(f"{fault['begin']:6.0f}  {fault['kind']:18}{fault['target']:32}{fault.get('hits', '-'):>6}  {last}")

@@ -27,6 +27,8 @@ KINDS = (
 #: Outlasts the timeouts after which a node is marked down or gives up on its disk.
 LONG_SECONDS = 75
 LONG_SHARE = 0.04
+#: Outlasts the time that the progress checker allows for this fault.
+PACKET_LOSS_SECONDS = 30
 FAULTS_PER_SIZE = 3
 
 
@@ -61,6 +63,8 @@ def schedule(seed, seconds):
             # The first round has no long fault, so that a short run covers all kinds.
             is_long = len(faults) >= len(KINDS) and rng.random() < LONG_SHARE
             pause, length = round(rng.uniform(1, 3), 1), LONG_SECONDS if is_long else round(rng.uniform(10, 12), 1)
+            if kind == "packet loss":
+                length = max(length, PACKET_LOSS_SECONDS)
             if elapsed + pause >= seconds:
                 return faults
             faults.append(Fault(kind, region, node, other, pause, length, size))

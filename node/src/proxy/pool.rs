@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use kv_api::Error;
-use kv_core::admission::backlog::{Backlog, Ticket};
+use kv_core::admission::backlog::{Backlog, Permit};
 use kv_core::ids::GroupId;
 use kv_proto::admin::ProxyFrame;
 use kv_proto::admin::proxy_client::ProxyClient;
@@ -257,14 +257,14 @@ impl Destination {
 /// The place of a call in the backlog, which it leaves also if its client disconnects.
 struct Waiting<'a> {
     backlog: &'a Mutex<Backlog>,
-    ticket: Option<Ticket>,
+    permit: Option<Permit>,
     is_served: bool,
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket.take() {
-            self.backlog.lock().leave(ticket, self.is_served, now_us());
+        if let Some(permit) = self.permit.take() {
+            self.backlog.lock().leave(permit, self.is_served, now_us());
         }
     }
 }
@@ -369,7 +369,7 @@ impl Pool {
         let bytes = call.encoded_len();
         let mut waiting = Waiting {
             backlog: &self.backlog,
-            ticket: Some(self.backlog.lock().enter(partition, bytes, now_us())),
+            permit: Some(self.backlog.lock().enter(partition, bytes, now_us())),
             is_served: false,
         };
         while Instant::now() < deadline {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-/// Only the first waiter of each partition polls, so that returning slots wakes nobody.
+/// Only the first waiter of each partition polls, so that returning slots wakes no task.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Default)]

@@ -175,7 +175,7 @@ impl Network {
         let sending = connection.clone().send(&peers.region, to, method, body);
         let response = tokio::time::timeout_at(began + limit, sending).await;
         let response = response.unwrap_or(Err(Error::Timeout));
-        // The node may be stalled or cut off from its cluster, and a new connection reaches another.
+        // The node may be stalled or cut off from its cluster. A new connection reaches another.
         if let Err(Error::Timeout | Error::Rejected(Rejection::Failed(_))) = response {
             peer.link.abandon(&connection);
         }

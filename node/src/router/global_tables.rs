@@ -71,7 +71,8 @@ impl GlobalTables for Client {
         };
         let message = |cause: &dyn std::fmt::Display| {
             format!(
-                "The request is signed for region {region}, and forwarding it there failed: {cause}"
+                "The request is signed for region {region}, and forwarding it there failed: \
+                 {cause}. To manage the replica at this endpoint instead, sign for its region."
             )
         };
         let body = response.map_err(|error| match error.had_no_effect() {

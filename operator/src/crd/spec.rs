@@ -576,9 +576,9 @@ pub struct Storage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopt_as_copy: Option<bool>,
     /// Confirms that volumes that were restored from a backup take the place of their original,
-    /// with its ID, backups, peer regions and sinks. The condition `Degraded` shows the value, which
-    /// differs for each restore. It overrides `adoptAsCopy`. At most 64 characters. Kubernetes
-    /// only. Default: unset.
+    /// with its ID, backups, peer regions and sinks. The condition `Degraded` shows the value,
+    /// which differs for each restore. It overrides `adoptAsCopy`. At most 64 characters.
+    /// Kubernetes only. Default: unset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub replace_original: Option<String>,

@@ -145,9 +145,10 @@ pub struct NodeStatus {
     /// Zone of the node.
     pub zone: String,
     /// State of the node. `Up`: serving. `Starting`: running but not yet joined. `Unresponsive`:
-    /// running but not responding. `Joining`: serving but holding no data yet. `Draining`: serving
-    /// while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting
-    /// down. `Down`: not running. `Unknown`: the state cannot be determined.
+    /// running but not responding. `Unhealthy`: much slower than its peers. `Joining`: serving but
+    /// holding no data yet. `Draining`: serving while its data moves to other nodes. `Removed`: no
+    /// longer a member. `Stopping`: shutting down. `Down`: not running. `Unknown`: the state cannot
+    /// be determined.
     pub state: NodeState,
     /// Release of ringkv that the node last reported, such as `0.1.0`. Omitted until it responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -184,6 +185,8 @@ pub enum NodeState {
     Starting,
     /// The process is running and was up before, but does not respond.
     Unresponsive,
+    /// The node's disk, CPU or network is much slower than those of its peers.
+    Unhealthy,
     /// The node is serving but has no tokens yet.
     Joining,
     /// The node's data is moving to other nodes.

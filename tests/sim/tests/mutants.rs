@@ -35,6 +35,7 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
+        Mutant::NeverRelays => 4,
         Mutant::StampsBelowRemote
         | Mutant::CommitsDeposedCommand
         | Mutant::VotesWithinLeaseAfterRestart
@@ -42,6 +43,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::StopsWithoutLeader => 5,
         Mutant::ServesAfterLease | Mutant::WritesAfterStreamEnd => 6,
         Mutant::EvaluatesBeforeOwnTerm => 7,
+        Mutant::SlownessIgnoresPeers => 8,
         Mutant::SkipsDeleteOfAbsent
         | Mutant::PurgesByAge
         | Mutant::AcceptsBelowHorizon

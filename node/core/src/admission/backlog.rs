@@ -21,7 +21,7 @@ const SHARE_MIN: usize = 32;
 /// The place of one request. It must be returned with [`Backlog::leave`].
 #[derive(Debug)]
 #[must_use]
-pub struct Ticket {
+pub struct Permit {
     group: GroupId,
     weight: usize,
 }
@@ -72,24 +72,24 @@ impl Backlog {
     }
 
     /// Adds a request of `bytes` bytes.
-    pub fn enter(&mut self, group: GroupId, bytes: usize, now_us: u64) -> Ticket {
+    pub fn enter(&mut self, group: GroupId, bytes: usize, now_us: u64) -> Permit {
         let weight = 1 + bytes / REQUEST_BYTES;
         let first = Waiting {
             weight: 0,
             progress_us: now_us,
         };
         self.waiting.entry(group).or_insert(first).weight += weight;
-        Ticket { group, weight }
+        Permit { group, weight }
     }
 
     /// Removes a request. `is_served` says whether the partition has responded to it.
-    pub fn leave(&mut self, ticket: Ticket, is_served: bool, now_us: u64) {
-        let Some(waiting) = self.waiting.get_mut(&ticket.group) else {
+    pub fn leave(&mut self, permit: Permit, is_served: bool, now_us: u64) {
+        let Some(waiting) = self.waiting.get_mut(&permit.group) else {
             return;
         };
-        waiting.weight -= ticket.weight;
+        waiting.weight -= permit.weight;
         if waiting.weight == 0 {
-            self.waiting.remove(&ticket.group);
+            self.waiting.remove(&permit.group);
         } else if is_served {
             waiting.progress_us = now_us;
         }
@@ -104,9 +104,9 @@ mod tests {
     fn rejects_only_the_excess_requests_of_stuck_partitions() {
         let (stuck, busy, late_us) = (GroupId(2), GroupId(3), STUCK_US + 1);
         let mut backlog = Backlog::new(1);
-        let mut fill = |group| -> Vec<Ticket> {
-            let tickets = (0..=REQUESTS_MAX + 1).map(|_| backlog.enter(group, 100, 0));
-            tickets.collect()
+        let mut fill = |group| -> Vec<Permit> {
+            let permits = (0..=REQUESTS_MAX + 1).map(|_| backlog.enter(group, 100, 0));
+            permits.collect()
         };
         let (mut of_stuck, mut of_busy) = (fill(stuck), fill(busy));
         assert!(backlog.admit(stuck, STUCK_US).is_ok(), "an election");

@@ -24,7 +24,7 @@ use prost::Message as _;
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
 use crate::admission::Controller;
-use crate::admission::backlog::{Backlog, Ticket};
+use crate::admission::backlog::{Backlog, Permit};
 use crate::api::{ArchiveRequest, Caller, Consistency, Error, Operation, Response, Rows};
 use crate::health::Assessment;
 use crate::ids::{GroupId, NodeId};
@@ -83,7 +83,7 @@ struct Pending {
     /// When the current attempt is checked or the back-off ends, in monotonic µs.
     until: u64,
     /// The place in the backlog, from the first attempt on.
-    ticket: Option<Ticket>,
+    permit: Option<Permit>,
     /// The leader that the last response named.
     leader_hint: Option<NodeId>,
     /// Whether an attempt that may have been proposed got no definite response.
@@ -217,7 +217,7 @@ impl Gateway {
                 target: None,
                 sent_at: (0, None),
                 until: 0,
-                ticket: None,
+                permit: None,
                 leader_hint: None,
                 uncertain: false,
                 last_error,
@@ -294,9 +294,9 @@ impl Gateway {
                 _ => self.expire(id, now, actions),
             };
         }
-        if pending.ticket.is_none() {
+        if pending.permit.is_none() {
             let bytes = pending.forward.encoded_len();
-            pending.ticket = Some(self.backlog.enter(group.group(), bytes, now.mono_us));
+            pending.permit = Some(self.backlog.enter(group.group(), bytes, now.mono_us));
         }
         let is_first = pending.attempts == 0;
         let is_likely = |node: &NodeId| {
@@ -345,8 +345,8 @@ impl Gateway {
                 pending.requester == Requester::Client && tokens.contains(&pending.token);
             if is_cancelled {
                 self.timers.remove(&(pending.until, *id));
-                if let Some(ticket) = pending.ticket.take() {
-                    self.backlog.leave(ticket, false, 0);
+                if let Some(permit) = pending.permit.take() {
+                    self.backlog.leave(permit, false, 0);
                 }
             }
             !is_cancelled
@@ -591,12 +591,12 @@ impl Gateway {
     ) {
         if let Some(pending) = self.pending.remove(&id) {
             self.timers.remove(&(pending.until, id));
-            if let Some(ticket) = pending.ticket {
+            if let Some(permit) = pending.permit {
                 let is_lost = matches!(
                     result,
                     Err(Error::Unavailable(_) | Error::OutcomeUnknown(_))
                 );
-                self.backlog.leave(ticket, !is_lost, now.mono_us);
+                self.backlog.leave(permit, !is_lost, now.mono_us);
             }
             actions.push(GatewayAction::Reply {
                 requester: pending.requester,
@@ -656,7 +656,7 @@ mod tests {
             target: Some(NodeId(2)),
             sent_at: (0, None),
             until: 0,
-            ticket: None,
+            permit: None,
             leader_hint: None,
             uncertain: sent > 1,
             last_error: "",

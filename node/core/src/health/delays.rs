@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Symptom;
+use super::links::UNRELIABLE_FAILURES;
 use crate::mutants::{Mutant, active};
 use crate::time::TICK_US;
 use crate::wire::health::{Measure, Measures};
@@ -134,7 +135,7 @@ impl Delays {
                 stall_us: over_reactors(&|ticks| now_us.saturating_sub(ticks.last_us + TICK_US)),
                 load: self.cpu_us,
             },
-            has_unreliable_network: false,
+            link_failures: 0,
         }
     }
 }
@@ -157,8 +158,9 @@ pub(super) fn diagnose(own: &Measures, peers: &[Measures]) -> Option<Symptom> {
         Symptom::UnreliableNetwork => {
             let is_comparable = |it: &&Measures| REACTORS.is_comparable(own.reactors, it.reactors);
             let comparable = peers.iter().filter(is_comparable);
-            own.has_unreliable_network
-                && is_majority(comparable.map(|it| !it.has_unreliable_network))
+            let few = u64::from(own.link_failures) / FASTER_DIVISOR;
+            own.link_failures >= UNRELIABLE_FAILURES
+                && is_majority(comparable.map(|it| u64::from(it.link_failures) <= few))
         }
     })
 }

@@ -2,7 +2,7 @@
 //!
 //! In each *round*, a node sends a numbered probe to every peer, which echoes the number in its own
 //! next probe. A missing echo reveals a failure in either direction. Silence is counted in rounds,
-//! so a node that was paused itself suspects nobody. TCP turns packet loss into delays, so the
+//! so a node that was paused itself suspects no peer. TCP turns packet loss into delays, so the
 //! round trips are measured too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,12 +18,10 @@ const ROUND_US: u64 = 400_000;
 const ROUND_PER_PEER_US: u64 = 25_000;
 /// A link is silent if more rounds than this have no echo. On a healthy link, up to two have none.
 const UNANSWERED_MAX: u64 = 3;
-/// A link is unreliable if it has fallen silent this often in the last 64 rounds.
-const SILENCES_MAX: u32 = 3;
 /// A round trip is late from this long on, in µs. Linux retransmits after at least 200 ms.
 const LATE_US: u64 = 150_000;
-/// A link is also unreliable if its round trips have turned late this often in the last 32 rounds.
-const LATE_SPELLS_MAX: u32 = 4;
+/// A link is unreliable from this many [failures](Link::failures) on.
+pub(super) const UNRELIABLE_FAILURES: u32 = 4;
 /// A node is isolated if no link has had an echo for this many rounds.
 const ISOLATED_ROUNDS: u64 = 12;
 
@@ -49,13 +47,14 @@ impl Link {
         round - self.echoed > UNANSWERED_MAX
     }
 
-    fn is_unreliable(&self) -> bool {
+    /// How often the link has fallen silent in the last 64 rounds, or turned late in the last 32.
+    fn failures(&self) -> u32 {
         let spells = |rounds: u64| (rounds & !(rounds >> 1)).count_ones();
-        spells(self.silences) >= SILENCES_MAX || spells(self.late.into()) >= LATE_SPELLS_MAX
+        spells(self.silences) + spells(self.late.into())
     }
 
     fn is_bad(&self, round: u64) -> bool {
-        self.is_silent(round) || self.is_unreliable()
+        self.is_silent(round) || self.failures() >= UNRELIABLE_FAILURES
     }
 
     /// The peer's latest probe, unless it is outdated.
@@ -166,10 +165,13 @@ impl Links {
         probes.map(|probe| probe.measures)
     }
 
-    /// Whether most links are unreliable. A single one could be the fault of either end.
-    pub fn are_mostly_unreliable(&self) -> bool {
-        let unreliable = self.links.values().filter(|it| it.is_unreliable()).count();
-        unreliable > 1 && 2 * unreliable > self.links.len()
+    /// The number of recent failures that most links have had at least. Those of a single link
+    /// could be the fault of either end.
+    pub fn typical_failures(&self) -> u32 {
+        let mut failures: Vec<u32> = self.links.values().map(Link::failures).collect();
+        failures.sort_unstable_by(|a, b| b.cmp(a));
+        let median = failures.get((failures.len() / 2).max(1));
+        median.copied().unwrap_or(0)
     }
 
     /// Returns a peer that has good links to this node and to `to`.

@@ -212,7 +212,7 @@ impl Monitor {
         let mut measures = self.delays.lock().sample(read_us, now_us);
         let (mut links, mut history) = (self.links.lock(), self.history.lock());
         let is_due = links.advance(|| self.peers(view), now_us);
-        measures.has_unreliable_network = links.are_mostly_unreliable();
+        measures.link_failures = links.typical_failures();
         let found = delays::diagnose(&measures, &links.measures().collect::<Vec<_>>());
         history.update(found, now_us);
 

@@ -93,7 +93,7 @@ fn a_busy_disk_is_not_compared_with_idle_ones() {
     cluster.syncs[..3].fill((80_000, 8 << 20));
     cluster.run(10 * SECOND);
     assert_eq!(cluster.unhealthy(), [0; 0]);
-    cluster.syncs[0] = (400_000, 8 << 20);
+    cluster.syncs[0] = (900_000, 8 << 20);
     cluster.run(10 * SECOND);
     assert_eq!(cluster.unhealthy(), [1]);
 }
@@ -156,7 +156,7 @@ fn a_node_is_isolated_only_if_its_peers_may_be_running() {
 #[test]
 fn a_node_whose_links_keep_failing_is_unhealthy() {
     let mut cluster = Cluster::new(3);
-    for _ in 0..3 {
+    for _ in 0..4 {
         assert_eq!(cluster.unhealthy(), [0; 0]);
         cluster.cut.extend([(1, 2), (1, 3)]);
         cluster.run(3 * SECOND);
@@ -165,6 +165,18 @@ fn a_node_whose_links_keep_failing_is_unhealthy() {
     }
     assert_eq!(cluster.of(1).symptom, Some(Symptom::UnreliableNetwork));
     assert_eq!(cluster.unhealthy(), [1]);
+}
+
+#[test]
+fn a_node_is_healthy_if_the_other_links_are_nearly_as_late() {
+    let mut cluster = Cluster::new(3);
+    for late in [1, 2, 1, 2, 1, 1] {
+        cluster.late.insert(late);
+        cluster.run(800_000);
+        cluster.late.clear();
+        cluster.run(1_200_000);
+        assert_eq!(cluster.unhealthy(), [0; 0]);
+    }
 }
 
 #[test]

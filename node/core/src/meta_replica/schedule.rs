@@ -260,7 +260,7 @@ impl Metadata {
         (is_recent && report.incarnation == node.incarnation).then_some(report)
     }
 
-    /// Returns an unhealthy node that is treated as down, so that it is replaced unless it recovers.
+    /// Returns an unhealthy node that counts as down, so that it is replaced unless it recovers.
     /// It still votes, so that happens to one node at a time, and only while no other is down.
     fn dispensable_unhealthy_node(&self, now: Now) -> Option<u64> {
         let (mut unhealthy, mut is_any_silent) = (Vec::new(), false);

@@ -42,9 +42,9 @@ pub struct Measures {
     /// How late the ticks of the slowest reactor are.
     #[prost(message, required, tag = "3")]
     pub reactors: Measure,
-    /// Whether most of the node's links keep failing.
-    #[prost(bool, tag = "4")]
-    pub has_unreliable_network: bool,
+    /// How often most of the node's links have recently fallen silent or turned late.
+    #[prost(uint32, tag = "4")]
+    pub link_failures: u32,
 }
 
 impl Measures {

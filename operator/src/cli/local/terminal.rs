@@ -159,6 +159,9 @@ impl Terminal {
                 continue;
             }
             match node.state {
+                NodeState::Up if was == Some(NodeState::Unhealthy) => {
+                    self.print_line(&format!("{} has recovered", node.name))
+                }
                 NodeState::Up => self.print_line(&format!("{} joined", node.name)),
                 NodeState::Draining => self.print_line(&format!("{} is draining", node.name)),
                 NodeState::Removed => {
@@ -169,6 +172,7 @@ impl Terminal {
                 }
                 NodeState::Joining
                 | NodeState::Starting
+                | NodeState::Unhealthy
                 | NodeState::Stopping
                 | NodeState::Down
                 | NodeState::Unknown => {}

@@ -394,8 +394,8 @@ impl IdentitySecret {
         uid.filter(|_| !active(Mutant::AdoptsRestoredVolumes))
     }
 
-    /// Returns the state of the copy, if the Secret belongs to an original that may still exist. The
-    /// cluster must not use the Secret then.
+    /// Returns the state of the copy, if the Secret belongs to an original that may still exist.
+    /// The cluster must not use the Secret then.
     ///
     /// A restored spec can have any value that the original's had. Only `replaceOriginal` names
     /// something that the restore has changed, so only that field lets a copy keep its identity.

@@ -138,10 +138,14 @@ fn cluster_fault(inputs: &Inputs<'_>, facts: &Facts<'_>, before: &[Condition]) -
     let is_explained = full.is_some() || unhealthy.is_some() || is_only_restarting(inputs, facts);
     let is_reported =
         |update: &ConditionUpdate| !is_explained || update.reason != Reason::UnderReplicated;
-    if let Some(update) = replica_problem.filter(is_reported) {
+    let unresponsive = unresponsive(inputs, facts);
+    if let Some(mut update) = replica_problem.filter(is_reported) {
+        if let Some(cause) = unresponsive {
+            update.message = format!("{}; {}", update.message, cause.message);
+        }
         return update;
     }
-    let others = unhealthy.or_else(|| unresponsive(inputs, facts));
+    let others = unhealthy.or(unresponsive);
     if let Some(update) = others.or(full).or_else(|| broken_links(inputs)) {
         return update;
     }

@@ -68,11 +68,15 @@ fn state(node: &NodeObject, response: Option<&NodeView>, before: Option<&NodeSta
                             | NodeState::Joining
                             | NodeState::Draining
                             | NodeState::Unresponsive
+                            | NodeState::Unhealthy
                     )
             });
             let is_ready = response
                 .map(|response| response.status.as_ref().is_some_and(|status| status.ready));
+            let status = response.and_then(|response| response.status.as_ref());
+            let is_unhealthy = status.is_some_and(|status| !status.symptom.is_empty());
             match (response.map(|response| response.identity.joined), is_ready) {
+                (Some(true), _) if is_unhealthy => NodeState::Unhealthy,
                 (Some(true), Some(true)) => NodeState::Up,
                 (None, _) if was_up => NodeState::Unresponsive,
                 _ => NodeState::Starting,

@@ -5,7 +5,7 @@
 //! - `regions`: the peer regions, in the runs that have them.
 //! - `access`: the access keys of some runs, and their invariants.
 //! - `backups`: the backups and restores of some runs, and their invariants.
-//! - `copies`: the volumes and clusters that some runs restore from snapshots, and their invariants.
+//! - `copies`: the volumes and clusters that some runs restore, and their invariants.
 //! - `suspension`: the pauses and hibernations of some runs, and their invariants.
 //! - `interceptor`: faults in API requests, and the invariants that every write must keep.
 //! - `nodes`: the simulated admin API of the nodes.

@@ -178,8 +178,8 @@ impl QuorumGateway {
             let is_cancelled = pending.token.is_some_and(|token| tokens.contains(&token));
             if is_cancelled {
                 self.timers.remove(&(pending.until_us, *id));
-                if let Some(ticket) = pending.ticket.take() {
-                    cx.gateway.backlog.leave(ticket, false, cx.now.mono_us);
+                if let Some(permit) = pending.permit.take() {
+                    cx.gateway.backlog.leave(permit, false, cx.now.mono_us);
                 }
             }
             !is_cancelled

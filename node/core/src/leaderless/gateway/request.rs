@@ -11,7 +11,7 @@ use prost::Message as _;
 use super::Shared;
 use super::plan::Plan;
 use super::results::{self, Merged};
-use crate::admission::backlog::Ticket;
+use crate::admission::backlog::Permit;
 use crate::admission::{Charge, MemoryKind, Throttle};
 use crate::api::{
     Action, ArchiveRequest, Error, Operation, Response, ReturnValues, Row, RowSource, Rows,
@@ -92,7 +92,7 @@ pub(super) struct Pending {
     throttled: Option<String>,
     memory: Vec<Charge>,
     /// The place in the backlog, until the client has its response.
-    pub ticket: Option<Ticket>,
+    pub permit: Option<Permit>,
 }
 
 impl Pending {
@@ -116,7 +116,7 @@ impl Pending {
             attempts: 0,
             throttled: None,
             memory: vec![memory],
-            ticket: None,
+            permit: None,
         }
     }
 
@@ -141,12 +141,12 @@ impl Pending {
         let Some(group) = self.route(cx).filter(|group| group.is_leaderless()) else {
             return self.fail(cx, Error::TableNotFound(String::new()));
         };
-        if self.ticket.is_none() {
+        if self.permit.is_none() {
             let (backlog, now_us) = (&mut cx.gateway.backlog, cx.now.mono_us);
             if let Err(error) = backlog.admit(group.group(), now_us) {
                 return self.fail(cx, error);
             }
-            self.ticket = Some(backlog.enter(group.group(), self.operation.encoded_len(), now_us));
+            self.permit = Some(backlog.enter(group.group(), self.operation.encoded_len(), now_us));
         }
         self.group = group;
         self.memory.truncate(1);
@@ -657,10 +657,10 @@ impl Pending {
     }
 
     fn reply(&mut self, cx: &mut Context, result: Result<Response, Error>) {
-        if let Some(ticket) = self.ticket.take() {
+        if let Some(permit) = self.permit.take() {
             cx.gateway
                 .backlog
-                .leave(ticket, result.is_ok(), cx.now.mono_us);
+                .leave(permit, result.is_ok(), cx.now.mono_us);
         }
         if let Some(token) = self.token.take() {
             cx.outbox.push(Output::Reply { token, result });
