@@ -3320,11 +3320,12 @@ spec:
                       format: double
                       type: number
                     state:
-                      description: 'State of the node. `Up`: serving. `Starting`: running but not yet joined. `Unresponsive`: running but not responding. `Joining`: serving but holding no data yet. `Draining`: serving while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting down. `Down`: not running. `Unknown`: the state cannot be determined.'
+                      description: 'State of the node. `Up`: serving. `Starting`: running but not yet joined. `Unresponsive`: running but not responding. `Unhealthy`: much slower than its peers. `Joining`: serving but holding no data yet. `Draining`: serving while its data moves to other nodes. `Removed`: no longer a member. `Stopping`: shutting down. `Down`: not running. `Unknown`: the state cannot be determined.'
                       enum:
                       - Up
                       - Starting
                       - Unresponsive
+                      - Unhealthy
                       - Joining
                       - Draining
                       - Removed

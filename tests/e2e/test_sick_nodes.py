@@ -18,6 +18,7 @@ from harness.faults import READS, SYNCS, Faults
 from harness.load import FAILURES
 from harness.metrics import scrape
 from harness.netns import Namespace
+from harness.pipelines import Pipeline, Webhook, create_source
 from harness.regions import World, add_replica, wait_until_identical
 from harness.traffic import Flood, Traffic
 from harness.wait import eventually
@@ -133,6 +134,7 @@ def test_writes_only_pause_when_the_syncs_of_one_node_stall(cluster, log_result)
     assert faults.affected_calls(victim, SYNCS) > 0
     assert_only_paused(traffic, log_result)
     assert victim in rides.wait_for_condition("Degraded", "True", "NodesUnhealthy")
+    assert {node["name"]: node["state"] for node in rides.status()["nodes"]}[victim] == "Unhealthy"
     assert probe(rides, victim, "/readyz")[0] == 503
     assert 'ringkv_node_unhealthy{reason="slow_syncs"} 1' in scrape(rides, victim)
     assert find(rides, "node_unhealthy", node=victim, reason="slow_syncs")
@@ -250,6 +252,20 @@ def test_no_request_fails_while_the_link_between_two_nodes_is_broken(cluster, na
     wait_for(rides, "link_restored", node=other, logged_by=leader)
 
 
+def test_a_restart_waits_before_it_stops_the_only_relay(cluster, namespace):
+    rides = cluster()
+    faults = start(rides, namespace)
+    pid = rides.pid("rides-1")
+    faults.cut("rides-2", "rides-3")
+    rides.wait_for_condition("Degraded", "True", "LinksBroken")
+    time.sleep(2)
+    rides.run("restart")
+    eventually("the restart waits", lambda: "the only relay between nodes 2 and 3" in str(rides.status()), 60, every=0.5)
+    assert rides.pid("rides-1") == pid
+    faults.heal()
+    eventually("the relay restarts", lambda: not rides.is_running("rides-1") or rides.pid("rides-1") != pid, 90, every=0.5)
+
+
 def test_an_isolated_node_is_not_ready(cluster, namespace):
     rides = cluster()
     faults = start(rides, namespace)
@@ -282,7 +298,7 @@ def test_requests_only_pause_while_one_node_is_starved_of_cpu(cluster, log_resul
     assert find(rides, "node_unhealthy", node=victim, reason="slow_reactor")
 
 
-# Proxies and regions
+# Proxies, pipelines and regions
 
 
 def test_requests_through_a_proxy_only_pause_when_the_syncs_of_one_node_stall(cluster, log_result):
@@ -294,6 +310,38 @@ def test_requests_through_a_proxy_only_pause_when_the_syncs_of_one_node_stall(cl
     traffic, _ = measure(rides, proxies, write_or_read, lambda: faults.stall_syncs(victim), clients_each=4)
     assert faults.affected_calls(victim, SYNCS) > 0
     assert_only_paused(traffic, log_result)
+
+
+def test_reads_through_a_proxy_only_pause_when_a_node_freezes(cluster, log_result):
+    rides = cluster()
+    faults = Faults(rides)
+    proxies = cache.start(rides)
+    create_table(rides.client(), TABLE)
+    victim, _ = choose_victim(rides)
+    traffic, _ = measure(rides, proxies, read, lambda: faults.freeze(victim), clients_each=4)
+    assert_only_paused(traffic, log_result)
+
+
+def test_a_pipeline_leaves_a_frozen_node(cluster, tmp_path, log_result):
+    rides = cluster()
+    faults = Faults(rides)
+    rides.start()
+    create_source(rides.client(), TABLE)
+    hook, delivered = Webhook(), []
+
+    def respond(records, *_):
+        delivered.extend(records)
+        return 200, {}
+
+    hook.respond = respond
+    worker = Pipeline(tmp_path, rides.urls(), source={"table": TABLE}, sink={"webhook": {"url": hook.url}}).start()
+    worker.wait_for_state("Running")
+    victim, other, _ = rides.names
+    faults.freeze(victim)
+    began = time.monotonic()
+    rides.client(other).put_item(TableName=TABLE, Item={"id": {"S": "a"}})
+    eventually("the record is delivered", lambda: delivered, 10, every=0.1)
+    log_result(f"delivered after {time.monotonic() - began:.1f} s")
 
 
 def writable_keys(url, tables, keys):

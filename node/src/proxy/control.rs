@@ -1,5 +1,6 @@
 //! Sends heartbeats to the nodes, and runs the commands that arrive with their responses.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -15,6 +16,8 @@ use super::pool::{Health, Link};
 use super::{Proxy, now_us};
 use crate::proxy_service::HEARTBEAT_INTERVAL;
 
+/// After this long without a response, other nodes are preferred.
+const HEARTBEAT_LATE: Duration = Duration::from_millis(800);
 /// A node that does not respond for this long gets no more requests.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Shorter than the node's wait for the result.
@@ -67,7 +70,17 @@ impl Proxy {
     }
 
     async fn beat(self: Arc<Self>, link: Arc<Link>, status: ProxyStatus, should_log: bool) {
-        let response = timeout(HEARTBEAT_TIMEOUT, link.control().heartbeat(status)).await;
+        let mut client = link.control();
+        let mut pending = pin!(timeout(HEARTBEAT_TIMEOUT, client.heartbeat(status)));
+        let response = match timeout(HEARTBEAT_LATE, &mut pending).await {
+            Ok(response) => response,
+            Err(_) => {
+                if link.health() != Health::Down {
+                    link.set_health(Health::Late);
+                }
+                pending.await
+            }
+        };
         let timed_out = |_| Err(tonic::Status::deadline_exceeded("no response in time"));
         let (node, address) = (link.node, &link.address);
         match response

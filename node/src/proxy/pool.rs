@@ -49,6 +49,8 @@ pub(super) enum Health {
     Up,
     /// The node is stopping or unhealthy. It gets requests only if no other node is up.
     Stopping,
+    /// A heartbeat is overdue. The node gets requests only if no other node responds.
+    Late,
     Down,
 }
 
@@ -153,18 +155,15 @@ impl Link {
         }
     }
 
-    /// Stops waiting for a read when the node stops responding to heartbeats.
+    /// Stops waiting for a read when the node's heartbeats turn late or stop.
     async fn unless_down(
         &self,
         reply: impl Future<Output = Result<ProxyReply, Failure>>,
     ) -> Result<ProxyReply, Failure> {
         let mut health = self.health.subscribe();
-        let is_down = async {
-            health
-                .wait_for(|health| *health == Health::Down)
-                .await
-                .is_ok()
-        };
+        let was_late = *health.borrow() == Health::Late;
+        let is_worse = |now: &Health| *now == Health::Down || *now == Health::Late && !was_late;
+        let is_down = async { health.wait_for(is_worse).await.is_ok() };
         tokio::select! {
             biased;
             reply = reply => reply,
@@ -332,7 +331,7 @@ impl Pool {
     pub fn any_link(&self) -> Option<Arc<Link>> {
         let links = self.links();
         let next = self.next_link.fetch_add(1, Ordering::Relaxed);
-        [Health::Up, Health::Stopping]
+        [Health::Up, Health::Stopping, Health::Late]
             .into_iter()
             .find_map(|health| {
                 let usable: Vec<_> = links

@@ -28,6 +28,9 @@ use crate::{plain_json, tls};
 
 /// Longer than the default request timeout of a node.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout while the cluster responds quickly, so that a frozen node is left early. It is
+/// longer than an election, and doubles up to [`TIMEOUT`] if calls time out.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the access key and the CA are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const KEY_ENTRIES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
@@ -147,6 +150,7 @@ pub struct Client {
     session: Mutex<Arc<Session>>,
     /// The index of the current endpoint, modulo their number.
     endpoint: AtomicUsize,
+    timeout: Mutex<Duration>,
     /// Counts write requests, including those that fail.
     writes: Counter,
 }
@@ -158,6 +162,7 @@ impl Client {
             session: Mutex::new(Arc::new(Session::load(&options, None)?)),
             options,
             endpoint: AtomicUsize::new(0),
+            timeout: Mutex::new(SHORT_TIMEOUT),
             writes,
         })
     }
@@ -185,8 +190,9 @@ impl Client {
         let endpoints = &self.options.endpoints;
         let index = self.endpoint.load(Ordering::Relaxed);
         let request = self.sign(&endpoints[index % endpoints.len()], operation, request)?;
+        let (began, timeout) = (Instant::now(), *self.timeout.lock());
         let exchange = async {
-            let response = request.send().await?;
+            let response = request.timeout(timeout).send().await?;
             Ok::<_, reqwest::Error>((response.status(), response.bytes().await?))
         };
         let result = exchange.await;
@@ -197,8 +203,11 @@ impl Client {
             self.endpoint.fetch_max(index + 1, Ordering::Relaxed);
         }
         if result.as_ref().is_err_and(reqwest::Error::is_timeout) {
+            *self.timeout.lock() = TIMEOUT.min(2 * timeout);
             // The other connections in the pool may lead to the same frozen node.
             *self.session.lock() = Arc::new(Session::load(&self.options, None)?);
+        } else if began.elapsed() < SHORT_TIMEOUT {
+            *self.timeout.lock() = SHORT_TIMEOUT;
         }
         let (status, body) = result?;
         if status.is_success() {

@@ -650,6 +650,9 @@ pub struct NodeReport {
     /// The node has been much slower than its peers for so long that it counts as down.
     #[prost(bool, tag = "35")]
     pub is_unhealthy: bool,
+    /// The peers that the node reaches only through a relay.
+    #[prost(uint64, repeated, tag = "36")]
+    pub broken_links: Vec<u64>,
     /// The node's CPU time, in µs per second.
     #[prost(uint64, tag = "11")]
     pub cpu_us: u64,

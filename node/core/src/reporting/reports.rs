@@ -129,6 +129,7 @@ impl Reporter {
                     || cx.admission.clock_ahead
                     || is_avoided,
                 is_unhealthy: cx.health.counts_as_down(),
+                broken_links: cx.health.broken_links.iter().map(|peer| peer.0).collect(),
                 low_space,
                 full: low_space && cx.full_disk_backoff.is_in_effect(cx.now.mono_us),
                 #[cfg(feature = "next")]

@@ -45,6 +45,8 @@ pub struct Reports {
     replicas: BTreeMap<u64, BTreeMap<u64, (u64, u64)>>,
     /// For each draining node, its number of reactors and those that have reported no hints.
     hintless: BTreeMap<u64, (u32, BTreeSet<u32>)>,
+    /// For each node, the peers that it reaches only through a relay.
+    broken_links: BTreeMap<u64, Vec<u64>>,
 }
 
 impl Reports {
@@ -52,10 +54,29 @@ impl Reports {
         *self = Reports::default();
     }
 
+    /// Returns the ends of a broken link for which no node but `node` can be the relay.
+    pub fn link_that_needs(&self, node: u64, now_us: u64) -> Option<(u64, u64)> {
+        let is_recent = |id: &u64| {
+            self.node(*id)
+                .is_some_and(|it| now_us < it.at_us + FRESH_US)
+        };
+        let others = || {
+            self.broken_links
+                .iter()
+                .filter(|(id, _)| **id != node && is_recent(id))
+        };
+        let links = others().flat_map(|(a, peers)| peers.iter().map(move |b| (*a, *b)));
+        links.filter(|(_, b)| *b != node).find(|(a, b)| {
+            let mut relays = others().filter(|(id, _)| *id != a && *id != b);
+            !relays.any(|(_, broken)| !broken.contains(a) && !broken.contains(b))
+        })
+    }
+
     /// Stores a node's report. A group's report is ignored if one from a later term is known.
     pub fn record(&mut self, report: NodeReport, state: &MetaState, now_us: u64) {
         let node = report.node;
         if state.nodes.contains_key(&node) {
+            self.broken_links.insert(node, report.broken_links);
             self.nodes.insert(
                 node,
                 NodeStatus {
@@ -151,6 +172,8 @@ impl Reports {
     /// Drops the reports of groups and nodes that no longer exist.
     pub fn retain(&mut self, state: &MetaState) {
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
+        self.broken_links
+            .retain(|id, _| state.nodes.contains_key(id));
         self.groups.retain(|id, _| state.groups.contains_key(id));
         self.replicas.retain(|id, _| state.groups.contains_key(id));
     }

@@ -23,6 +23,8 @@ pub enum Error {
     },
     #[error("the replica of {} on node {node} is down or has not caught up", describe(*.group))]
     Behind { group: u64, node: u64 },
+    #[error("it is the only relay between nodes {0} and {1}, whose link is broken")]
+    Relay(u64, u64),
     #[error("replicas of {} are being moved", describe(*.0))]
     Changing(u64),
     #[error("node {node} still holds a replica of {}", describe(*.group))]
@@ -50,13 +52,16 @@ fn describe(group: u64) -> String {
 ///
 /// # Errors
 /// Returns the reason for the first group that would lose its quorum, is in a joint configuration,
-/// or has no recent report.
+/// or has no recent report. Also fails if other nodes reach each other only through `node`.
 pub fn check_can_stop(
     state: &MetaState,
     reports: &Reports,
     node: u64,
     now_us: u64,
 ) -> Result<(), Error> {
+    if let Some((a, b)) = reports.link_that_needs(node, now_us) {
+        return Err(Error::Relay(a, b));
+    }
     let has_replica = |group: &&GroupRecord| members_and_target(group).any(|m| m.node == node);
     let mut groups = state.groups.values().filter(has_replica);
     groups.try_for_each(|group| {
@@ -68,7 +73,8 @@ pub fn check_can_stop(
 
 /// Returns the nodes that cannot be stopped safely.
 pub fn unstoppable_nodes(state: &MetaState, reports: &Reports, now_us: u64) -> BTreeSet<u64> {
-    let mut needed = BTreeSet::new();
+    let is_relay = |node: &u64| reports.link_that_needs(*node, now_us).is_some();
+    let mut needed: BTreeSet<u64> = state.nodes.keys().copied().filter(is_relay).collect();
     for group in state.groups.values() {
         let report = reports.fresh(group.id, now_us).map(|(_, report)| report);
         for node in members_and_target(group).map(|m| m.node) {
@@ -224,6 +230,26 @@ mod tests {
         assert!(!can_stop(&rest, 2), "node 2 may be a voter by then");
         assert!(!can_stop(&rest, 3) && !can_stop(&rest, 5));
         assert!(can_stop(&rest, 1));
+    }
+
+    #[test]
+    fn the_only_relay_of_a_broken_link_is_needed() {
+        let needed = |nodes: u64| -> Vec<u64> {
+            let (state, mut reports) = (cluster(nodes), Reports::default());
+            for node in 1..=nodes {
+                let report = NodeReport {
+                    node,
+                    broken_links: Vec::from_iter([2, 3].contains(&node).then_some(5 - node)),
+                    ..Default::default()
+                };
+                reports.record(report, &state, 0);
+            }
+            let is_relay =
+                |node: &u64| check_can_stop(&state, &reports, *node, 0) == Err(Error::Relay(2, 3));
+            (1..=nodes).filter(is_relay).collect()
+        };
+        assert_eq!(needed(3), [1]);
+        assert_eq!(needed(4), [0; 0]);
     }
 
     #[test]
