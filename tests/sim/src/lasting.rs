@@ -277,6 +277,8 @@ impl World {
             let limit_us = match impairment {
                 Impairment::PacketLoss => DEADLINE_US,
                 Impairment::AllDisksSlow => PAUSE_MAX_US,
+                // An election can split its votes more than once.
+                Impairment::Crash if began_us < fault_us + ADAPTS_WITHIN_US => 2 * PAUSE_MAX_US,
                 // The node is also slow to transfer its leaders.
                 Impairment::Starved if began_us < fault_us + 2 * ADAPTS_WITHIN_US => PAUSE_MAX_US,
                 _ if began_us < fault_us + ADAPTS_WITHIN_US => PAUSE_MAX_US,

@@ -263,6 +263,17 @@ impl Context {
         }
     }
 
+    /// Spares sole voters the election timeout. Those of partitions wait for the registration,
+    /// because on an old copy of the disk they may only appear to be alone.
+    pub fn elect_sole_voters(&mut self) {
+        for (id, replica) in &mut self.replicas {
+            let is_active = *id == GroupId::META || self.registered;
+            if is_active && replica.group.voters() == [replica.group.replica.0] {
+                replica.group.campaign(self.now);
+            }
+        }
+    }
+
     /// Publishes the read delegate: the state that readers outside the reactor may rely on.
     pub fn publish_read_delegate(&mut self, id: GroupId, has_index_lag: bool) {
         let Some(replica) = self.replicas.get_mut(&id) else {

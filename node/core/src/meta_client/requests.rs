@@ -242,8 +242,9 @@ impl MetadataClient {
         // Reactor 0 hosts the node's metadata replica, if there is one. While that replica is
         // stale, asking this node is pointless, even if it was the leader once.
         let is_stale = cx.config.reactor == 0 && !has_live_metadata_replica(cx);
-        let may_respond =
-            |node: &NodeId| (*node != me || !is_stale) && !cx.health.unreachable.contains(node);
+        // Peers respond to the probes of a node only after its first registration.
+        let is_unreachable = |node: &NodeId| cx.registered && cx.health.unreachable.contains(node);
+        let may_respond = |node: &NodeId| (*node != me || !is_stale) && !is_unreachable(node);
         let hint = self.leader_hint.filter(may_respond);
         let rotation = match hint {
             Some(leader) if tries % 3 != 2 => return Some(leader),

@@ -122,12 +122,7 @@ impl Reactor {
             .replicas
             .recover(&mut reactor.cx, store, logs)?;
         reactor.publish_own_metadata();
-        // A sole voter need not wait for an election timeout.
-        for replica in reactor.cx.replicas.values_mut() {
-            if replica.group.voters() == [replica.group.replica.0] {
-                replica.group.campaign(now);
-            }
-        }
+        reactor.cx.elect_sole_voters();
         Ok(reactor)
     }
 }

@@ -66,6 +66,7 @@ impl Reactor {
                 == (self.cx.config.incarnation, self.cx.config.nonce);
             if now_registered && !self.cx.registered {
                 self.cx.registered = true;
+                self.cx.elect_sole_voters();
                 self.cx.dirty.extend(self.cx.replicas.keys().copied());
             }
             if node.state() == NodeState::Removed {

@@ -124,6 +124,10 @@ impl Versions {
             let Some(record) = record else {
                 if let Some(history) = histories.get_mut(&row[TABLE_BYTES..]) {
                     history.is_removed = true;
+                    // A partition deletes without a tombstone until it learns of the first peer.
+                    if !history.has_vector {
+                        self.shared[index].remove(&row[TABLE_BYTES..]);
+                    }
                 }
                 continue;
             };
