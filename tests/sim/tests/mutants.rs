@@ -58,11 +58,13 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::RestartLockBelowQuorum => 27,
         Mutant::AddsConsumerDespiteIntents => 28,
         Mutant::RequestIdsLostAtSplit => 29,
+        Mutant::NoScanAfterRemoval => 31,
         Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
         Mutant::TransfersWithFollowerLeases => 57,
         Mutant::HorizonPassesHints => 63,
         Mutant::SnapshotAcrossRangeChange => 79,
+        Mutant::AbandonedAttemptIsCertain => 117,
         Mutant::HorizonWithoutChild => 258,
         _ => 1,
     }
