@@ -44,6 +44,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::ServesAfterLease | Mutant::WritesAfterStreamEnd => 6,
         Mutant::EvaluatesBeforeOwnTerm => 7,
         Mutant::SlownessIgnoresPeers => 8,
+        Mutant::TrustsRolledBackRegion => 9,
         Mutant::SkipsDeleteOfAbsent
         | Mutant::PurgesByAge
         | Mutant::AcceptsBelowHorizon
