@@ -3,7 +3,8 @@
 // Usage: porcupine TIMEOUT DIRECTORY < OPERATIONS
 //
 // The input has one operation per line, as JSON. The output has one line for each register that is
-// not linearizable or whose check has timed out. DIRECTORY receives visualizations of the first few.
+// not linearizable or whose check has timed out. DIRECTORY receives visualizations of the first
+// few.
 package main
 
 import (

@@ -10,15 +10,14 @@ use kv_core::api::{Consistency, Get, Operation};
 use kv_core::ids::NodeId;
 use kv_core::meta::records::TableState;
 use kv_core::meta::wire::{Change, NodeChange};
-use kv_core::reactor::{Input, Output, Request, Tuning};
+use kv_core::reactor::{Input, Output, Request};
 use kv_core::tables::TableSettingsChange;
 
 use crate::node::REACTORS;
-use crate::schedule::{Plan, Scenario};
-use crate::traffic::put;
+use crate::traffic::{plan, put};
 use crate::workload::{ACCOUNT, caller};
 use crate::world::World;
-use crate::{Options, Outcome, bootstrap, growth};
+use crate::{Options, Outcome, bootstrap};
 
 const SECOND: u64 = 1_000_000;
 const TABLES: [&str; 2] = ["raft", "leaderless"];
@@ -95,15 +94,7 @@ pub fn run(options: Options) -> Outcome {
     let (seed, kinds) = (options.seed, IMPAIRMENTS.len() as u64);
     let impairment = IMPAIRMENTS[(seed % kinds) as usize];
     let nodes = [3, 5][(seed / kinds / 2 % 2) as usize];
-    let plan = Plan {
-        scenario: Scenario::Traffic,
-        nodes,
-        flush_log_bytes: Tuning::default().flush_log_bytes,
-        drift_ppm: vec![0; nodes as usize],
-        operator_requests: Vec::new(),
-        ..growth::plan()
-    };
-    let mut world = World::with_plan(options, plan);
+    let mut world = World::with_plan(options, plan(nodes));
     world.requests = Some(Requests::default());
     let result = world.endure(impairment, (seed / kinds).is_multiple_of(2));
     world.check(result.map_err(|why| format!("{impairment:?} on {nodes} nodes: {why}")));

@@ -58,19 +58,24 @@ impl Traffic {
     }
 }
 
-/// Returns the traffic of an idle cluster of 3 to 63 nodes, and its traffic under writes.
-///
-/// # Errors
-/// Fails if an invariant is violated, or if the cluster does not serve the writes.
-pub fn measure(seed: u64, nodes: u64) -> Result<[Traffic; 2], String> {
-    let plan = Plan {
+/// Returns the plan of a cluster without clock drift or operator requests.
+pub(crate) fn plan(nodes: u64) -> Plan {
+    Plan {
         scenario: Scenario::Traffic,
         nodes,
         flush_log_bytes: Tuning::default().flush_log_bytes,
         drift_ppm: vec![0; nodes as usize],
         operator_requests: Vec::new(),
         ..growth::plan()
-    };
+    }
+}
+
+/// Returns the traffic of an idle cluster of 3 to 63 nodes, and its traffic under writes.
+///
+/// # Errors
+/// Fails if an invariant is violated, or if the cluster does not serve the writes.
+pub fn measure(seed: u64, nodes: u64) -> Result<[Traffic; 2], String> {
+    let plan = plan(nodes);
     let options = Options {
         seed,
         with_text: false,
