@@ -11,7 +11,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from botocore.exceptions import ClientError
+from botocore.exceptions import BotoCoreError, ClientError
 
 from harness.cgroup import memory_limit
 from harness.client import RawClient, create_table
@@ -73,7 +73,8 @@ def repeat(client, operation, parameters, stop):
     """Sends one request again and again. It is serialized and signed only once."""
     requests = []
     client.meta.events.register("before-send", lambda request, **_: requests.append(request))
-    with contextlib.suppress(ClientError):
+    # The floods can make the node close this connection before it has read the signature.
+    with contextlib.suppress(ClientError, BotoCoreError):
         getattr(client, operation)(**parameters)
     request = urllib.request.Request(requests[0].url, requests[0].body, dict(requests[0].headers))
     while not stop.is_set():
