@@ -322,6 +322,30 @@ def test_reads_through_a_proxy_only_pause_when_a_node_freezes(cluster, log_resul
     assert_only_paused(traffic, log_result)
 
 
+@pytest.mark.parametrize("fault", ["freeze", "kill"])
+def test_a_proxy_applies_each_write_once_when_it_loses_a_node(cluster, log_result, fault):
+    rides = cluster()
+    faults = Faults(rides)
+    proxies = cache.start(rides)
+    create_table(rides.client(), TABLE)
+    victim, others = choose_victim(rides)
+    acknowledged = []
+
+    def add(client, rng):
+        update = {"UpdateExpression": "ADD n :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}
+        client.call("UpdateItem", TableName=TABLE, Key={"id": {"S": rng.choice(KEYS)}}, **update)
+        acknowledged.append(1)
+
+    inject = {"freeze": faults.freeze, "kill": rides.kill_node}[fault]
+    traffic, _ = measure(rides, proxies, add, lambda: inject(victim), clients_each=8)
+    assert_only_paused(traffic, log_result, 2 * PAUSE_SECONDS)
+    # The frozen node now sends the writes that it had received.
+    faults.heal()
+    time.sleep(2)
+    items = rides.client(others[0]).scan(TableName=TABLE, ConsistentRead=True)["Items"]
+    assert sum(int(item["n"]["N"]) for item in items) == len(acknowledged)
+
+
 def test_a_pipeline_leaves_a_frozen_node(cluster, tmp_path, log_result):
     rides = cluster()
     faults = Faults(rides)

@@ -13,7 +13,9 @@ use prost::Message;
 use crate::Error;
 use crate::change_log::Consumer;
 use crate::counts::Count;
+use crate::ids::RequestId;
 use crate::leaderless::{Causality, QuorumOptions};
+use crate::time::HlcTimestamp;
 
 /// An item fetched from the base table is charged in units of this size, rounded up.
 pub const FETCH_UNIT_BYTES: u64 = 4096;
@@ -109,6 +111,53 @@ pub struct Caller {
     /// A trace id, logged by every node that handles the request.
     #[prost(string, tag = "4")]
     pub trace: String,
+    /// Set by a proxy for a write of one item. The gateway removes it before it forwards the write.
+    #[prost(message, optional, tag = "5")]
+    pub idempotency_key: Option<IdempotencyKey>,
+}
+
+/// Lets a proxy send a write through another node when the first one does not respond. All nodes
+/// use the same request ID and deadline, so the partition applies the write at most once.
+/// Leaderless tables have no dedup table, and must not get a retry.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub struct IdempotencyKey {
+    #[prost(message, required, tag = "1")]
+    pub id: RequestId,
+    /// The HLC timestamp after which the write is not applied. If it does not fit the partition's
+    /// clock, the write fails with [`Error::Unavailable`].
+    #[prost(uint64, tag = "2")]
+    pub deadline: u64,
+    /// Another node may have proposed the write, or may still do so.
+    #[prost(bool, tag = "3")]
+    pub is_retry: bool,
+}
+
+impl IdempotencyKey {
+    /// Creates the key of a proxy's write. `origin` must be random for each process.
+    pub fn new(origin: u64, number: u64, deadline: HlcTimestamp) -> IdempotencyKey {
+        // The origins of nodes never have this bit.
+        let origin = origin | 1 << 63;
+        IdempotencyKey {
+            id: RequestId { origin, number },
+            deadline: deadline.0,
+            is_retry: false,
+        }
+    }
+
+    /// Converts the error of one node to the error for the client. After a retry, only the
+    /// partition's own decisions prove that the write had no effect.
+    pub fn error_for_client(&self, error: Error) -> Error {
+        match error {
+            Error::ConditionFailed { .. }
+            | Error::Conflict { .. }
+            | Error::Validation(_)
+            | Error::OutcomeUnknown(_) => error,
+            _ if !self.is_retry => error,
+            _ => Error::OutcomeUnknown(format!(
+                "a node did not respond to the proxy, and the retry failed: {error}"
+            )),
+        }
+    }
 }
 
 /// The attributes that a write returns, as in DynamoDB's `ReturnValues`.

@@ -40,6 +40,8 @@ mutants! {
     NeverRelays,
     /// Treats an attempt that was abandoned for a new leader as if it had no effect.
     AbandonedAttemptIsCertain,
+    /// Treats a write that a proxy has already sent to another node like a new one.
+    ProxyRetryIsCertain,
     /// Votes and registers without asking any peer whether the disk is an old copy.
     SkipsStartCheck,
     /// Replicates with a region that has started from older disks.

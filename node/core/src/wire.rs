@@ -131,6 +131,9 @@ pub struct Forward {
     /// duplicates can be dropped. 0 for a request from the same node.
     #[prost(uint64, tag = "8")]
     pub sequence: u64,
+    /// The incarnation of the sender, within which `sequence` counts.
+    #[prost(uint64, tag = "9")]
+    pub incarnation: u64,
     #[prost(oneof = "api::Operation", tags = "10, 11, 12, 20, 21, 40, 41, 80")]
     pub operation: Option<api::Operation>,
 }

@@ -332,6 +332,7 @@ async fn execute(
             account: principal.account.clone(),
             class: RequestClass::Foreground.into(),
             trace: trace::trace_of(id.as_str(), traceparent(&parts.headers)),
+            idempotency_key: None,
         },
         region: &principal.region,
         endpoint: parts

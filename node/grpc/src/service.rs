@@ -102,6 +102,7 @@ impl Service {
                 account: principal.account,
                 class: RequestClass::Foreground.into(),
                 trace: trace::trace_of(id.as_str(), traceparent(metadata)),
+                idempotency_key: None,
             },
             key: principal.key,
             client,

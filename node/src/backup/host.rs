@@ -32,9 +32,7 @@ impl Host for Service {
     }
 
     fn random(&self) -> u64 {
-        // Each half of a UUID has a few fixed bits, at different positions.
-        let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
-        high ^ low
+        crate::runtime::random_u64()
     }
 
     fn view(&self) -> Arc<View> {

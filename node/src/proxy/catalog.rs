@@ -64,6 +64,7 @@ pub(super) struct Routes {
     pub placements: Vec<Arc<Placement>>,
     /// `None` if the keyspace is not cached.
     pub policy: Option<WritePolicy>,
+    pub is_leaderless: bool,
 }
 
 impl Routes {
@@ -371,6 +372,7 @@ impl Catalog {
                 keyspace,
                 placements,
                 policy,
+                is_leaderless: groups[0].is_leaderless(),
             };
             keyspaces.push(groups[0].table);
             snapshot.routes.insert(groups[0].table, Arc::new(routes));

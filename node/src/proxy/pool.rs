@@ -3,15 +3,17 @@
 //! Each node has [`DATA_CONNECTIONS`] for the requests of clients, and one more for heartbeats and
 //! polls. Heartbeats decide which nodes get requests.
 //!
-//! **Invariant:** a write is sent again only if it is certain that no node has run it.
+//! **Invariant:** a write is sent again only if it has an idempotency key, or if it is certain that
+//! no node has run it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use kv_api::Error;
+use kv_api::time::HlcTimestamp;
+use kv_api::{Error, IdempotencyKey};
 use kv_core::admission::backlog::{Backlog, Permit};
 use kv_core::ids::GroupId;
 use kv_proto::admin::ProxyFrame;
@@ -27,7 +29,10 @@ use tonic::{Code, Status};
 use super::now_us;
 use super::outages::Outages;
 use super::slots::Slots;
+use crate::proxy_service::HEARTBEAT_INTERVAL;
 use crate::proxy_service::wire::{FRAME_BYTES_MAX, ProxyCall, ProxyReply, ProxyReplyKind};
+use crate::runtime::clock::Clock;
+use crate::runtime::random_u64;
 use crate::transport::Dialer;
 
 /// A node accepts 256 concurrent calls on each.
@@ -120,15 +125,15 @@ impl Link {
         deadline: Instant,
     ) -> Result<ProxyReply, Failure> {
         let exchange = self.exchange(self.control(), encode(&mut call, deadline), deadline);
-        self.unless_down(exchange).await
+        unless(self.turns_worse(), exchange).await
     }
 
-    /// Sends the request of a client.
+    /// Sends the request of a client. The call counts as lost once `give_up` completes.
     async fn send(
-        self: Arc<Self>,
+        self: &Arc<Self>,
         partition: GroupId,
         call: &mut ProxyCall,
-        is_read: bool,
+        give_up: impl Future<Output = ()>,
         deadline: Instant,
     ) -> Result<ProxyReply, Failure> {
         let slots = (1 + call.encoded_len() / SLOT_BYTES).min(SLOTS);
@@ -149,26 +154,15 @@ impl Link {
             link.exchange(client, frame, deadline).await
         });
         let reply = async { task.await.map_err(|e| Failure::Lost(e.to_string()))? };
-        match is_read {
-            true => self.unless_down(reply).await,
-            false => reply.await,
-        }
+        unless(give_up, reply).await
     }
 
-    /// Stops waiting for a read when the node's heartbeats turn late or stop.
-    async fn unless_down(
-        &self,
-        reply: impl Future<Output = Result<ProxyReply, Failure>>,
-    ) -> Result<ProxyReply, Failure> {
+    /// Waits until the node's heartbeats turn late or stop.
+    async fn turns_worse(&self) {
         let mut health = self.health.subscribe();
         let was_late = *health.borrow() == Health::Late;
         let is_worse = |now: &Health| *now == Health::Down || *now == Health::Late && !was_late;
-        let is_down = async { health.wait_for(is_worse).await.is_ok() };
-        tokio::select! {
-            biased;
-            reply = reply => reply,
-            _ = is_down => Err(Failure::Lost("it has stopped responding".into())),
-        }
+        let _ = health.wait_for(is_worse).await;
     }
 
     async fn exchange(
@@ -201,6 +195,17 @@ impl Link {
     }
 }
 
+async fn unless(
+    give_up: impl Future<Output = ()>,
+    reply: impl Future<Output = Result<ProxyReply, Failure>>,
+) -> Result<ProxyReply, Failure> {
+    tokio::select! {
+        biased;
+        reply = reply => reply,
+        () = give_up => Err(Failure::Lost("it has stopped responding".into())),
+    }
+}
+
 fn encode(call: &mut ProxyCall, deadline: Instant) -> ProxyFrame {
     let left = deadline.saturating_duration_since(Instant::now());
     call.timeout_ms = u64::try_from(left.as_millis()).unwrap_or(u64::MAX);
@@ -210,6 +215,13 @@ fn encode(call: &mut ProxyCall, deadline: Instant) -> ProxyFrame {
 }
 
 impl ProxyReply {
+    fn error(&self) -> Option<Error> {
+        match &self.kind {
+            Some(ProxyReplyKind::Error(error)) => Some(error.clone().into()),
+            _ => None,
+        }
+    }
+
     /// Returns the content of the reply.
     ///
     /// # Errors
@@ -235,6 +247,8 @@ pub(super) struct Pool {
     nodes: ArcSwap<BTreeMap<u64, Arc<Link>>>,
     next_link: AtomicUsize,
     backlog: Mutex<Backlog>,
+    /// The random origin of this process's idempotency keys, and the number of the last one.
+    keys: (u64, AtomicU64),
 }
 
 /// Where a call should go.
@@ -280,6 +294,7 @@ impl Pool {
             nodes: ArcSwap::default(),
             next_link: AtomicUsize::new(0),
             backlog: Mutex::default(),
+            keys: (random_u64(), AtomicU64::new(0)),
             dialer,
             outages,
         }
@@ -352,6 +367,14 @@ impl Pool {
         }
     }
 
+    /// Creates the key for a write that must not be applied after `deadline`.
+    pub fn idempotency_key(&self, deadline: Instant) -> IdempotencyKey {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let deadline_ms = Clock.now().wall_ms + left.as_millis() as u64;
+        let number = self.keys.1.fetch_add(1, Ordering::Relaxed);
+        IdempotencyKey::new(self.keys.0, number, HlcTimestamp::from_wall(deadline_ms))
+    }
+
     /// Sends a call to the presumed leader, or else to any other node, until one replies.
     ///
     /// # Errors
@@ -364,35 +387,80 @@ impl Pool {
         is_read: bool,
         deadline: Instant,
     ) -> Result<ProxyReply, Error> {
-        let (partition, mut preferred, mut problem) = (to.partition, to.leader, None);
         let bytes = call.encoded_len();
         let mut waiting = Waiting {
             backlog: &self.backlog,
-            permit: Some(self.backlog.lock().enter(partition, bytes, now_us())),
+            permit: Some(self.backlog.lock().enter(to.partition, bytes, now_us())),
             is_served: false,
         };
+        let mut reply = self.try_nodes(to, &mut call, is_read, deadline).await;
+        if let Some(key) = call.caller.idempotency_key.take() {
+            let error = match &reply {
+                Ok(reply) => reply.error(),
+                Err(error) => Some(error.clone()),
+            };
+            match error.map(|error| key.error_for_client(error)) {
+                // The proxy's clock may be wrong. Without a key, the node chooses the deadline.
+                Some(Error::Unavailable(_)) if reply.is_ok() && Instant::now() < deadline => {
+                    reply = self.try_nodes(to, &mut call, is_read, deadline).await;
+                }
+                Some(error @ Error::OutcomeUnknown(_)) => return Err(error),
+                _ => {}
+            }
+        }
+        waiting.is_served = reply.as_ref().is_ok_and(|reply| reply.error().is_none());
+        reply
+    }
+
+    async fn try_nodes(
+        &self,
+        to: Destination,
+        call: &mut ProxyCall,
+        is_read: bool,
+        deadline: Instant,
+    ) -> Result<ProxyReply, Error> {
+        let (partition, mut preferred, mut problem) = (to.partition, to.leader, None);
         while Instant::now() < deadline {
             self.backlog.lock().admit(partition, now_us())?;
             if let Some(link) = self.link(preferred).or_else(|| self.any_link()) {
-                let node = link.node;
-                match link.send(partition, &mut call, is_read, deadline).await {
-                    Ok(reply) => {
-                        waiting.is_served = !matches!(reply.kind, Some(ProxyReplyKind::Error(_)));
-                        return Ok(reply);
+                let (node, has_key) = (link.node, call.caller.idempotency_key.is_some());
+                let give_up = async {
+                    match (is_read, has_key) {
+                        (true, _) => link.turns_worse().await,
+                        (false, true) => self.finds_better_node(&link).await,
+                        (false, false) => std::future::pending().await,
                     }
-                    Err(Failure::Lost(why)) if !is_read => {
+                };
+                let why = match link.send(partition, call, give_up, deadline).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(why) => why,
+                };
+                match (&why, &mut call.caller.idempotency_key) {
+                    (Failure::Lost(_), Some(key)) => key.is_retry = true,
+                    (Failure::Lost(_), None) if !is_read => {
                         return Err(Error::OutcomeUnknown(format!(
                             "the proxy has sent the request to node {node}, but got no response: {why}"
                         )));
                     }
-                    Err(why) => problem = Some(format!("node {node} failed the request: {why}")),
+                    _ => {}
                 }
-                preferred = 0;
+                (preferred, problem) = (0, Some(format!("node {node} failed the request: {why}")));
             }
             sleep(RETRY_PAUSE).await;
         }
         let unreachable = || "no node has responded to the proxy in time".to_owned();
         Err(Error::Unavailable(problem.unwrap_or_else(unreachable)))
+    }
+
+    /// Waits until `link` is late or down while another node is up. If all nodes are late, a retry
+    /// would only add to their load.
+    async fn finds_better_node(&self, link: &Link) {
+        let is_up = |link: &Arc<Link>| link.health() == Health::Up;
+        let is_late = |health: &Health| matches!(health, Health::Late | Health::Down);
+        let mut health = link.health.subscribe();
+        while health.wait_for(is_late).await.is_ok() && !self.links().iter().any(is_up) {
+            sleep(HEARTBEAT_INTERVAL).await;
+        }
     }
 
     /// Reloads the certificates, and reconnects when they change. The nodes would otherwise close

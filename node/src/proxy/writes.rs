@@ -14,6 +14,7 @@ use kv_cache::{Keyspace, Reservation, Value};
 use kv_proto::cache_config::WritePolicy;
 use tokio::time::timeout_at;
 
+use super::catalog::Routes;
 use super::pool::unexpected_reply;
 use super::write_back::Buffering;
 use super::{Proxy, now_us};
@@ -106,7 +107,11 @@ impl Proxy {
             _ => None,
         };
         let (table, row) = (write.table, write.row.clone());
-        let call = ProxyCall::new(caller, ProxyCallKind::Write(write));
+        let mut call = ProxyCall::new(caller, ProxyCallKind::Write(write));
+        let has_dedup_table = |routes: Arc<Routes>| !routes.is_leaderless;
+        if self.catalog.routes(table).is_some_and(has_dedup_table) {
+            call.caller.idempotency_key = Some(self.pool.idempotency_key(deadline));
+        }
         let reply = self.call_leader(table, &row, call, false, deadline).await?;
         let ProxyReplyKind::Write(written) = reply else {
             return Err(unexpected_reply());

@@ -96,6 +96,13 @@ impl Network for NoNetwork {
     fn set_peers(&self, _: HashMap<NodeId, String>) {}
 }
 
+/// Returns 64 random bits from the operating system.
+pub(crate) fn random_u64() -> u64 {
+    // Each half of a UUID has a few fixed bits, at different positions.
+    let (high, low) = uuid::Uuid::new_v4().as_u64_pair();
+    high ^ low
+}
+
 /// Terminates the node. Called once, from any thread.
 pub type OnFatal = Arc<dyn Fn(FatalError) + Send + Sync>;
 

@@ -37,6 +37,7 @@ pub fn plan() -> Plan {
         background_share_percent: 0,
         repair_after_ms: 0,
         ahead_ms: 0,
+        has_proxies: false,
         drift_ppm: vec![0; NODES as usize],
         faults: vec![(0, Fault::Heal)],
         operator_requests: vec![(GROWS_US, OperatorRequest::Replicas(NODES as u32))],

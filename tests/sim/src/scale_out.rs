@@ -23,6 +23,7 @@ pub fn plan() -> Plan {
         background_share_percent: 0,
         repair_after_ms: 0,
         ahead_ms: 0,
+        has_proxies: false,
         drift_ppm: vec![0; NODES_BEFORE as usize],
         faults: vec![(0, Fault::Heal)],
         operator_requests: vec![(10 * SECOND, OperatorRequest::Nodes(NODES_AFTER))],

@@ -222,6 +222,8 @@ pub struct Plan {
     pub repair_after_ms: u64,
     /// The initial offset of all wall clocks, in ms.
     pub ahead_ms: i64,
+    /// Most writes have idempotency keys, and are sent through two nodes if they take long.
+    pub has_proxies: bool,
     pub drift_ppm: Vec<i64>,
     pub faults: Vec<(u64, Fault)>,
     /// The requests to the operator, with their times. If there are none, the run has no operator.
@@ -306,6 +308,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         background_share_percent: 0,
         repair_after_ms,
         ahead_ms,
+        has_proxies: seed % 11 == 10,
         drift_ppm,
         faults,
         operator_requests,

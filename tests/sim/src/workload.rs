@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_core::api::{
-    self, Action, Consistency, Error, Expression, Get, Operation, Response, ReturnValues, Write,
+    self, Action, Consistency, Error, Expression, Get, IdempotencyKey, Operation, Response,
+    ReturnValues, Write,
 };
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
@@ -70,6 +71,8 @@ pub struct Open {
     pub mode: Mode,
     pub invoked: u64,
     pub node: u64,
+    /// Set if the client acts as a proxy, which can send a write through a second node.
+    pub idempotency_key: Option<IdempotencyKey>,
 }
 
 /// The number of operations with each outcome.
@@ -170,6 +173,7 @@ impl Workload {
                 mode,
                 invoked,
                 node,
+                idempotency_key: None,
             },
         );
         self.next_token
@@ -220,6 +224,7 @@ impl Workload {
             mode,
             invoked,
             node,
+            idempotency_key: None,
         };
         self.open.insert(self.next_token, open.clone());
         (self.next_token, open)

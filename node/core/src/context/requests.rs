@@ -60,6 +60,7 @@ impl Context {
     pub fn send_forward(&mut self, to: NodeId, mut forward: Forward) {
         if to != self.config.node {
             forward.sequence = self.gateway.next_sequence(to);
+            forward.incarnation = self.config.incarnation;
         }
         let target = Target::Group(GroupId(forward.group));
         self.send(to, target, Lane::Small, PeerMessage::Forward(forward));

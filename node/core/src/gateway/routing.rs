@@ -13,7 +13,8 @@
 //!
 //! Invariant: all attempts that may still be applied have the same deadline, in the partition's
 //! HLC, and the partition remembers the id until then. A request therefore gets a new deadline only
-//! if every earlier attempt is known to have had no effect.
+//! if every earlier attempt is known to have had no effect. A request with an idempotency key never
+//! gets one, because its attempts may come from several nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,6 +72,8 @@ struct Pending {
     deadline_us: u64,
     /// The HLC timestamp after which the request is not applied, regardless of its deadline.
     expires: Option<HlcTimestamp>,
+    /// The deadline of `forward` comes from an idempotency key.
+    has_fixed_deadline: bool,
     attempts: u32,
     /// The number of back-offs so far.
     pauses: u32,
@@ -183,20 +186,26 @@ impl Gateway {
     ) {
         let Request {
             token,
-            caller,
+            mut caller,
             operation,
             deadline_us,
         } = request;
-        if let Err(throttle) = self.admission.admit_to_gateway(self.pending.len()) {
-            let result = Err(throttle.into());
+        let key = caller.idempotency_key.take();
+        let id = key.map_or(id, |key| key.id);
+        let is_retry = key.is_some_and(|key| key.is_retry) && !active(Mutant::ProxyRetryIsCertain);
+        let throttle = self.admission.admit_to_gateway(self.pending.len()).err();
+        let is_duplicate = key.is_some() && self.pending.contains_key(&id);
+        let duplicate = || Error::OutcomeUnknown("the write is already in progress".into());
+        if let Some(error) = is_duplicate.then(duplicate).or(throttle.map(Error::from)) {
             return actions.push(GatewayAction::Reply {
                 requester,
                 token,
-                result,
+                result: Err(error),
             });
         }
         let forward = Forward {
             id,
+            deadline: key.map_or(0, |key| key.deadline),
             caller: Some(caller),
             reply_reactor,
             operation: Some(operation),
@@ -211,15 +220,16 @@ impl Gateway {
                 forward,
                 deadline_us,
                 expires,
+                has_fixed_deadline: key.is_some(),
                 attempts: 0,
                 pauses: 0,
-                sent: 0,
+                sent: is_retry.into(),
                 target: None,
                 sent_at: (0, None),
                 until: 0,
                 permit: None,
                 leader_hint: None,
-                uncertain: false,
+                uncertain: is_retry,
                 last_error,
                 page_limits: BTreeMap::new(),
             },
@@ -313,7 +323,7 @@ impl Gateway {
             .or(known)
             .unwrap_or(member(0));
         pending.sent_at = (now.mono_us, leader);
-        if !pending.uncertain {
+        if !pending.uncertain && !pending.has_fixed_deadline {
             let left_ms = (pending.deadline_us - now.mono_us) / 1000;
             let time = self.clocks.of(group.group(), now);
             let deadline = HlcTimestamp(time.0 + (left_ms << 16));
@@ -516,7 +526,7 @@ impl Gateway {
         let has_expired = pending.expires.is_some_and(|expires| expires < time);
         let has_passed = time > HlcTimestamp(pending.forward.deadline);
         // The partition remembers an attempt of unknown outcome only until the old deadline.
-        if has_expired || has_passed && pending.uncertain {
+        if has_expired || pending.has_fixed_deadline || has_passed && pending.uncertain {
             self.expire(id, now, actions);
         } else if !pending.uncertain && pending.attempts < 8 {
             self.attempt(id, view, now, actions);

@@ -138,11 +138,11 @@ impl Reactor {
     }
 
     fn on_forward(&mut self, from: NodeId, forward: Forward) {
-        let incarnation = forward.id.origin & 0xffff_ffff;
+        let (incarnation, sequence) = (forward.incarnation, forward.sequence);
         let twice = from != self.cx.config.node
             && !self
                 .replays
-                .admit(from, forward.reply_reactor, incarnation, forward.sequence);
+                .admit(from, forward.reply_reactor, incarnation, sequence);
         if twice {
             self.cx.counts.replays += 1;
             return;

@@ -159,7 +159,7 @@ fn operator(account: String) -> Caller {
         principal: PRINCIPAL.to_owned(),
         account,
         class: RequestClass::Foreground.into(),
-        trace: String::new(),
+        ..Caller::default()
     }
 }
 

@@ -60,6 +60,7 @@ pub async fn run(
         account,
         class: RequestClass::Foreground.into(),
         trace: Ids::new().next().as_str().to_owned(),
+        idempotency_key: None,
     };
     let deadline = Instant::now() + DEADLINE;
     // The operator's requests are small, and must not be throttled because of clients.

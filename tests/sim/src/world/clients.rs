@@ -24,6 +24,7 @@ use kv_core::lease_read::ReadGuard;
 use kv_core::meta::View;
 use kv_core::reactor::Input;
 use kv_core::reactor::Request;
+use kv_core::time::HlcTimestamp;
 use kv_model::encoding::record::Record;
 
 impl World {
@@ -132,13 +133,47 @@ impl World {
         let at = self.at_us;
         let reactor = self.random.below(u64::from(REACTORS)) as u32;
         let deadline_us = self.node(open.node).clock.mono_us(at) + timeout_us;
+        let mut caller = caller();
+        if self.plan.has_proxies && operation.is_mutation() {
+            caller.idempotency_key = self.idempotency_key(token, timeout_us);
+        }
         let request = Request {
             token,
-            caller: caller(),
+            caller,
             operation,
             deadline_us,
         };
         self.deliver(open.node, reactor, Input::Request(request));
+    }
+
+    /// Returns the key of a write that goes through a proxy. A new key uses the clock of a random
+    /// node, and its write is retried soon, so that both nodes often work on it at once.
+    fn idempotency_key(&mut self, token: u64, timeout_us: u64) -> Option<api::IdempotencyKey> {
+        if self.workload.open.get(&token)?.idempotency_key.is_none() && self.random.chance(700) {
+            let (at, node) = (self.at_us, 1 + self.random.below(self.plan.nodes));
+            let deadline_ms = self.node(node).clock.now(at).wall_ms + timeout_us / 1000;
+            let key = api::IdempotencyKey::new(0, token, HlcTimestamp::from_wall(deadline_ms));
+            self.workload.open.get_mut(&token)?.idempotency_key = Some(key);
+            let wait_us = MILLISECOND << self.random.below(11);
+            self.push(at + wait_us, Event::ProxyRetry(token));
+        }
+        self.workload.open.get(&token)?.idempotency_key
+    }
+
+    /// Sends a write through another node, and stops waiting for the first one.
+    pub(super) fn retry_through_proxy(&mut self, token: u64) {
+        let node = 1 + self.random.below(self.plan.nodes);
+        let view = self.node(node).view.clone();
+        let table = view.state.table_named(ACCOUNT, TABLE).map(|t| t.id);
+        let table = table.filter(|_| self.node(node).is_running());
+        let open = self.workload.open.get_mut(&token);
+        if let (Some(open), Some(table)) = (open.filter(|open| open.node != node), table)
+            && let Some(key) = &mut open.idempotency_key
+        {
+            (open.node, key.is_retry) = (node, true);
+            let open = open.clone();
+            self.request(token, &open, table);
+        }
     }
 
     pub(super) fn validate_local_read(
@@ -185,6 +220,11 @@ impl World {
         }
         let Some(open) = self.workload.open.get(&token).cloned() else {
             return;
+        };
+        let result = match open.idempotency_key {
+            Some(_) if open.node != node => return,
+            Some(key) => result.map_err(|error| key.error_for_client(error)),
+            None => result,
         };
         self.trace.note(self.at_us, &[9, node, token], || {
             format!(

@@ -148,6 +148,8 @@ pub(super) enum Event {
     },
     Client(usize),
     ClientTimeout(u64),
+    /// A proxy sends the write with this token through another node.
+    ProxyRetry(u64),
     TransactionClient(usize),
     TransactionTimeout(u64),
     Fault(Fault),
@@ -516,6 +518,7 @@ impl World {
                     self.schedule_client(client);
                 }
             }
+            Event::ProxyRetry(token) => self.retry_through_proxy(token),
             Event::TransactionClient(client) => self.begin_transaction(client),
             Event::TransactionTimeout(token) => self.abandon_transaction(token),
             Event::Fault(fault) => self.inject(fault),
