@@ -38,7 +38,7 @@ test-full: ## Run the long tests that have not passed on this commit (PART=name 
 test-status: ## List the parts of `make test-full` that have not passed on this commit
 	@$(TIERS) status
 
-sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|forks|growth|lasting|leaderless|lying-gossip|regions|scale-out)
+sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|corruption|forks|growth|lasting|leaderless|lying-gossip|regions|scale-out)
 	scripts/build sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 

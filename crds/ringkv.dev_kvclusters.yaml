@@ -129,6 +129,10 @@ spec:
                       type: string
                     maxItems: 20
                     type: array
+                  verifyInterval:
+                    description: 'How often every backup and recovery window is read again to find missing or corrupt objects, such as `24h`. Default: 168h.'
+                    maxLength: 16
+                    type: string
                 required:
                 - location
                 type: object
@@ -2725,6 +2729,14 @@ spec:
                 description: 'Arbitrary text of at most 64 characters, such as a timestamp. Changing it restarts all nodes, one at a time. Default: unset.'
                 maxLength: 64
                 type: string
+              scrub:
+                description: How often the replicas are compared.
+                properties:
+                  interval:
+                    description: 'Time from the end of one scrub to the start of the next, such as `24h`. Default: 168h.'
+                    maxLength: 16
+                    type: string
+                type: object
               service:
                 description: Client Service, which has the same name as the cluster. Kubernetes only.
                 properties:
@@ -2942,6 +2954,9 @@ spec:
             - fieldPath: .repair
               message: after must be a duration such as 30s, 10m or 2h
               rule: '!has(self.repair) || !has(self.repair.after) || self.repair.after.matches(''^[0-9]{1,6}[smh]$'')'
+            - fieldPath: .scrub
+              message: interval must be a positive duration such as 30m or 168h
+              rule: '!has(self.scrub) || !has(self.scrub.interval) || self.scrub.interval.matches(''^[1-9][0-9]{0,5}[smh]$'')'
             - fieldPath: .upgrade
               message: soak must be a duration such as 30s, 10m or 2h
               rule: '!has(self.upgrade) || !has(self.upgrade.soak) || self.upgrade.soak.matches(''^[0-9]{1,6}[smh]$'')'
@@ -3041,6 +3056,9 @@ spec:
             - fieldPath: .backup
               message: interval must be from 1s to 300s, or from 1m to 5m
               rule: '!has(self.backup) || (!has(self.backup.interval) || self.backup.interval.matches(''^(([1-9][0-9]?|[12][0-9][0-9]|300)s|[1-5]m)$''))'
+            - fieldPath: .backup
+              message: verifyInterval must be a positive duration such as 30m or 168h
+              rule: '!has(self.backup) || (!has(self.backup.verifyInterval) || self.backup.verifyInterval.matches(''^[1-9][0-9]{0,5}[smh]$''))'
             - fieldPath: .backup
               message: maxBacklog must be a percentage from 1% to 50%
               rule: '!has(self.backup) || (!has(self.backup.maxBacklog) || self.backup.maxBacklog.matches(''^([1-9]|[1-4][0-9]|50)%$''))'
@@ -3182,7 +3200,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused and Hibernated are present only when they apply. A hibernated cluster has no Ready.'
+                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused and Hibernated are present only when they apply. A hibernated cluster has no Ready.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

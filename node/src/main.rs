@@ -1,6 +1,6 @@
 //! The `kv-node` binary. `run` starts a cluster node, and `dev` starts a single-node cluster for
 //! development and tests. `cache` starts a proxy of the cache tier. `backup verify` checks backups
-//! without a cluster.
+//! without a cluster, and `salvage` makes one from data directories.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
 use clap::{Args, Parser, Subcommand, value_parser};
 use kv_access::config::User;
-use kv_node::backup::verify;
+use kv_node::backup::{salvage, verify};
 use kv_node::config::NodeConfig;
 use kv_node::exit::ExitStatus;
 use kv_node::router::DEADLINE_MAX;
@@ -54,7 +54,13 @@ enum AnyCommand {
     /// Work with backups in their location, without a cluster.
     #[command(subcommand)]
     Backup(Backup),
+    /// Turn the data directories that survive a lost majority into a backup. They are not changed.
+    #[command(after_help = SALVAGE_EXIT_HELP)]
+    Salvage(salvage::Options),
 }
+
+const SALVAGE_EXIT_HELP: &str = "Exit statuses: 0 the backup was written; 65 items are missing, and no backup was written; \
+74 a directory cannot be read; 75 the location cannot be used; 78 an option or a directory is wrong.";
 
 const EXIT_HELP: &str = "Exit statuses: 0 clean shutdown; 64 usage; 65 corrupt data; 68 address in use; 69 directory in use; 70 internal error; \
 71 system limits; 73 no permission; 74 disk error; 75 try again; 76 directory, certificate or id of another cluster, node or version; \
@@ -271,6 +277,9 @@ fn main() -> ExitCode {
     let result = match cli.command {
         AnyCommand::Node(command) => runtime.block_on(run(command, cli.otlp_endpoint)),
         AnyCommand::Cache(cache) => runtime.block_on(run_cache(cache, cli.otlp_endpoint)),
+        AnyCommand::Salvage(options) => {
+            return ExitCode::from(runtime.block_on(salvage::run(options)).code());
+        }
         AnyCommand::Backup(Backup::Verify(options)) => {
             return ExitCode::from(runtime.block_on(verify::run(options)).code());
         }

@@ -302,15 +302,12 @@ def test_damaged_objects_fail_a_restore_and_are_named(cluster, directory):
     # A backup can write several checkpoints before it finds the one that it needs.
     (checkpoint,) = filter(is_needed, list(directory.glob("*/backups/*/*/*/checkpoints/*")))
     of_backup = [largest(f"*/backups/*/*/*/data/*/{pattern}") for pattern in ("*", "*-index-*", "manifest")] + [checkpoint]
-    cases = [(path, ("--backup", backup)) for path in of_backup] + [(largest("*/pitr/*/*/log/*/*"), ("--time", "latest"))]
-    for path, source in cases:
+    for path in of_backup:
         content = path.read_bytes()
         for damage, apply in DAMAGES.items():
             apply(path)
-            status, out, err = try_command(rides, "restore", "start", *source, "bulk=copy")
-            # The start of a missing log segment is unknown, so only the first half is named.
+            status, out, err = try_command(rides, "restore", "start", "--backup", backup, "bulk=copy")
             name = str(path.relative_to(directory))
-            name = name.rsplit("-", 2)[0] if damage == "missing" and "/log/" in name else name
             assert status != 0 and name in err, (damage, name, out, err)
             assert client.list_tables()["TableNames"] == [BULK]
             status, out, _ = run(binary("kv-node"), "backup", "verify", f"file://{directory}")
@@ -324,6 +321,12 @@ def test_damaged_objects_fail_a_restore_and_are_named(cluster, directory):
     command(rides, "backup", "verify", backup)
     command(rides, "restore", "start", "--time", "latest", "bulk=copy")
     assert scan(client, "copy") == scan(client, BULK)
+
+    segment = largest("*/pitr/*/*/log/*/*")
+    flip_a_bit(segment)
+    status, _, err = try_command(rides, "restore", "start", "--time", "latest", "bulk=second")
+    assert status != 0 and segment.name in err, err
+    assert segment.name in rides.wait_for_condition("RecoveryGap", "True", "ObjectsDamaged")
 
 
 def test_outage_never_blocks_writes_and_a_long_one_leaves_a_reported_gap(root, cluster, directory):

@@ -35,7 +35,7 @@ def test_manifest_creates_a_cluster(cluster, log_result):
     assert [n["endpoint"] for n in nodes] == rides.urls()
     assert {e["url"] for e in status["endpoints"] if e["name"] == "dynamodb"} == set(rides.urls())
     assert status["nodesUp"] == status["replicas"] == 3 and status["observedGeneration"] == 1
-    wanted = {"Ready": "True", "Progressing": "False", "Degraded": "False", "DataLost": "False", "HotKey": "False", "SplitsBlocked": "False"}
+    wanted = {"Ready": "True"} | dict.fromkeys(["Progressing", "Degraded", "DataLost", "DataInconsistent", "HotKey", "SplitsBlocked"], "False")
     # Right after the start, leaders have not yet heard from their followers.
     eventually("all conditions are healthy", lambda: {c["type"]: c["status"] for c in rides.status()["conditions"]} == wanted, 60, every=0.2)
     status = rides.status()

@@ -9,7 +9,7 @@ import pytest
 from harness.client import ApiError, RawClient, create_table
 from harness.dev import Dev
 from harness.disk import Disk
-from harness.load import FAILURES, Load
+from harness.load import Load
 from harness.process import is_alive
 from harness.shim import node_without_sync
 from harness.wait import eventually
@@ -158,29 +158,14 @@ def assert_serves_without(rides, victim):
         put(client, f"later-{name}")
 
 
-def test_engine_corruption_retires_the_node(cluster):
+def test_an_engine_that_cannot_open_retires_the_node(cluster):
+    """tests/e2e/test_corruption.py has the bad blocks with which a node keeps running."""
     rides = cluster_with_stopped_node(cluster)
-    files = sorted((rides.node_dir("rides-2") / "data" / "engine").glob("*.sst"), key=lambda path: path.stat().st_size)
-    assert files, "nothing was flushed"
-    flip_bit(files[-1], files[-1].stat().st_size * 3 // 10)
+    max((rides.node_dir("rides-2") / "data" / "engine").glob("*.sst"), key=lambda path: path.stat().st_size).unlink()
     rides.start(wait=False)
-    eventually("rides-2 is running", lambda: rides.is_running("rides-2"), 30)
-
-    def read_and_check_for_exit():
-        # Eventually consistent reads use the node's own disk. Every result must be correct.
-        client = RawClient(rides.url("rides-2"), 5)
-        for n in range(300):
-            try:
-                response = client.call("GetItem", TableName=TABLE, Key={"id": {"S": f"k{n}"}})
-            except FAILURES:
-                continue
-            assert response["Item"]["pad"]["S"] == "x" * 2000, "a corrupt block was served"
-        client.close()
-        return "exit status: 65" in rides.operator.output()
-
-    eventually("rides-2 exits with status 65", read_and_check_for_exit, 60)
+    rides.operator.wait_for_line("rides-2 terminated: exit status: 65", 60)
     output = rides.operator.output()
-    assert "rides-2 terminated: exit status: 65" in output and "corrupt data in engine" in output and "Replace the node" in output, output
+    assert "corrupt data in engine" in output and "Replace the node" in output, output
     # The node's identity is retired, so it does not rejoin after a restart.
     assert (rides.node_dir("rides-2") / "data" / "retired").exists()
     rides.operator.wait_for_line("is retired", 60)

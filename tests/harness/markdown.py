@@ -1,6 +1,7 @@
 """The code blocks of a Markdown page. CONTRIBUTING.md describes the marks that tests read."""
 
 import re
+import shlex
 from typing import NamedTuple
 
 from .binaries import REPOSITORY
@@ -23,3 +24,9 @@ def blocks(page):
         assert block.mark in MARKS, f"{page}: unknown mark {block.mark!r}"
         assert block.language, f"{page}: this block needs a language, such as sh:\n{block.text}"
     return found
+
+
+def plugin_commands(page, heading):
+    """Returns the arguments of each `kubectl ringkv` command in the code blocks of a section."""
+    section = (REPOSITORY / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return [shlex.split(line) for line in re.findall(r"^ *kubectl ringkv (.*)", section.replace("\\\n", ""), re.M)]

@@ -487,6 +487,7 @@ def test_condition_alerts_use_existing_conditions():
             assert rule["annotations"]["condition"].split()[0] == type_
     assert queried.pop("RingkvAccessChangePending") == "AccessReady" and "AccessReady" in types
     assert queried.pop("RingkvBackupLocationNotReady") == "BackupReady" and "BackupReady" in types
+    assert queried.pop("RingkvDataInconsistent") == "DataInconsistent" and "DataInconsistent" in types
     assert queried.pop("RingkvClusterPaused") == "Paused" and "Paused" in types
     assert queried == {"RingkvClusterNotReady": "Ready", "RingkvClusterDegraded": "Degraded", "RingkvHotKey": "HotKey", "RingkvSplitsBlocked": "SplitsBlocked"}
     assert set(queried.values()) <= types

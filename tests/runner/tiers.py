@@ -33,6 +33,7 @@ SEEDS = {
     "CAPACITY_SEEDS": (63, 180),
     "LEADERLESS_SEEDS": (8, 300),
     "LASTING_SEEDS": (18, 360),
+    "CORRUPTION_SEEDS": (14, 280),
     "REPLAY_SEEDS": (2, 4),
     "OPERATOR_SEEDS": (32, 100),
 }
@@ -184,6 +185,7 @@ PARTS = {
         ),
     ],
     "faults": [BUILD_PROGRAMS, pytest("faults", "e2e", "faults")],
+    "recovery": [BUILD_PROGRAMS, pytest("recovery", "e2e", "recovery")],
     # A fixed seed keeps the coverage the same. Four minutes have every kind of fault.
     "chaos": [BUILD_PROGRAMS, Step("chaos", ("scripts/chaos", "--seed=1", "--duration=4m"), RELEASE)],
     "backup": [BUILD_PROGRAMS, pytest("backup", "e2e", "backup")],

@@ -168,6 +168,7 @@ pub(crate) async fn write_catalog_entry(
         directory: archive.directory.clone(),
         state: listed_state(state, archive) as i32,
         table: table.unwrap_or_default(),
+        holes: archive.current_holes().cloned().collect(),
     };
     let name = format::catalog_entry_name(&state.timeline_directory(), archive.id);
     format::put(

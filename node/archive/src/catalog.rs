@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
-use kv_core::meta::backup::{ArchiveState, Job, Source, Totals, parse_timeline, timeline_name};
+use kv_core::meta::backup::{
+    ArchiveState, Hole, Job, Source, Totals, parse_timeline, timeline_name,
+};
 use kv_core::meta::records::Table;
 
 use crate::format::{self, CatalogEntry, Checkpoint, LIST_NAMES, Names, ScanMarker};
@@ -33,6 +35,8 @@ pub struct Window {
     /// The time up to which a history that was rolled back has continued the window, or 0.
     pub continued: u64,
     pub table_bytes: u64,
+    /// The times that are known to be damaged, in order.
+    pub holes: Vec<Hole>,
     /// Why the archive cannot be read. If its catalog entry is damaged, its table has no name.
     pub damage: Option<Error>,
 }
@@ -91,8 +95,7 @@ pub async fn timelines(bucket: &dyn Bucket) -> Result<Vec<Listed>> {
         if !bucket.list(&catalog, "", 1).await?.is_empty() {
             directories.push(directory.to_owned());
         }
-        // No name in the directory is greater than this one.
-        after = format!("{directory}/{}", char::MAX);
+        after = end_of(directory);
     }
     let parsed = directories
         .iter()
@@ -148,10 +151,11 @@ fn checkpoints<'a>(bucket: &'a dyn Bucket, directory: &str, first: u64) -> Names
 }
 
 /// Finds the objects from which an archive of point-in-time recovery is read at the HLC timestamp
-/// `time`: the last scan that is not later, and the first checkpoint that is not earlier.
+/// `time`: the last scan that is not later, and the first intact checkpoint that is not
+/// earlier.
 ///
 /// # Errors
-/// [`Error::Missing`] or [`Error::Bucket`].
+/// [`Error::Missing`], [`Error::Corrupt`] or [`Error::Bucket`].
 pub async fn locate(bucket: &dyn Bucket, directory: &str, time: u64) -> Result<Source> {
     let scans = scans(bucket, directory).await?;
     let Some(scan) = scans.iter().rfind(|scan| scan.begins <= time) else {
@@ -159,13 +163,19 @@ pub async fn locate(bucket: &dyn Bucket, directory: &str, time: u64) -> Result<S
     };
     let first = time.max(scan.ends);
     let mut names = checkpoints(bucket, directory, first);
+    let mut damage = None;
     while let Some(name) = names.next().await? {
-        if let Some([checkpoint]) = format::numbers(&name) {
-            let scan = scan.scan;
-            return Ok(Source { scan, checkpoint });
+        let Some([checkpoint]) = format::numbers(&name) else {
+            continue;
+        };
+        let scan = scan.scan;
+        match format::get(bucket, &name).await {
+            Ok(_) => return Ok(Source { scan, checkpoint }),
+            Err(error) if error.is_permanent() => damage = damage.or(Some(error)),
+            Err(error) => return Err(error),
         }
     }
-    Err(Error::Missing(format::checkpoint_name(directory, first)))
+    Err(damage.unwrap_or_else(|| Error::Missing(format::checkpoint_name(directory, first))))
 }
 
 /// Returns the recovery windows of a timeline's tables, in the order of their archives.
@@ -173,7 +183,62 @@ pub async fn locate(bucket: &dyn Bucket, directory: &str, time: u64) -> Result<S
 /// # Errors
 /// [`Error::Bucket`]. A damaged object affects only its own window.
 pub async fn windows(bucket: &dyn Bucket, timeline: &str) -> Result<Vec<Window>> {
-    windows_of(bucket, timeline, &|_| true).await
+    let mut windows = windows_of(bucket, timeline, &|_| true).await?;
+    let unlisted = unlisted_archives(bucket, timeline, &windows).await?;
+    windows.extend(unlisted.into_iter().map(|archive| Window {
+        archive,
+        damage: Some(Error::Missing(format::catalog_entry_name(
+            timeline, archive,
+        ))),
+        ..Window::default()
+    }));
+    Ok(windows)
+}
+
+/// Returns the archives that have a scan but no catalog entry. A restore of all tables would leave
+/// their tables out.
+async fn unlisted_archives(
+    bucket: &dyn Bucket,
+    timeline: &str,
+    listed: &[Window],
+) -> Result<Vec<u64>> {
+    let prefix = &format!("{timeline}/pitr/");
+    let known: &BTreeSet<u64> = &listed.iter().map(|window| window.archive).collect();
+    // Each search goes from the end of one known directory to the next known one.
+    let search = |mut after: String| async move {
+        let mut found = Vec::new();
+        while let Some(name) = bucket.list(prefix, &after, 1).await?.pop()
+            && found.len() < LISTED_MAX
+        {
+            let parts: Vec<&str> = name[prefix.len()..].splitn(3, '/').collect();
+            let (uuid, archive) = match parts[..] {
+                [uuid, archive, _] if let Ok(archive) = archive.parse::<u64>() => (uuid, archive),
+                _ => {
+                    after = name;
+                    continue;
+                }
+            };
+            let directory = format!("{prefix}{uuid}/{archive}");
+            if listed.iter().any(|window| window.directory == directory) {
+                break;
+            }
+            if !known.contains(&archive) && !scans(bucket, &directory).await?.is_empty() {
+                found.push(archive);
+            }
+            after = end_of(&directory);
+        }
+        Ok::<_, Error>(found)
+    };
+    let own = listed.iter().filter(|it| it.directory.starts_with(prefix));
+    let starts = own.map(|it| end_of(&it.directory)).chain([String::new()]);
+    let searches: Vec<_> = starts.map(|after| search(after).boxed()).collect();
+    let found = stream::iter(searches).buffered(CONCURRENT_ARCHIVES);
+    found.boxed().try_concat().await
+}
+
+/// Returns a name that is greater than every name in a directory.
+fn end_of(directory: &str) -> String {
+    format!("{directory}/{}", char::MAX)
 }
 
 /// Like [`windows`], but only for the tables that `is_wanted` accepts.
@@ -211,6 +276,7 @@ async fn window(
         Ok(entry) if is_wanted(&entry.table) => {
             (window.state, window.definition, window.directory) =
                 (entry.state(), entry.table, entry.directory);
+            window.holes = entry.holes;
             find_times(bucket, &mut window).await
         }
         // The archive has expired since it was listed.
@@ -389,6 +455,27 @@ mod tests {
         assert_eq!(selected("a-t00000000"), ["a"]);
         assert_eq!(selected("a-t0000002a"), ["a-t0000002a"]);
         assert_eq!(selected("b"), ["b"]);
+    }
+
+    #[test]
+    fn an_archive_without_its_catalog_entry_is_reported() {
+        let bucket = MemoryBucket::default();
+        let (begins, ends, scan) = (5, 6, 1);
+        for (directory, archive) in [("a", 7), ("b", 8), ("b", 9), ("c", 10)] {
+            let directory = format!("t/pitr/{directory}/{archive}");
+            let name = match archive {
+                9 => format::checkpoint_name(&directory, 7),
+                _ => ScanMarker { begins, ends, scan }.name(&directory),
+            };
+            bucket.objects.lock().insert(name, Bytes::new());
+        }
+        let listed = [Window {
+            archive: 8,
+            directory: "t/pitr/b/8".to_owned(),
+            ..Window::default()
+        }];
+        let found = unlisted_archives(&bucket, "t", &listed).now_or_never();
+        assert_eq!(found, Some(Ok(vec![10, 7])));
     }
 
     #[test]

@@ -20,7 +20,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use kv_core::meta::backup::{ArchiveState, PartitionOffset};
+use kv_core::meta::backup::{ArchiveState, Hole, PartitionOffset};
 use kv_core::meta::records::Table;
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
@@ -181,6 +181,9 @@ pub struct CatalogEntry {
     /// The account, name, UUID and creation time of the table.
     #[prost(message, required, tag = "3")]
     pub table: Table,
+    /// The times that the cluster has found to be damaged.
+    #[prost(message, repeated, tag = "4")]
+    pub holes: Vec<Hole>,
 }
 
 /// A verified scan, as the name of its marker describes it.
@@ -469,6 +472,16 @@ impl<'a> Names<'a> {
             self.page = page.into_iter();
         }
         Ok(self.page.next())
+    }
+
+    /// Consumes the names up to `name`. Returns whether it is among them.
+    pub async fn skip_to(&mut self, name: &str) -> Result<bool> {
+        while let Some(next) = self.next().await? {
+            if *next >= *name {
+                return Ok(next == name);
+            }
+        }
+        Ok(false)
     }
 }
 

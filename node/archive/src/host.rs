@@ -125,6 +125,8 @@ pub struct Settings {
     pub scan_interval_ms: u64,
     /// A table is scanned earlier once its log is larger than both the table and this, in bytes.
     pub scan_log_bytes: u64,
+    /// The interval between the verifications of a backup or a recovery window, in ms.
+    pub verify_interval_ms: u64,
     /// The length of a day of a recovery window, in ms.
     pub day_ms: u64,
     /// How long objects outlive their backup or recovery window, in ms. Another cluster may be
@@ -155,6 +157,7 @@ impl Default for Settings {
             interval_ms: 30_000,
             scan_interval_ms: DAY_MS,
             scan_log_bytes: 1 << 30,
+            verify_interval_ms: 7 * DAY_MS,
             day_ms: DAY_MS,
             grace_ms: DAY_MS,
             page_bytes: 512 << 10,

@@ -17,7 +17,7 @@ use crate::format::{self, ScanManifest, ScanMarker, ScanPart};
 use crate::partitions::Survey;
 use crate::task::{Delay, POLL, tasks_for};
 use crate::timeline::Fence;
-use crate::{Error, Host, Result, Snapshot, catalog};
+use crate::{Error, Host, Result, Snapshot, catalog, indexes, verify};
 
 /// The next phase and its tasks, or `None` if the job has to wait.
 type Next = Option<(Phase, Vec<Task>)>;
@@ -55,6 +55,13 @@ pub(crate) async fn step(
     let next = match job.phase() {
         Phase::Starting if job.scans() => choose_time(host, job).await?,
         Phase::Starting if job.kind() == JobKind::Import => plan_import(host, job).await?,
+        Phase::Starting if job.kind() == JobKind::VerifyIndexes => {
+            Some((Phase::Verifying, indexes::plan(host, state, job)))
+        }
+        Phase::Verifying if job.kind() == JobKind::VerifyIndexes => {
+            record_totals(job, &tasks)?;
+            Some((Phase::Done, Vec::new()))
+        }
         Phase::Starting => {
             let next = find_sources(host, state, job).await?;
             if next.is_some() {
@@ -225,7 +232,6 @@ async fn publish(
             ..job.clone()
         };
         let name = format::backup_name(&state.timeline_directory(), &job.uid);
-        // Only a recovery in another cluster reads this object, so no verification covers it.
         format::put_message(&*bucket, &name, &manifest.encode_to_vec()).await?;
     } else if job.kind() == JobKind::Scan {
         let marker = ScanMarker {
@@ -234,6 +240,8 @@ async fn publish(
             scan: job.id,
         };
         format::put(&*bucket, &marker.name(&job.tables[0].directory), &[]).await?;
+    } else if let Some(backup) = state.job_named(JobKind::Backup, &job.source_uid) {
+        verify::check_manifest(&*bucket, backup).await?;
     }
     Ok(Some((Phase::Done, Vec::new())))
 }

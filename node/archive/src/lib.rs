@@ -13,6 +13,9 @@
 //! | `timeline` | Keeps a copy of the cluster from changing the original's objects. |
 //! | `upload` | Uploads a partition's change log. |
 //! | `scan`, `load` | The tasks that read a table and that fill one. |
+//! | [`verify`] | Reads stored backups and recovery windows again. |
+//! | `indexes` | The task that compares an index with its table. |
+//! | [`salvage`] | Turns surviving volumes into a backup. |
 //! | [`catalog`] | Finds backups and recovery windows in a bucket. |
 //! | `reader`, `sort` | Read the state of a table at a time. |
 //! | `task` | Progress reports and pacing. |
@@ -27,6 +30,7 @@ pub mod catalog;
 mod error;
 pub mod format;
 mod host;
+mod indexes;
 mod jobs;
 mod load;
 mod memory;
@@ -34,12 +38,14 @@ mod partitions;
 pub mod plan;
 mod reader;
 mod retention;
+pub mod salvage;
 mod scan;
 mod sort;
 mod supervisor;
 mod task;
 mod timeline;
 mod upload;
+pub mod verify;
 
 pub use error::{Error, Result};
 pub use format::{OBJECT_BYTES_MAX, Version, after};
@@ -49,4 +55,4 @@ pub use memory::MemoryBucket;
 pub use reader::{Reader, Snapshot};
 pub use sort::Scratch;
 pub use supervisor::{Stats, run};
-pub use task::{Reporter, done_ppm};
+pub use task::{Pacer, Reporter, done_ppm};

@@ -154,7 +154,12 @@ pub(crate) fn count(totals: &mut Totals, directory: &str, item: &Bytes) -> Resul
 }
 
 /// Rejects an item that no table could have stored under `key`. A bucket is not trusted.
-fn check_item(schema: &TableSchema, directory: &str, key: &[u8], item: &Bytes) -> Result<()> {
+pub(crate) fn check_item(
+    schema: &TableSchema,
+    directory: &str,
+    key: &[u8],
+    item: &Bytes,
+) -> Result<()> {
     let item = item::decode(item)
         .ok()
         .filter(|item| item_size(item) <= ITEM_SIZE_MAX);
@@ -175,7 +180,7 @@ async fn check_earlier_log(host: &dyn Host, job: &Job, task: &Task) -> Result<()
         return Ok(());
     };
     snapshot.source.scan = previous.scan;
-    check_log(&snapshot, task, host.scratch()).await
+    check_log(&snapshot, task).await
 }
 
 /// Reads the range of a task, and loads it unless the job only verifies it.

@@ -118,6 +118,16 @@ impl Survey {
         (items.max(0) as u64, bytes.max(0) as u64)
     }
 
+    /// Whether a consumer has processed all changes that the partitions had in an `earlier` survey.
+    pub fn has_consumed(&self, id: u64, earlier: &Survey) -> bool {
+        let mut states = earlier.0.iter();
+        states.all(|(group, before)| {
+            let now = self.0.iter().find(|(other, _)| other == group);
+            let consumer = now.and_then(|(_, state)| consumer(state, id).ok());
+            consumer.is_some_and(|consumer| consumer.logged_bytes >= before.logged_bytes)
+        })
+    }
+
     /// Returns the time up to which an archive has all changes of the table.
     pub fn resolved(&self, archive: u64) -> Result<u64> {
         let mut resolved = u64::MAX;

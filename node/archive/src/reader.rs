@@ -135,7 +135,9 @@ impl Reader {
         let time = snapshot.time;
         let filter = Filter { start, end, time };
         let mut sorter = Sorter::new(scratch);
-        replay_all(snapshot, &scan, &checkpoint, &filter, &mut sorter).await?;
+        for part in log_parts(&snapshot.directory, &scan, &checkpoint) {
+            replay(&*snapshot.bucket, &part, &filter, &mut sorter).await?;
+        }
         let parts = scan
             .parts
             .into_iter()
@@ -231,79 +233,77 @@ impl Reader {
     }
 }
 
-/// Reads the log of a task's range from an earlier scan on, only to check that it is intact.
-pub(crate) async fn check_log(
-    snapshot: &Snapshot,
-    task: &Task,
-    scratch: Arc<dyn Bucket>,
-) -> Result<()> {
-    let scan = snapshot.manifest().await?;
-    let checkpoint = snapshot.checkpoint(&scan).await?;
-    // No version has the time 0, so nothing is sorted.
-    let filter = Filter {
-        start: task.start.clone(),
-        end: task.end.clone(),
-        time: 0,
-    };
-    let mut sorter = Sorter::new(Scratch {
-        bucket: scratch,
-        prefix: String::new(),
-        memory_bytes: usize::MAX,
-    });
-    replay_all(snapshot, &scan, &checkpoint, &filter, &mut sorter).await
+/// The part of one partition's log that lies between a scan and a checkpoint.
+pub(crate) struct LogPart {
+    pub prefix: String,
+    from: LogPoint,
+    to: LogPoint,
+    /// The keys whose changes count. An empty end is the end of the table.
+    keys: (Bytes, Bytes),
 }
 
-/// Adds the changes between a scan and a checkpoint to `sorter`.
-async fn replay_all(
-    snapshot: &Snapshot,
-    scan: &ScanManifest,
-    checkpoint: &Checkpoint,
-    filter: &Filter,
-    sorter: &mut Sorter,
-) -> Result<()> {
-    for partition in &checkpoint.partitions {
+impl LogPart {
+    pub async fn segments(&self, bucket: &dyn Bucket) -> Result<Vec<Segment>> {
+        find_segments(bucket, &self.prefix, self.from, self.to).await
+    }
+}
+
+fn log_parts(directory: &str, scan: &ScanManifest, checkpoint: &Checkpoint) -> Vec<LogPart> {
+    let parts = checkpoint.partitions.iter().map(|partition| {
         let before = scan
             .partitions
             .partition_point(|p| p.start <= partition.start);
         let ancestor = &scan.partitions[before - 1];
-        // A log also has changes of the rows that its partition has lost in splits. They count only
-        // for a split after the scan began. Otherwise the child's log is replayed from a later
-        // offset, and may lack the delete that follows such a change.
-        if filter.overlaps(&partition.start, &ancestor.end) {
-            let ends = [&filter.end, &ancestor.end]
-                .into_iter()
-                .filter(|end| !end.is_empty());
-            let own = Filter {
-                start: filter.start.clone(),
-                end: ends.min().cloned().unwrap_or_default(),
-                time: filter.time,
-            };
-            let from = match ancestor.group == partition.group {
+        LogPart {
+            prefix: format::log_prefix(directory, partition.group),
+            from: match ancestor.group == partition.group {
                 true => LogPoint::of(ancestor),
                 false => LogPoint::default(),
-            };
-            let prefix = format::log_prefix(&snapshot.directory, partition.group);
-            let to = LogPoint::of(partition);
-            replay(&*snapshot.bucket, &prefix, from, to, &own, sorter).await?;
+            },
+            to: LogPoint::of(partition),
+            // A log also has changes of the rows that its partition has lost in splits. They count
+            // only for a split after the scan began. Otherwise the child's log is replayed from a
+            // later offset, and may lack the delete that follows such a change.
+            keys: (partition.start.clone(), ancestor.end.clone()),
+        }
+    });
+    parts.collect()
+}
+
+/// Returns the parts of the log that a snapshot needs.
+pub(crate) async fn log_objects(snapshot: &Snapshot) -> Result<Vec<LogPart>> {
+    let scan = snapshot.manifest().await?;
+    let checkpoint = snapshot.checkpoint(&scan).await?;
+    Ok(log_parts(&snapshot.directory, &scan, &checkpoint))
+}
+
+/// Reads the log of a task's range from an earlier scan on, only to check that it is intact.
+pub(crate) async fn check_log(snapshot: &Snapshot, task: &Task) -> Result<()> {
+    for part in log_objects(snapshot).await? {
+        if task.start <= part.keys.0 && is_before(&part.keys.0, &task.end) {
+            for segment in part.segments(&*snapshot.bucket).await? {
+                format::get(&*snapshot.bucket, &segment.name(&part.prefix)).await?;
+            }
         }
     }
     Ok(())
 }
 
-/// Adds the changes between two points of a partition's log to `sorter`.
+/// Adds the changes in a part of the log to `sorter`.
 async fn replay(
     bucket: &dyn Bucket,
-    prefix: &str,
-    from: LogPoint,
-    to: LogPoint,
+    part: &LogPart,
     filter: &Filter,
     sorter: &mut Sorter,
 ) -> Result<()> {
-    for segment in find_segments(bucket, prefix, from, to).await? {
-        let mut segment = Versions::get(bucket, segment.name(prefix)).await?;
+    if !filter.overlaps(&part.keys.0, &part.keys.1) {
+        return Ok(());
+    }
+    for segment in part.segments(bucket).await? {
+        let mut segment = Versions::get(bucket, segment.name(&part.prefix)).await?;
         while let Some(version) = segment.next()? {
             let is_skipped = version.item.is_none() && active(Mutant::ReplayMissesDeletes);
-            if filter.accepts(&version) && !is_skipped {
+            if filter.accepts(&version) && is_before(&version.key, &part.keys.1) && !is_skipped {
                 sorter.add(&version).await?;
             }
         }

@@ -12,7 +12,7 @@
 
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
-    Archive, ArchiveState, BackupCommand, ContinueArchive, ExpireArchive, Job, JobKind, JobState,
+    Archive, BackupCommand, ContinueArchive, ExpireArchive, Job, JobKind, JobState,
 };
 use kv_core::mutants::{Mutant, active};
 use kv_core::time::{HlcTimestamp, Now};
@@ -20,7 +20,7 @@ use kv_core::time::{HlcTimestamp, Now};
 use crate::format::{self, Names, ScanManifest, delete_until};
 use crate::task::Delay;
 use crate::timeline::Fence;
-use crate::{Error, Host, Result, archives, catalog};
+use crate::{Host, Result, archives, catalog, verify};
 
 /// Retention runs this often per day.
 const PASSES_PER_DAY: u64 = 24;
@@ -72,6 +72,8 @@ async fn delete_all(
     }
     let bucket = &*host.bucket(location)?;
     if let Some(entry) = entry {
+        // An archive that has scans but no entry would count as damaged.
+        delete_until(bucket, format!("{directory}/scans/"), "").await?;
         bucket.delete(&entry).await?;
     }
     match due_ms.saturating_sub(host.now().wall_ms) {
@@ -121,22 +123,8 @@ pub(crate) async fn expire(
         .await?;
     // The bucket may have been replaced or emptied, or may delete old objects by itself.
     archives::write_catalog_entry(host, state, archive).await?;
-    if archive.is_open()
-        && archive.scans > 0
-        && let Err(error) = check_last_scan(host, archive).await
-    {
-        return match error.is_permanent() {
-            true => {
-                archives::close(
-                    host,
-                    archive.id,
-                    ArchiveState::Interrupted,
-                    error.to_string(),
-                )
-                .await
-            }
-            false => Err(error),
-        };
+    if archive.is_open() && archive.scans > 0 && verify::check_latest_times(host, archive).await? {
+        return Ok(next_pass);
     }
     if archive.scans > 0 && archive.begins < oldest {
         give_up(host, archive, oldest).await?;
@@ -163,17 +151,6 @@ async fn find_continuation(host: &dyn Host, state: &MetaState, archive: &Archive
             .await?;
     }
     Ok(())
-}
-
-async fn check_last_scan(host: &dyn Host, archive: &Archive) -> Result<()> {
-    let (bucket, directory) = (&*host.bucket(&archive.location)?, &archive.directory);
-    let scans = catalog::scans(bucket, directory).await?;
-    let last = scans
-        .last()
-        .ok_or_else(|| Error::Missing(format!("{directory}/scans/*")))?;
-    format::get(bucket, &format::manifest_name(directory, last.scan))
-        .await
-        .map(drop)
 }
 
 /// Deletes the objects that only times before `oldest` need.

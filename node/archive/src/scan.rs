@@ -59,7 +59,7 @@ pub(crate) async fn run(host: &dyn Host, job: &Job, task: &Task) -> Result<()> {
 }
 
 /// Stores an object under a name that depends on its content. Returns the name without the prefix.
-async fn put_unique(
+pub(crate) async fn put_unique(
     bucket: &dyn Bucket,
     prefix: &str,
     stem: &str,
@@ -71,7 +71,7 @@ async fn put_unique(
 }
 
 /// Reads rows from `start` on. Returns them with the row key at which the scan continues.
-async fn read_page(
+pub(crate) async fn read_page(
     host: &dyn Host,
     table: u64,
     start: Bytes,

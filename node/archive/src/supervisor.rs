@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 
 use crate::task::{Delay, POLL};
 use crate::timeline::{self, Fence};
-use crate::{Error, Host, Result, archives, jobs, load, retention, scan, upload};
+use crate::{Error, Host, Result, archives, indexes, jobs, load, retention, scan, upload, verify};
 
 /// The longest back-off after failures.
 const BACK_OFF_MAX: Delay = Delay::from_secs(10);
@@ -66,6 +66,8 @@ enum Activity {
     Expire(u64),
     Job(u64),
     Purge(u64),
+    VerifyBackup(u64),
+    VerifyWindow(u64),
     Upload {
         archive: u64,
         group: u64,
@@ -91,6 +93,9 @@ impl Activity {
             Activity::Expire(_) | Activity::Purge(_) => (3, 8),
             Activity::Job(_) => (4, 16),
             Activity::Upload { .. } => (5, 4),
+            // A window that a reader has found damaged must not wait for a large backup.
+            Activity::VerifyBackup(_) => (8, 1),
+            Activity::VerifyWindow(_) => (9, 2),
             Activity::Task { is_scan: true, .. } => (6, 1),
             Activity::Task { is_scan: false, .. } => (7, tasks_max),
         }
@@ -202,6 +207,16 @@ fn activities(view: &View, me: NodeId) -> BTreeMap<Activity, u64> {
         };
         all.insert(activity, 0);
     }
+    // The backup of a deleted table is a time of its window.
+    let backups = state.jobs.values();
+    for job in backups.filter(|job| job.is_stored_backup() && job.expires_ms == 0) {
+        all.extend(is_mine(me, &live, job.id).then_some((Activity::VerifyBackup(job.id), 0)));
+    }
+    for archive in state.archives.values().filter(|it| it.is_continuous()) {
+        if archive.scans > 0 && archive.begins > 0 && is_mine(me, &live, archive.id) {
+            all.insert(Activity::VerifyWindow(archive.id), archive.suspect);
+        }
+    }
     if view.meta_leader == Some(me) {
         add_management(view, &mut all);
     }
@@ -229,10 +244,11 @@ fn add_management(view: &View, all: &mut BTreeMap<Activity, u64>) {
             );
         }
         if archive.is_continuous() {
-            all.insert(
-                Activity::Expire(archive.id),
-                archives::listed_state(state, archive) as u64,
-            );
+            // The catalog entry must follow the state and the holes.
+            let holes = archive.holes.iter().map(|hole| hole.first ^ hole.last);
+            let listed = archives::listed_state(state, archive) as u64;
+            let trigger = holes.fold(listed, u64::wrapping_add);
+            all.insert(Activity::Expire(archive.id), trigger);
         }
     }
     for job in state.jobs.values() {
@@ -277,6 +293,16 @@ async fn step(
         Activity::Job(id) if !job(id)?.is_running() => Err(gone()),
         Activity::Job(id) => jobs::step(host, fence, state, job(id)?).await,
         Activity::Purge(id) => retention::purge(host, fence, state, job(id)?, trusted_ms).await,
+        Activity::VerifyBackup(id) => {
+            let backup = job(id)?.clone();
+            drop(view);
+            verify::backup_step(host, &backup).await
+        }
+        Activity::VerifyWindow(id) => {
+            let archive = archive(id)?.clone();
+            drop(view);
+            verify::window_step(host, &archive).await
+        }
         Activity::Upload { archive: id, group } => upload::step(host, archive(id)?, group).await,
         Activity::Task { id, job, .. } => {
             let task = state.tasks.get(&id).filter(|task| !task.progress.is_done);
@@ -286,6 +312,7 @@ async fn step(
             drop(view);
             match (job.kind(), job.phase()) {
                 (JobKind::Export | JobKind::Import, _) => host.run_transfer(&job, task).await?,
+                (JobKind::VerifyIndexes, _) => indexes::run(host, &job, &task).await?,
                 (_, Phase::Scanning) => scan::run(host, &job, &task).await?,
                 _ => load::run(host, &job, &task).await?,
             }

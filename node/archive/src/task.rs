@@ -19,9 +19,9 @@ pub struct Reporter<'a> {
     reports: u64,
     /// The progress that the next report records.
     pub progress: TaskProgress,
-    /// With `paced_us`, the time of the last call, in monotonic µs.
+    /// The time of the last report, in monotonic µs.
     reported_us: u64,
-    paced_us: u64,
+    pacer: Pacer<'a>,
 }
 
 impl<'a> Reporter<'a> {
@@ -33,7 +33,7 @@ impl<'a> Reporter<'a> {
             reports: task.reports,
             progress: task.progress.clone(),
             reported_us: now_us,
-            paced_us: now_us,
+            pacer: Pacer::new(host),
         }
     }
 
@@ -56,6 +56,25 @@ impl<'a> Reporter<'a> {
         self.reports += 1;
         self.reported_us = self.host.now().mono_us;
         Ok(())
+    }
+
+    /// See [`Pacer::pace`].
+    pub async fn pace(&mut self) {
+        self.pacer.pace().await;
+    }
+}
+
+/// Keeps work within the node's background share.
+pub struct Pacer<'a> {
+    host: &'a dyn Host,
+    /// When the last pause ended, in monotonic µs.
+    paced_us: u64,
+}
+
+impl<'a> Pacer<'a> {
+    pub fn new(host: &'a dyn Host) -> Pacer<'a> {
+        let paced_us = host.now().mono_us;
+        Pacer { host, paced_us }
     }
 
     /// Pauses for so long that the time since the last call is the node's background share.

@@ -21,6 +21,8 @@
 //! | `meta_replica` | The replica of the metadata group, and the control loops of its leader. |
 //! | [`scheduler`] | Places replicas and leaders, and decides on splits. |
 //! | [`health`] | Finds slow nodes and broken links. |
+//! | [`scrub`] | Compares the replicas of a group. |
+//! | [`salvage`] | Rebuilds the replicas of a disk without a quorum. |
 //! | [`events`] | The events that the runtime logs, with their reasons. |
 //! | [`read`] | Reads of items and ranges from applied state. |
 //! | [`partition`] | The state machine of a partition. It applies writes and splits. |
@@ -59,7 +61,9 @@ pub mod regions;
 mod replica;
 mod reporting;
 pub mod rollback;
+pub mod salvage;
 pub mod scheduler;
+pub mod scrub;
 pub mod store;
 pub mod time;
 pub mod transactions;

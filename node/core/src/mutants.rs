@@ -42,6 +42,12 @@ mutants! {
     AbandonedAttemptIsCertain,
     /// Treats a write that a proxy has already sent to another node like a new one.
     ProxyRetryIsCertain,
+    /// Keeps the leadership of a group whose rows it cannot read, if the other voters are damaged.
+    DamagedLeaderStays,
+    /// Takes the leader's checksum for the right one.
+    ScrubTrustsLeader,
+    /// Counts a replica that does not respond to a scrub as correct.
+    ScrubTrustsSilence,
     /// Votes and registers without asking any peer whether the disk is an old copy.
     SkipsStartCheck,
     /// Replicates with a region that has started from older disks.

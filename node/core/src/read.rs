@@ -63,6 +63,7 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 }
 
 /// Reads a page. Its items may share buffers, so copy an item to keep it longer than the others.
+/// It ends before a bad block, so that another replica has to serve only the rows from there on.
 ///
 /// # Errors
 /// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
@@ -75,17 +76,24 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse
         end: page.end.clone(),
     };
     let mut failed = None;
-    reader.scan(
-        &range,
-        page.reverse,
-        &mut |key, value| match pager.visit(reader, key, value) {
-            Ok(proceed) => proceed,
-            Err(error) => {
-                failed = Some(error);
-                false
-            }
-        },
-    )?;
+    let scanned = reader.scan(&range, page.reverse, &mut |key, value| match pager
+        .visit(reader, key, value)
+    {
+        Ok(proceed) => proceed,
+        Err(error) => {
+            failed = Some(error);
+            false
+        }
+    });
+    let limit = u32::try_from(pager.paged.scanned).unwrap_or(0);
+    if matches!(scanned, Err(store::Error::Corrupt { .. })) && limit > 0 && limit != page.limit {
+        let shorter = Page {
+            limit,
+            ..page.clone()
+        };
+        return self::page(reader, &shorter);
+    }
+    scanned?;
     if let Some(error) = failed {
         return Err(error);
     }
@@ -244,7 +252,7 @@ fn base_item(reader: &(impl Reader + ?Sized), entry: &[u8]) -> Result<Option<Byt
     Ok(get(reader, &request)?.item)
 }
 
-/// Reads raw rows.
+/// Reads raw rows. Like a page, they end before a bad block.
 ///
 /// # Errors
 /// Fails if the store fails.
@@ -259,7 +267,7 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
     };
     let mut read = RowsResponse::default();
     let mut bytes = 0;
-    reader.scan(&range, rows.reverse, &mut |key, value| {
+    let scanned = reader.scan(&range, rows.reverse, &mut |key, value| {
         bytes += (key.len() + value.len()) as u64;
         let wanted = rows.expired.as_ref();
         if wanted.is_none_or(|expired| has_expired(key, value, expired)) {
@@ -274,7 +282,11 @@ pub fn rows(reader: &(impl Reader + ?Sized), rows: &Rows) -> Result<RowsResponse
             read.last = Some(Bytes::copy_from_slice(key));
         }
         !full
-    })?;
+    });
+    match (scanned, read.rows.last()) {
+        (Err(store::Error::Corrupt { .. }), Some(row)) => read.last = Some(row.key.clone()),
+        (scanned, _) => scanned?,
+    }
     Ok(read)
 }
 

@@ -318,6 +318,8 @@ pub enum PeerMessage {
     ReplicaRequest(quorum::ReplicaRequest),
     #[prost(message, tag = "29")]
     ReplicaResponse(quorum::ReplicaResponse),
+    #[prost(message, tag = "18")]
+    ChecksumResponse(crate::scrub::ChecksumResponse),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -327,7 +329,7 @@ struct Body {
     wall_ms: u64,
     #[prost(
         oneof = "PeerMessage",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 26, 27, 28, 29"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 15, 16, 17, 18, 26, 27, 28, 29"
     )]
     kind: Option<PeerMessage>,
 }

@@ -180,6 +180,7 @@ fn v1_replica_state_fields_keep_their_meaning() {
         highest_replica: 62,
         counts: state.counts.clone(),
         split_index: 69,
+        scrub: None,
         parent: 70,
         regions: None,
         load_ended: false,

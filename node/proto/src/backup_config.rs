@@ -22,6 +22,9 @@ pub struct BackupConfig {
     pub location: Location,
     /// How often changes are archived, in milliseconds.
     pub interval_ms: u64,
+    /// How often backups and recovery windows are read again, in milliseconds. 0 means 7 days.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub verify_interval_ms: u64,
     /// The share of a node's volume that changes may fill while they cannot be archived, in
     /// percent. Beyond it, they are dropped, which leaves a gap in the recovery window.
     pub max_backlog_percent: u32,
@@ -29,6 +32,10 @@ pub struct BackupConfig {
     /// reached with the endpoint, region, credentials and CAs of `location`.
     #[serde(default)]
     pub transfer_urls: Vec<String>,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl fmt::Debug for Credentials {

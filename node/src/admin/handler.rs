@@ -18,8 +18,9 @@ use kv_proto::admin::{
     ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
 };
 use kv_proto::admin::{
-    GetUsageRequest, GetUsageResponse, RepairTableRequest, RepairTableResponse,
-    SetAutoScalingRequest, SetAutoScalingResponse,
+    DiscardLostRequest, DiscardLostResponse, GetScrubRequest, GetScrubResponse, GetUsageRequest,
+    GetUsageResponse, RepairTableRequest, RepairTableResponse, SetAutoScalingRequest,
+    SetAutoScalingResponse, StartScrubRequest, StartScrubResponse,
 };
 use tonic::Status;
 
@@ -112,6 +113,24 @@ pub trait Control: Send + Sync + 'static {
         &self,
         request: RepairTableRequest,
     ) -> impl Future<Output = Result<RepairTableResponse, ControlError>> + Send;
+
+    /// Deletes what the failed nodes have left without a majority.
+    fn discard_lost(
+        &self,
+        request: DiscardLostRequest,
+    ) -> impl Future<Output = Result<DiscardLostResponse, ControlError>> + Send;
+
+    /// Starts a scrub.
+    fn start_scrub(
+        &self,
+        request: StartScrubRequest,
+    ) -> impl Future<Output = Result<StartScrubResponse, ControlError>> + Send;
+
+    /// Returns the progress of a scrub. Only the metadata leader knows it.
+    fn scrub(
+        &self,
+        request: GetScrubRequest,
+    ) -> impl Future<Output = Result<GetScrubResponse, ControlError>> + Send;
 
     /// Returns the busiest partitions, keys, nodes or tables. Only the metadata leader knows them.
     fn top(

@@ -33,8 +33,9 @@ use kv_proto::admin::{
     ListConflictsRequest, ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
 };
 use kv_proto::admin::{
-    GetUsageRequest, GetUsageResponse, RepairTableRequest, RepairTableResponse,
-    SetAutoScalingRequest, SetAutoScalingResponse,
+    DiscardLostRequest, DiscardLostResponse, GetScrubRequest, GetScrubResponse, GetUsageRequest,
+    GetUsageResponse, RepairTableRequest, RepairTableResponse, SetAutoScalingRequest,
+    SetAutoScalingResponse, StartScrubRequest, StartScrubResponse,
 };
 use kv_proto::identity::Role;
 use tonic::service::Routes;
@@ -341,6 +342,27 @@ impl<C: Control> Admin for Service<C> {
         request: Request<SplitRequest>,
     ) -> Result<Response<SplitResponse>, Status> {
         respond(self.control.split(request.into_inner()).await)
+    }
+
+    async fn discard_lost(
+        &self,
+        request: Request<DiscardLostRequest>,
+    ) -> Result<Response<DiscardLostResponse>, Status> {
+        respond(self.control.discard_lost(request.into_inner()).await)
+    }
+
+    async fn start_scrub(
+        &self,
+        request: Request<StartScrubRequest>,
+    ) -> Result<Response<StartScrubResponse>, Status> {
+        respond(self.control.start_scrub(request.into_inner()).await)
+    }
+
+    async fn get_scrub(
+        &self,
+        request: Request<GetScrubRequest>,
+    ) -> Result<Response<GetScrubResponse>, Status> {
+        respond(self.control.scrub(request.into_inner()).await)
     }
 
     async fn repair_table(

@@ -54,6 +54,27 @@ impl Control for StubControl {
         Err(ControlError::NotJoined)
     }
 
+    async fn discard_lost(
+        &self,
+        _: kv_proto::admin::DiscardLostRequest,
+    ) -> Result<kv_proto::admin::DiscardLostResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn start_scrub(
+        &self,
+        _: kv_proto::admin::StartScrubRequest,
+    ) -> Result<kv_proto::admin::StartScrubResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
+    async fn scrub(
+        &self,
+        _: kv_proto::admin::GetScrubRequest,
+    ) -> Result<kv_proto::admin::GetScrubResponse, ControlError> {
+        Err(ControlError::NotJoined)
+    }
+
     async fn repair_table(
         &self,
         _: kv_proto::admin::RepairTableRequest,

@@ -24,6 +24,9 @@ use prost::Message;
 use super::{Service, export};
 use crate::router::{create_table_of, table_of};
 
+/// How long a restore looks for missing objects before it creates its table.
+const OBJECT_CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+
 /// How long a request may take to delete a backup that did not start in time.
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -343,6 +346,14 @@ impl Backups for Service {
         let restore = async {
             let mut start = plan::restore(self, &id, &source, None, &tables).await?;
             check_same_table(&start.job, table)?;
+            // The API cannot report a restore that fails later: its table only disappears.
+            if let Ok(Err(error @ kv_archive::Error::InvalidTime(_))) =
+                tokio::time::timeout(OBJECT_CHECK_TIMEOUT, plan::check_objects(self, &start.job))
+                    .await
+                && matches!(source, plan::RestoreSource::Time(_))
+            {
+                return Err(error);
+            }
             start.targets[0] = CreateTable {
                 partitions: start.targets[0].partitions,
                 ..self.creation_of(target)

@@ -51,6 +51,9 @@ impl Host for Service {
         };
         if let Some(config) = self.locations.config() {
             settings.interval_ms = config.interval_ms;
+            if config.verify_interval_ms > 0 {
+                settings.verify_interval_ms = config.verify_interval_ms;
+            }
         }
         if self.locations.is_built_in() {
             settings.is_location_shared = false;

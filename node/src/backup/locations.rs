@@ -66,7 +66,7 @@ pub(super) struct Place {
     pub excluded: Option<String>,
 }
 
-fn access_of(location: &Location) -> Access {
+pub(super) fn access_of(location: &Location) -> Access {
     let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
     Access {
         endpoint: given(&location.endpoint),

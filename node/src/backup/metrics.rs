@@ -14,6 +14,7 @@ pub(super) struct BackupMetrics {
     pub failures: Counter,
     pub location_failing: Gauge,
     pub gaps: Counter,
+    pub damaged: Gauge<u64, AtomicU64>,
     pub forked: Gauge<u64, AtomicU64>,
 }
 
@@ -52,6 +53,11 @@ impl BackupMetrics {
             "backup_gaps",
             "Interruptions of point-in-time recovery, which leave gaps in recovery windows",
             metrics.gaps.clone(),
+        );
+        registry.register(
+            "backup_damaged",
+            "Backups and recovery windows with a missing or corrupt object, on the metadata leader",
+            metrics.damaged.clone(),
         );
         registry.register_with_unit(
             "backup_fork_timestamp",

@@ -8,7 +8,8 @@
 //!   and `file_list`.
 //! - `monitor`, `probe` and `metrics`: watch the configuration, the disk and the location.
 //! - `api`: the requests of the DynamoDB API.
-//! - [`verify`]: `kv-node backup verify`, which needs no cluster.
+//! - [`verify`] and [`salvage`]: `kv-node backup verify` and `kv-node salvage`, which need no
+//!   cluster.
 //!
 //! Invariant: the workers have their own threads, and nothing that serves clients waits for them.
 //! A bucket that hangs therefore delays no request.
@@ -23,6 +24,7 @@ mod metrics;
 mod monitor;
 mod objects;
 mod probe;
+pub mod salvage;
 mod transfer;
 pub mod verify;
 

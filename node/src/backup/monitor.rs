@@ -88,6 +88,8 @@ pub(super) async fn run(service: Arc<Service>, stats: Arc<Stats>, metrics: Backu
         let is_leader = view.meta_leader == Some(service.node());
         let lag_ms = is_leader.then(|| view.state.backup_lag_ms(service.now().wall_ms));
         metrics.lag.set(lag_ms.unwrap_or(0) as f64 / 1000.0);
+        let damaged = is_leader.then(|| view.state.backup_damage().count() as u64);
+        metrics.damaged.set(damaged.unwrap_or(0));
         if is_leader {
             metrics.gaps.inc_by(new_gaps(&before, &view));
         }

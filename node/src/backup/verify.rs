@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_archive::catalog::{self, Window};
+use kv_archive::verify::{Depth, Span};
 use kv_archive::{Error, Reader, Scratch, Settings, Snapshot};
 use kv_bucket::{Access, Bucket, BucketUrl};
 use kv_core::meta::backup::Totals;
+use kv_core::time::HlcTimestamp;
 use kv_model::encoding::item;
 
 use super::objects::Objects;
@@ -23,19 +25,11 @@ pub struct Options {
     /// Verify only the backups of the cluster or the timeline with this id [default: all].
     #[arg(long)]
     cluster_id: Option<String>,
-    /// Verify only the backup with this id [default: all backups, and all recovery windows as of
-    /// their latest time].
+    /// Verify only the backup with this id [default: all backups and all recovery windows].
     #[arg(long)]
     backup_id: Option<String>,
-    /// URL of the S3 service [default: Amazon S3].
-    #[arg(long)]
-    endpoint: Option<String>,
-    /// Region of the bucket [default: AWS_REGION, or else us-east-1].
-    #[arg(long)]
-    region: Option<String>,
-    /// PEM file with CA certificates to trust in addition to those of the system.
-    #[arg(long)]
-    ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    access: AccessOptions,
     /// Directory for temporary files [default: the system's temporary directory].
     #[arg(long)]
     scratch_dir: Option<PathBuf>,
@@ -61,17 +55,33 @@ pub async fn run(options: Options) -> ExitStatus {
     })
 }
 
-fn open(options: &Options) -> Result<Bucket, String> {
-    let read = |path: &PathBuf| {
-        std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
-    };
-    let access = Access {
-        endpoint: options.endpoint.clone(),
-        region: options.region.clone(),
-        key: None,
-        ca_pem: options.ca_file.as_ref().map(read).transpose()?,
-    };
-    Bucket::open(&options.url, &access).map_err(|error| error.to_string())
+// How a bucket is reached. Clap would use a doc comment as help text.
+#[derive(Debug, clap::Args)]
+pub(super) struct AccessOptions {
+    /// URL of the S3 service [default: Amazon S3].
+    #[arg(long)]
+    endpoint: Option<String>,
+    /// Region of the bucket [default: AWS_REGION, or else us-east-1].
+    #[arg(long)]
+    region: Option<String>,
+    /// PEM file with CA certificates to trust in addition to those of the system.
+    #[arg(long)]
+    ca_file: Option<PathBuf>,
+}
+
+impl AccessOptions {
+    pub fn open(&self, url: &BucketUrl) -> Result<Bucket, String> {
+        let read = |path: &PathBuf| {
+            std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
+        };
+        let access = Access {
+            endpoint: self.endpoint.clone(),
+            region: self.region.clone(),
+            key: None,
+            ca_pem: self.ca_file.as_ref().map(read).transpose()?,
+        };
+        Bucket::open(url, &access).map_err(|error| error.to_string())
+    }
 }
 
 fn unreadable(error: Error) -> (ExitStatus, String) {
@@ -106,7 +116,7 @@ impl Tally {
     }
 }
 
-/// Reads the table of a recovery window as of its latest time.
+/// Checks the objects of all times of a recovery window, and reads its table at the latest one.
 async fn verify_window(
     bucket: Arc<Objects>,
     scratch: Arc<Objects>,
@@ -114,6 +124,22 @@ async fn verify_window(
 ) -> kv_archive::Result<Totals> {
     if let Some(damage) = &window.damage {
         return Err(damage.clone());
+    }
+    let (times, mut next) = ((window.earliest, window.latest), Some(0));
+    while let Some(time) = next {
+        let span = Span::around(bucket.clone(), &window.directory, times, time).await?;
+        if let Some(hole) = span.find_hole(&mut Depth::Read(None)).await? {
+            let date = |time: u64| {
+                let ms = HlcTimestamp(time.min(window.latest)).wall_ms();
+                jiff::Timestamp::from_millisecond(ms as i64).unwrap_or_default()
+            };
+            let (first, last) = (date(hole.first), date(hole.last));
+            return Err(Error::InvalidTime(format!(
+                "the times from {first} to {last} cannot be restored: {}",
+                hole.error
+            )));
+        }
+        next = span.last.checked_add(1);
     }
     let snapshot = Snapshot {
         source: catalog::locate(&*bucket, &window.directory, window.latest).await?,
@@ -142,7 +168,10 @@ async fn verify_window(
 }
 
 async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (ExitStatus, String)> {
-    let bucket = open(&options).map_err(|message| (ExitStatus::Config, message))?;
+    let bucket = options
+        .access
+        .open(&options.url)
+        .map_err(|message| (ExitStatus::Config, message))?;
     let bucket = Arc::new(Objects::new(bucket, None));
     let scratch = Arc::new(Objects::new(scratch, None));
     let mut timelines = catalog::timelines(&*bucket).await.map_err(unreadable)?;

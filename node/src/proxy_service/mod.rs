@@ -171,7 +171,7 @@ impl Proxy for ProxyService {
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let backend = self.backend()?;
         let health = backend.mailboxes.health.assessment();
-        let is_impaired = health.symptom.is_some() || health.is_isolated;
+        let is_impaired = health.is_impaired() || health.is_isolated;
         Ok(Response::new(HeartbeatResponse {
             stopping: is_impaired || backend.is_stopping.load(Ordering::Relaxed),
             commands: self.registry.on_heartbeat(request.into_inner()),

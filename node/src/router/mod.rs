@@ -42,10 +42,10 @@ use tokio::task::block_in_place;
 pub(crate) use self::leaderless::new_context_key;
 pub use self::metered::Metered;
 pub(crate) use self::tables::{create as create_table_of, table_of};
-use crate::runtime::OnFatal;
 use crate::runtime::large_responses::{LARGE_BYTES, RenderQueue};
 use crate::runtime::mailbox::{Event, Mailboxes, TransactResponse};
 use crate::runtime::reads::{InlineReader, short_query};
+use crate::runtime::{OnFatal, ReadErrors};
 use kv_api::Database;
 use kv_api::backups::Backups;
 use kv_api::global_tables::GlobalTables;
@@ -68,7 +68,7 @@ pub struct Client {
     mailboxes: Arc<Mailboxes>,
     store: Arc<dyn Store>,
     clock: Arc<WallClock>,
-    fatal: OnFatal,
+    read_errors: ReadErrors,
     waits_for_indexes: bool,
     /// When the last successful request for the latest revision began, and its result. Callers that
     /// were already waiting at that time share the result.
@@ -127,10 +127,14 @@ impl Client {
         waits_for_indexes: bool,
     ) -> Client {
         Client {
+            read_errors: ReadErrors {
+                store: store.clone(),
+                health: mailboxes.health.clone(),
+                fatal,
+            },
             mailboxes,
             store,
             clock,
-            fatal,
             waits_for_indexes,
             barrier: Mutex::new(None),
             table_cache: RwLock::default(),
@@ -278,9 +282,11 @@ impl Client {
         strong: bool,
         read: impl FnOnce(&dyn Store) -> Option<T>,
     ) -> Option<T> {
-        if self.mailboxes.health.assessment().symptom == Some(Symptom::SlowReads) {
+        let health = self.mailboxes.health.assessment();
+        if health.symptom == Some(Symptom::SlowReads) || health.damage.is_some() {
             return None;
         }
+        drop(health);
         let clock = self.mailboxes.clock;
         let guard = if strong {
             route
@@ -320,7 +326,7 @@ impl Client {
     }
 
     fn fail_read<T>(&self, error: kv_core::store::Error) -> Option<T> {
-        (self.fatal)(error.into());
+        self.read_errors.handle(error);
         None
     }
 

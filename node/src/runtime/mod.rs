@@ -13,6 +13,7 @@
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
 //! - `health_thread`: the thread that compares the node with its peers.
 //! - [`reads`]: engine reads with bounded latency and memory.
+//! - `read_errors`: keeps the node running after a bad block.
 //! - [`large_responses`]: limits the memory and CPU time of large responses.
 //! - `invalidations`: records changed rows for the proxies of the cache tier.
 //! - `disk_full`: retries on a full disk.
@@ -33,6 +34,7 @@ pub mod large_responses;
 mod log_thread;
 pub mod mailbox;
 mod reactor_task;
+mod read_errors;
 pub mod reads;
 
 use std::collections::HashMap;
@@ -56,6 +58,7 @@ use self::clock::Clock;
 pub use self::disk_full::OnFull;
 use self::disk_full::SpaceWaiter;
 use self::mailbox::{Event, Mailboxes};
+pub use self::read_errors::ReadErrors;
 use crate::machine::Memory;
 use crate::telemetry::{latency_seconds, trace_forward};
 
@@ -303,6 +306,9 @@ impl Prepared {
             version,
         } = hooks;
         let space_waiter = SpaceWaiter::new(full);
+        if let Some(detail) = store.damage() {
+            mailboxes.health.on_damage(&detail);
+        }
         let logs = log.recover().map_err(StartError::Log)?;
         let reservations =
             reactor::RangeReservations::recovered(&*store, &logs).map_err(StartError::Recover)?;

@@ -23,6 +23,7 @@ use kv_core::partition::ReadResult;
 use kv_core::reactor::io::{TransactRead, TransactWrite};
 use kv_core::reactor::{Fatal, Input, MetaError, Output, Reactor, Request};
 use kv_core::regions::REQUEST_TIMEOUT_US;
+use kv_core::scrub::ChecksumRequest;
 use kv_core::store::{self, ColumnFamily, KeyRange, Reader, Snapshot, Store};
 use kv_core::time::TICK_US;
 use tokio::sync::oneshot;
@@ -32,7 +33,9 @@ use tokio::time::{Instant, Sleep, sleep};
 use super::disk_full::SpaceWaiter;
 use super::mailbox::{ChargedResponse, Event, Mailboxes, TransactResponse};
 use super::reads::{self, InlineReader};
-use super::{FatalError, Network, OnFatal, OnVersion, deliver, engine_thread, log_thread};
+use super::{
+    FatalError, Network, OnFatal, OnVersion, ReadErrors, deliver, engine_thread, log_thread,
+};
 use super::{invalidations, large_responses};
 use crate::region_transport::{self, Method};
 
@@ -447,6 +450,11 @@ impl ReactorTask {
                 log,
                 cut_above,
             } => self.measure(group, range, log, cut_above),
+            Output::Checksum {
+                group,
+                index,
+                request,
+            } => self.checksum(group, index, request),
             Output::SplitInit(init) => {
                 let reactors = self.mailboxes.senders.len() as u32;
                 let reactor = kv_core::wire::reactor_of(init.state.group(), reactors);
@@ -500,9 +508,8 @@ impl ReactorTask {
             true => Err(store::Error::NotCached),
             false => reads::execute(&InlineReader::new(&*self.store), &operation, raw),
         };
-        let fatal = self.fatal.clone();
         if !matches!(found, Err(store::Error::NotCached)) {
-            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
+            let result = found.unwrap_or_else(|error| self.on_read_error(group)(error));
             let bytes = reads::bytes_of(&result);
             inputs.push(Input::Read { id, group, result });
             return bytes;
@@ -516,6 +523,7 @@ impl ReactorTask {
             Operation::Page(page) => Some(page.clone()),
             _ => None,
         };
+        let on_error = self.on_read_error(group);
         let run = move || {
             let execute_read = |reader: &dyn Reader| reads::execute(reader, &operation, raw);
             let found = match &operation {
@@ -525,8 +533,7 @@ impl ReactorTask {
                     .and_then(|snapshot| execute_read(&*snapshot)),
                 _ => execute_read(&*store),
             };
-            let result = found.unwrap_or_else(|error| fail_read(error, &fatal));
-            mailboxes.notify_read(reactor, id, group, result);
+            mailboxes.notify_read(reactor, id, group, found.unwrap_or_else(on_error));
         };
         let Some(page) = page else {
             run_blocking(run);
@@ -549,14 +556,55 @@ impl ReactorTask {
         0
     }
 
+    fn read_errors(&self) -> ReadErrors {
+        ReadErrors {
+            store: self.store.clone(),
+            health: self.mailboxes.health.clone(),
+            fatal: self.fatal.clone(),
+        }
+    }
+
+    /// Returns the handler for a failed read of a group's rows.
+    fn on_read_error(&self, group: GroupId) -> impl FnOnce(store::Error) -> ReadResult + use<> {
+        let (errors, mailboxes, reactor) =
+            (self.read_errors(), self.mailboxes.clone(), self.number);
+        move |error| {
+            let message = error.to_string();
+            errors.handle(error);
+            mailboxes.notify(reactor, Input::Corrupt(group));
+            ReadResult::Failed(message)
+        }
+    }
+
+    /// Takes a snapshot now, and hashes it on a blocking thread.
+    fn checksum(&self, group: GroupId, index: u64, request: ChecksumRequest) {
+        let (errors, mailboxes, reactor) =
+            (self.read_errors(), self.mailboxes.clone(), self.number);
+        let snapshot = self.store.snapshot();
+        run_blocking(move || {
+            let checksum = snapshot.and_then(|snapshot| request.run(&*snapshot));
+            let input = Input::Checksummed {
+                group,
+                index,
+                checksum: checksum.map_err(|error| errors.handle(error)).ok(),
+            };
+            mailboxes.notify(reactor, input);
+        });
+    }
+
     /// Measures a partition on a blocking thread, because it may touch many files.
     fn measure(&self, group: GroupId, range: KeyRange, log: Option<KeyRange>, cut_above: u64) {
         let (store, mailboxes) = (self.store.clone(), self.mailboxes.clone());
-        let fatal = self.fatal.clone();
+        let errors = self.read_errors();
         let run = move || {
             let measured = store.approximate_bytes(&range).and_then(|bytes| {
                 let cuts = match bytes > cut_above {
-                    true => store.split_sample(&range, SPLIT_SAMPLES)?,
+                    true => store
+                        .split_sample(&range, SPLIT_SAMPLES)
+                        .unwrap_or_else(|error| {
+                            errors.handle(error);
+                            Vec::new()
+                        }),
                     false => Vec::new(),
                 };
                 let log_bytes = log.map_or(Ok(0), |log| store.approximate_bytes(&log))?;
@@ -570,7 +618,7 @@ impl ReactorTask {
             match measured {
                 // If the result is dropped, the partition is measured again.
                 Ok(measured) => drop(mailboxes.to_group(group, Event::Input(measured))),
-                Err(error) => (fatal)(error.into()),
+                Err(error) => errors.handle(error),
             }
         };
         run_blocking(run);
@@ -599,7 +647,8 @@ impl ReactorTask {
                 !full
             });
             if let Err(error) = scanned {
-                return (self.fatal)(error.into());
+                self.read_errors().handle(error);
+                return inputs.push(Input::CorruptSnapshot(transfer));
             }
             if full {
                 // Resume immediately after the last key.
@@ -673,12 +722,4 @@ fn run_blocking(run: impl FnOnce() + Send + 'static) {
         Ok(runtime) => drop(runtime.spawn_blocking(run)),
         Err(_) => run(),
     }
-}
-
-/// Handles a failed or corrupt read. Nothing on the disk can be trusted after that, so the node
-/// terminates.
-fn fail_read(error: store::Error, fatal: &OnFatal) -> ReadResult {
-    let message = error.to_string();
-    fatal(error.into());
-    ReadResult::Failed(message)
 }

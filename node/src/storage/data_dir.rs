@@ -237,7 +237,32 @@ impl DataDir {
     }
 
     pub fn engine(&self) -> PathBuf {
-        self.path.join("engine")
+        DataDir::engine_in(&self.path)
+    }
+
+    /// Returns the directory of the engine in the data directory `path`.
+    pub fn engine_in(path: &Path) -> PathBuf {
+        path.join("engine")
+    }
+
+    /// Returns the directory of the log in the data directory `path`.
+    pub fn log_in(path: &Path) -> PathBuf {
+        path.join("log")
+    }
+
+    /// Whether a node has ever stored anything in `path`.
+    pub fn has_stores(path: &Path) -> bool {
+        // A directory that cannot be searched must fail when it is read.
+        let exists = |path: PathBuf| path.try_exists().unwrap_or(true);
+        exists(DataDir::engine_in(path)) || exists(DataDir::log_in(path))
+    }
+
+    /// Returns the identity of a directory if it is intact, and the reason if it is retired. It
+    /// takes no lock and changes nothing.
+    pub fn inspect(path: &Path) -> (Option<Identity>, Option<String>) {
+        let why = fs::read(path.join(RETIRED)).ok();
+        let why = why.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
+        (read_identity(path).ok().flatten(), why)
     }
 
     pub fn staging(&self) -> PathBuf {
@@ -245,7 +270,7 @@ impl DataDir {
     }
 
     pub fn log(&self) -> PathBuf {
-        self.path.join("log")
+        DataDir::log_in(&self.path)
     }
 
     pub fn ballast(&self) -> PathBuf {

@@ -36,6 +36,11 @@ pub fn register(monitor: &Arc<Monitor>, registry: &mut Registry) {
         }),
     );
     registry.register(
+        "node_damaged",
+        "1 if this node has found corrupt data or differs from the other replicas, and otherwise 0",
+        gauge(|health, mut encoder| encoder.encode_gauge(&i64::from(health.damage.is_some()))),
+    );
+    registry.register(
         "broken_links",
         "Peers that this node reaches only through another node",
         gauge(|health, mut encoder| encoder.encode_gauge(&(health.broken_links.len() as i64))),

@@ -31,6 +31,7 @@ pub struct NodeMetrics {
     stale_routes: CopiedCounter,
     bad_frames: CopiedCounter,
     replays: CopiedCounter,
+    scrubbed_bytes: CopiedCounter,
     index_entries: CopiedCounter,
     expired_items: CopiedCounter,
     transactions_committed: CopiedCounter,
@@ -161,6 +162,11 @@ impl NodeMetrics {
             "replays",
             "Forwarded requests that were received more than once",
             &self.replays,
+        );
+        count(
+            "scrub_read_bytes",
+            "Size of the rows that scrubs have read on this node",
+            &self.scrubbed_bytes,
         );
         count(
             "storage_flushes",
@@ -312,6 +318,7 @@ impl NodeMetrics {
         set_counter(&self.stale_routes, sum(&|r| r.0.stale_routes));
         set_counter(&self.bad_frames, sum(&|r| r.0.bad_frames));
         set_counter(&self.replays, sum(&|r| r.0.replays));
+        set_counter(&self.scrubbed_bytes, sum(&|r| r.0.scrubbed_bytes));
         #[cfg(feature = "next")]
         {
             set_counter(&self.next.commands, sum(&|r| r.0.next_commands));

@@ -7,10 +7,11 @@ use std::time::Duration;
 use kv_proto::admin::admin_client::AdminClient;
 use kv_proto::admin::{
     AcquireRestartLockRequest, AcquireRestartLockResponse, BootstrapRequest, ControlTableRequest,
-    ControlTableResponse, GetClusterRequest, GetClusterResponse, GetIdentityRequest,
-    GetNodeStatusRequest, GetProgressRequest, GetProgressResponse, GetRegionsRequest,
-    GetRegionsResponse, GetTopRequest, GetTopResponse, RepairTableRequest, RepairTableResponse,
-    SplitRequest, SplitResponse,
+    ControlTableResponse, DiscardLostRequest, DiscardLostResponse, GetClusterRequest,
+    GetClusterResponse, GetIdentityRequest, GetNodeStatusRequest, GetProgressRequest,
+    GetProgressResponse, GetRegionsRequest, GetRegionsResponse, GetScrubRequest, GetScrubResponse,
+    GetTopRequest, GetTopResponse, RepairTableRequest, RepairTableResponse, SplitRequest,
+    SplitResponse, StartScrubRequest, StartScrubResponse,
 };
 use kv_proto::admin::{
     GetUsageRequest, GetUsageResponse, SetAutoScalingRequest, SetAutoScalingResponse,
@@ -374,6 +375,52 @@ impl AdminClients {
             async move { client.repair_table(request).await }
         })
         .await
+    }
+
+    /// Deletes what the failed nodes have left without a majority.
+    ///
+    /// # Errors
+    /// See [`Self::top`].
+    pub async fn discard_lost(
+        &mut self,
+        addresses: &[String],
+        request: DiscardLostRequest,
+    ) -> Result<DiscardLostResponse, Error> {
+        self.any(addresses, |mut client| {
+            let request = request.clone();
+            async move { client.discard_lost(request).await }
+        })
+        .await
+    }
+
+    /// Starts a scrub.
+    ///
+    /// # Errors
+    /// See [`Self::top`].
+    pub async fn start_scrub(
+        &mut self,
+        addresses: &[String],
+        request: StartScrubRequest,
+    ) -> Result<StartScrubResponse, Error> {
+        self.any(addresses, |mut client| {
+            let request = request.clone();
+            async move { client.start_scrub(request).await }
+        })
+        .await
+    }
+
+    /// Returns the progress of a scrub.
+    ///
+    /// # Errors
+    /// See [`Self::top`].
+    pub async fn scrub(
+        &mut self,
+        addresses: &[String],
+        request: GetScrubRequest,
+    ) -> Result<GetScrubResponse, Error> {
+        let call =
+            |mut client: AdminClient<Channel>| async move { client.get_scrub(request).await };
+        self.any(addresses, call).await
     }
 
     /// Splits a partition.

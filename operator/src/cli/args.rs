@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use kv_proto::admin::{ListConflictsRequest, RepairTableRequest};
+use kv_proto::admin::{ListConflictsRequest, RepairTableRequest, StartScrubRequest};
 
 use crate::cli::commands::cost::CostRequest;
 use crate::cli::commands::operation::Operation;
+use crate::cli::commands::salvage::Salvage;
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::SplitTarget;
 use crate::cli::commands::top::Kind;
@@ -71,6 +72,37 @@ pub enum AdminCommand<P: Args> {
         #[command(flatten)]
         cluster: P,
     },
+    /// Compare the replicas now, and verify the checksums of all their data. Exits with status 65
+    /// if anything is damaged or could not be compared.
+    Verify {
+        /// Name of the table [default: all tables of all accounts, and the cluster metadata].
+        table: Option<String>,
+        /// Also compare the indexes with their tables.
+        #[arg(long)]
+        indexes: bool,
+        /// ID of the account that owns the table.
+        #[arg(long, default_value = "000000000000")]
+        account: String,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Turn the volumes that survive a lost majority into a backup, and report how complete it is.
+    /// The volumes are not changed, and the nodes may keep running.
+    Salvage {
+        #[command(flatten)]
+        salvage: Salvage,
+        #[command(flatten)]
+        cluster: P,
+    },
+    /// Delete the tables and global indexes that have lost a majority of their replicas with failed
+    /// nodes, so that the cluster becomes healthy. Run `salvage` first. This cannot be undone.
+    DiscardLost {
+        /// Confirm the deletion with the ID of the cluster. The DataLost condition shows the ID.
+        #[arg(long = "confirm-data-loss", value_name = "CLUSTER_ID")]
+        cluster_id: String,
+        #[command(flatten)]
+        cluster: P,
+    },
     /// Replace a cluster that has lost all its data with a new, empty one. This cannot be undone.
     Reinitialize {
         /// Confirm that the data of the cluster with this ID is lost. The DataLost condition shows
@@ -88,6 +120,9 @@ pub enum AdminRequest {
     Operation(Operation),
     Split(SplitTarget),
     Repair(RepairTableRequest),
+    Verify(StartScrubRequest),
+    Salvage(Salvage),
+    DiscardLost(String),
 }
 
 impl<P: Args> AdminCommand<P> {
@@ -132,6 +167,24 @@ impl<P: Args> AdminCommand<P> {
                 AdminRequest::Repair(RepairTableRequest { account, table }),
                 cluster,
             ),
+            Self::Verify {
+                table,
+                indexes,
+                account,
+                cluster,
+            } => {
+                let request = StartScrubRequest {
+                    account,
+                    table: table.unwrap_or_default(),
+                    indexes,
+                };
+                (AdminRequest::Verify(request), cluster)
+            }
+            Self::Salvage { salvage, cluster } => (AdminRequest::Salvage(salvage), cluster),
+            Self::DiscardLost {
+                cluster_id,
+                cluster,
+            } => (AdminRequest::DiscardLost(cluster_id), cluster),
             Self::Split {
                 table,
                 at,

@@ -399,6 +399,9 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
                 }
                 AdminRequest::Split(target) => local::admin::split(&dir, target).await?,
                 AdminRequest::Repair(request) => local::admin::repair(&dir, request).await?,
+                AdminRequest::Verify(request) => local::admin::verify(&dir, request).await?,
+                AdminRequest::Salvage(request) => local::salvage::salvage(&dir, request).await?,
+                AdminRequest::DiscardLost(id) => local::admin::discard_lost(&dir, id).await?,
             })
         }
         LocalCommand::Backup(command) => {

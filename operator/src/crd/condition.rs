@@ -17,8 +17,10 @@ pub enum ConditionType {
     Progressing,
     /// The cluster needs attention, although it may still be serving.
     Degraded,
-    /// The cluster's identity exists, but all disks are empty.
+    /// All disks are empty, or some groups have lost a majority of their replicas for good.
     DataLost,
+    /// A node is damaged, or replicas or an index differ.
+    DataInconsistent,
     /// One key receives more requests than a partition can serve.
     HotKey,
     /// Partitions need to split, but their nodes cannot hold more replicas.
@@ -50,11 +52,12 @@ pub enum ConditionType {
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 13] = [
+    pub const OF_CLUSTERS: [Self; 14] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
         Self::DataLost,
+        Self::DataInconsistent,
         Self::BackupReady,
         Self::RecoveryGap,
         Self::AccessReady,
@@ -168,8 +171,17 @@ reasons! {
     StepFailed,
     /// DataLost: the cluster's identity exists, but all disks are empty.
     AllVolumesEmpty,
+    /// DataLost: the metadata or some partitions have a majority of their replicas on lost disks.
+    MajorityLost,
     /// DataLost: the data is present, or the cluster never had any.
     DataPresent,
+    /// DataInconsistent and Degraded: nodes have corrupt data, or differ from the other replicas.
+    NodesDamaged,
+    /// DataInconsistent and Degraded: no majority of a partition's replicas agrees, or an index
+    /// differs from its table.
+    DataDiffers,
+    /// DataInconsistent: nothing has been found.
+    NoInconsistencies,
     /// BackupReady: the nodes can write to the backup location and read from it.
     LocationReachable,
     /// BackupReady: the nodes have not loaded or tested the backup configuration yet.
@@ -182,6 +194,8 @@ reasons! {
     ChangesNotArchived,
     /// RecoveryGap and Degraded: the cluster was rolled back or copied, and began a new timeline.
     TimelineForked,
+    /// RecoveryGap and Degraded: an object of a backup or a recovery window is missing or corrupt.
+    ObjectsDamaged,
     /// RecoveryGap: no recovery window has a gap.
     NoGaps,
     /// Ready (backup): the backup is being uploaded.

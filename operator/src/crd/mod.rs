@@ -50,8 +50,8 @@ pub use replication::{ReplicationMode, TableReplication};
 pub use spec::{
     Auth, AuthMode, Background, Bytes, Day, Disruption, Growth, IpFamilyPolicy, KvCluster,
     KvClusterSpec, Maintenance, MaintenanceWindow, Monitoring, NodeGroup, NodesService, Partitions,
-    Pod, PullSecret, REPLICATION_FACTOR_DEFAULT, Rebalance, Repair, Service, ServiceType, Storage,
-    StoragePolicy, Tls, Upgrade, duration, time_of_day,
+    Pod, PullSecret, REPLICATION_FACTOR_DEFAULT, Rebalance, Repair, Scrub, Service, ServiceType,
+    Storage, StoragePolicy, Tls, Upgrade, duration, time_of_day,
 };
 pub use status::{
     Endpoint, IndexBuildStatus, KvClusterStatus, NodeState, NodeStatus, PlanStatus,

@@ -382,6 +382,16 @@ pub const RULES: &[Rule] = &[
         }),
     },
     Rule {
+        field: "scrub",
+        cel: "!has(self.scrub) || !has(self.scrub.interval) || self.scrub.interval.matches('^[1-9][0-9]{0,5}[smh]$')",
+        message: "interval must be a positive duration such as 30m or 168h",
+        got: None,
+        check: Check::Spec(|spec| {
+            let mut intervals = spec.scrub.iter().flat_map(|scrub| &scrub.interval);
+            intervals.all(|text| !text.starts_with('0') && duration(text).is_some())
+        }),
+    },
+    Rule {
         field: "upgrade",
         cel: "!has(self.upgrade) || !has(self.upgrade.soak) || self.upgrade.soak.matches('^[0-9]{1,6}[smh]$')",
         message: "soak must be a duration such as 30s, 10m or 2h",

@@ -99,6 +99,10 @@ pub struct KvClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub background: Option<Background>,
 
+    /// How often the replicas are compared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scrub: Option<Scrub>,
+
     /// Throughput limits of the tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capacity: Option<Capacity>,
@@ -401,7 +405,7 @@ pub struct Rebalance {
     pub paused: Option<bool>,
 }
 
-/// How index builds, TTL deletion and rebalancing share the nodes with client requests.
+/// How index builds, TTL deletion, rebalancing and scrubs share the nodes with client requests.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Background {
@@ -410,6 +414,16 @@ pub struct Background {
     /// finishes the work sooner and raises the latency of a busy cluster. Default: 25.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guaranteed_share_percent: Option<i32>,
+}
+
+/// The periodic scrub, which verifies the checksums of all data and compares the replicas.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Scrub {
+    /// Time from the end of one scrub to the start of the next, such as `24h`. Default: 168h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub interval: Option<String>,
 }
 
 /// Partition size limit.

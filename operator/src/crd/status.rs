@@ -57,11 +57,11 @@ pub struct KvClusterStatus {
     /// Peer regions, ordered by name. Omitted if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<PeerStatus>,
-    /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, HotKey, SplitsBlocked
-    /// and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady.
-    /// One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or
-    /// client TLS also has AccessReady. Reconciling, Stalled, Paused and Hibernated are present
-    /// only when they apply. A hibernated cluster has no Ready.
+    /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey,
+    /// SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has
+    /// RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with
+    /// authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused and
+    /// Hibernated are present only when they apply. A hibernated cluster has no Ready.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -18,6 +18,8 @@ pub struct BackupPolicy {
     pub claim_name: Option<String>,
     /// How often changes are archived.
     pub interval: Duration,
+    /// How often backups are verified. `None` selects the nodes' default.
+    pub verify_interval: Option<Duration>,
     /// The share of a volume that unarchived changes may fill.
     pub max_backlog_percent: u32,
     /// The URLs that exports and imports may use.
@@ -31,6 +33,7 @@ impl BackupPolicy {
             location,
             claim_name,
             interval,
+            verify_interval,
             max_backlog,
             transfer_urls,
         } = settings.clone();
@@ -40,6 +43,7 @@ impl BackupPolicy {
             location,
             claim_name,
             interval: interval.unwrap_or(INTERVAL_DEFAULT),
+            verify_interval: verify_interval.as_deref().and_then(duration),
             max_backlog_percent: max_backlog.unwrap_or(MAX_BACKLOG_PERCENT_DEFAULT),
             transfer_urls: transfer_urls.unwrap_or_default(),
         }

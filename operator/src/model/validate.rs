@@ -102,6 +102,7 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
         .partitions
         .as_ref()
         .and_then(|partitions| partitions.max_bytes.as_ref());
+    let scrub = spec.scrub.as_ref().and_then(|it| it.interval.as_deref());
     let capacity = spec.capacity.unwrap_or_default();
     let limit = capacity.table_limit.unwrap_or_default();
     Settings {
@@ -116,6 +117,9 @@ fn settings(spec: &KvClusterSpec, repair_after: Duration) -> Settings {
         leader_zones: spec.leader_zones.clone().unwrap_or_default(),
         rebalance_paused: rebalance.paused.unwrap_or(false),
         split_paused: false,
+        scrub_interval_ms: scrub
+            .and_then(duration)
+            .map_or(0, |it| it.as_secs() * 1_000),
         background_share_percent: background.guaranteed_share_percent.map_or(0, count),
         enforcement: match capacity.enforce.unwrap_or_default() {
             Enforce::None => Enforcement::Off.into(),

@@ -230,6 +230,7 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
             enforcement: _,
             table_read_units_max,
             table_write_units_max,
+            scrub_interval_ms,
         } = settings;
         let enforce = match settings.enforcement() {
             kv_proto::admin::Enforcement::Off => "None",
@@ -250,6 +251,13 @@ pub(super) fn setting_changes(is: &Settings, wanted: &Settings) -> Vec<String> {
             (
                 "background.guaranteedSharePercent",
                 number((*background_share_percent).into()),
+            ),
+            (
+                "scrub.interval",
+                match scrub_interval_ms / 1_000 {
+                    0 => number(0),
+                    seconds => format!("{seconds} s"),
+                },
             ),
             ("capacity.enforce", enforce.to_owned()),
             (

@@ -108,6 +108,14 @@ impl<'a> PlanContext<'a> {
             .filter(|(id, entry)| is_lost(input, **id, entry.member))
             .map(|(&id, _)| id)
             .collect();
+        // A damaged node votes until it is empty. Without other replicas, its data cannot move.
+        let damaged = nodes
+            .iter()
+            .filter(|(_, entry)| entry.member.damaged_ms > 0);
+        let first = damaged.min_by_key(|(_, entry)| entry.member.damaged_ms);
+        let damaged = first
+            .filter(|_| known.replication_factor > 1)
+            .map(|(&id, _)| id);
         let have: Vec<ExistingMember> = nodes
             .iter()
             .map(|(&id, entry)| ExistingMember {
@@ -117,7 +125,9 @@ impl<'a> PlanContext<'a> {
                     .map(|object| object.group.clone())
                     .unwrap_or_default(),
                 zone: entry.zone().to_owned(),
-                must_leave: lost.contains(&id) || needs_replacement(input, id),
+                must_leave: lost.contains(&id)
+                    || needs_replacement(input, id)
+                    || damaged == Some(id),
                 is_draining: entry.is_draining() || input.operations.drain.contains(&id.0),
                 is_new: entry.member.incarnation == 0,
             })
@@ -168,7 +178,8 @@ impl<'a> PlanContext<'a> {
                 Phase::Unknown => continue,
                 Phase::Terminating => {}
                 Phase::Absent => {
-                    let deletes_disk = self.input.cluster.deletes_disks;
+                    // A damaged node may have been right, and the majority wrong.
+                    let deletes_disk = self.input.cluster.deletes_disks && member.damaged_ms == 0;
                     plan.steps.push(Step::Forget { id, deletes_disk });
                 }
                 Phase::Starting | Phase::Running => plan.steps.push(Step::Stop(id)),

@@ -117,6 +117,7 @@ pub fn build(policy: &BackupPolicy, secrets: &Secrets, salt: &str) -> Result<Con
         revision: String::new(),
         location: secrets.resolve(&policy.location)?,
         interval_ms: policy.interval.as_secs() * 1_000,
+        verify_interval_ms: policy.verify_interval.map_or(0, |it| it.as_secs() * 1_000),
         max_backlog_percent: policy.max_backlog_percent,
         transfer_urls: policy.transfer_urls.clone(),
     };

@@ -90,6 +90,11 @@ fn cluster_rules_agree() {
             json!(["0s", "01s", "301s", "6m", "1h", "30"]),
         ),
         (
+            "backup/verifyInterval",
+            json!(["1s", "30m", "168h"]),
+            json!(["0s", "01h", "7d", "30"]),
+        ),
+        (
             "backup/maxBacklog",
             json!(["1%", "50%"]),
             json!(["0%", "05%", "51%", "+5%", "10", "%"]),

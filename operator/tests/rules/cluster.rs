@@ -4,8 +4,8 @@ use crate::checker::RuleChecker;
 use kv_operator::crd::rules;
 use kv_operator::crd::{
     Auth, AuthMode, Background, Bytes, Capacity, Day, Growth, KvCluster, KvClusterSpec,
-    Maintenance, MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Storage, TableLimit,
-    Tls, Upgrade,
+    Maintenance, MaintenanceWindow, NodeGroup, Partitions, Rebalance, Repair, Scrub, Storage,
+    TableLimit, Tls, Upgrade,
 };
 use proptest::prelude::*;
 
@@ -208,6 +208,9 @@ fn specs() -> impl Strategy<Value = KvClusterSpec> {
                     node_groups,
                     drain_seconds,
                     repair: Some(Repair { after }),
+                    scrub: Some(Scrub {
+                        interval: soak.clone(),
+                    }),
                     upgrade: Some(Upgrade { soak }),
                     rebalance: Some(Rebalance {
                         bytes_per_second,
@@ -385,6 +388,12 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
         alone(KvClusterSpec {
             upgrade: Some(Upgrade {
                 soak: Some("10".into()),
+            }),
+            ..base()
+        }),
+        alone(KvClusterSpec {
+            scrub: Some(Scrub {
+                interval: Some("0h".into()),
             }),
             ..base()
         }),

@@ -100,6 +100,8 @@ enum Part {
     Backfill,
     /// Backups, restores, imports and point-in-time recovery, against scans and writes.
     Backup,
+    /// The latency of clients during a scrub, and the rate of a salvage against that of a backup.
+    Recovery,
     /// Transactions of two items on three nodes, against single puts.
     Transactions,
     /// The lag of indexes and streams behind writes.
@@ -287,6 +289,11 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
         cases::backup::run(setup, &mut report)
             .await
             .context("backup")?;
+    }
+    if setup.wants(Part::Recovery) {
+        cases::recovery::run(setup, &mut report)
+            .await
+            .context("recovery")?;
     }
     if setup.wants(Part::Transactions) {
         cases::transactions::run(setup, &mut report)

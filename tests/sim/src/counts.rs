@@ -50,6 +50,7 @@ impl Counts {
             snapshots_installed,
             catch_up_pages_sent,
             relayed_frames,
+            scrubbed_bytes: _,
             meta_snapshot_pages,
             meta_history_pages,
             truncations,

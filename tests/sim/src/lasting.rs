@@ -87,6 +87,24 @@ impl Requests {
         self.ended.push((began_us, result, what));
         true
     }
+
+    /// Records the start of a request, and returns its token.
+    fn begin(&mut self, at_us: u64, describe: impl FnOnce(u64) -> String) -> u64 {
+        self.count += 1;
+        let token = FIRST_TOKEN + self.count;
+        self.open.insert(token, (at_us, describe(token)));
+        token
+    }
+
+    pub fn check_all_succeeded(&self) -> Result<(), String> {
+        if let Some((_, what)) = self.open.values().next() {
+            return Err(format!("{what} got no response"));
+        }
+        self.ended.iter().try_for_each(|(_, result, what)| {
+            let result = result.as_ref().map(drop);
+            result.map_err(|error| format!("{what} failed: {error}"))
+        })
+    }
 }
 
 /// Runs one seed. 36 consecutive seeds cover every case.
@@ -172,7 +190,8 @@ impl World {
         slots.map(|slot| slot.reactor.counts().elections).sum()
     }
 
-    fn create_lasting_tables(&mut self) -> Result<Vec<u64>, String> {
+    /// Creates a Raft table and a leaderless one, and returns their IDs.
+    pub(crate) fn create_lasting_tables(&mut self) -> Result<Vec<u64>, String> {
         self.run_until(3 * SECOND);
         let quorum = Replication {
             n: 3,
@@ -203,6 +222,21 @@ impl World {
         TABLES.into_iter().map(active).collect()
     }
 
+    /// Sends one request through a node, and lets the time until the next one pass.
+    pub(crate) fn send_request(&mut self, node: u64, operation: Operation) {
+        let (at, describe) = (self.at_us, |token| {
+            format!("request {token} through node {node}")
+        });
+        let request = Request {
+            token: self.requests.get_or_insert_default().begin(at, describe),
+            caller: caller(),
+            operation,
+            deadline_us: self.node(node).clock.mono_us(at) + DEADLINE_US,
+        };
+        self.deliver(node, 0, Input::Request(request));
+        self.run_until(at + REQUEST_EVERY_US);
+    }
+
     /// Sends puts, strong reads and metadata commands through random gateways.
     fn send_requests(&mut self, tables: &[u64], gateways: &[u64], for_us: u64) {
         let until_us = self.at_us + for_us;
@@ -212,9 +246,14 @@ impl World {
             let which = usize::from(self.random.chance(300));
             let write = put(tables[which], self.random.below(10_000).to_string());
             let deadline_us = self.node(node).clock.mono_us(at) + DEADLINE_US;
-            let requests = self.requests.get_or_insert_default();
-            requests.count += 1;
-            let token = FIRST_TOKEN + requests.count;
+            let what = match kind {
+                0 => "a metadata command",
+                1..4 => "a read",
+                _ => "a write",
+            };
+            let describe =
+                |token| format!("{what} ({token}, {}) through node {node}", TABLES[which]);
+            let token = self.requests.get_or_insert_default().begin(at, describe);
             let request = |operation| {
                 Input::Request(Request {
                     token,
@@ -223,18 +262,15 @@ impl World {
                     deadline_us,
                 })
             };
-            let (what, input) = match kind {
+            let input = match kind {
                 // The command is rejected, but only after it has been committed.
                 0 => {
                     let change = Change::NodeChange(NodeChange::default());
-                    (
-                        "a metadata command",
-                        Input::Meta {
-                            token,
-                            change,
-                            deadline_us,
-                        },
-                    )
+                    Input::Meta {
+                        token,
+                        change,
+                        deadline_us,
+                    }
                 }
                 1..4 => {
                     let get = Get {
@@ -243,12 +279,10 @@ impl World {
                         consistency: Consistency::Strong as i32,
                         ..Get::default()
                     };
-                    ("a read", request(Operation::Get(get)))
+                    request(Operation::Get(get))
                 }
-                _ => ("a write", request(Operation::Write(write))),
+                _ => request(Operation::Write(write)),
             };
-            let what = format!("{what} ({token}, {}) through node {node}", TABLES[which]);
-            requests.open.insert(token, (at, what));
             let reactor = if kind == 0 {
                 0
             } else {
@@ -261,9 +295,7 @@ impl World {
 
     fn check_requests(&mut self, impairment: Impairment, fault_us: u64) -> Result<(), String> {
         let requests = self.requests.take().unwrap_or_default();
-        if let Some((_, what)) = requests.open.values().next() {
-            return Err(format!("{what} got no response"));
-        }
+        requests.check_all_succeeded()?;
         for (began_us, result, what) in requests.ended {
             let limit_us = match impairment {
                 Impairment::PacketLoss => DEADLINE_US,
@@ -275,13 +307,13 @@ impl World {
                 _ if began_us < fault_us + ADAPTS_WITHIN_US => PAUSE_MAX_US,
                 _ => FAST_US,
             };
-            let since_ms = (began_us as i64 - fault_us as i64) / 1000;
-            let why = match result {
-                Ok(took_us) if took_us <= limit_us => continue,
-                Ok(took_us) => format!("took {} ms", took_us / 1000),
-                Err(error) => format!("failed: {error}"),
-            };
-            return Err(format!("{since_ms} ms after the fault began, {what} {why}"));
+            if let Some(took_us) = result.ok().filter(|took_us| *took_us > limit_us) {
+                let (since_ms, took_ms) =
+                    ((began_us as i64 - fault_us as i64) / 1000, took_us / 1000);
+                return Err(format!(
+                    "{since_ms} ms after the fault began, {what} took {took_ms} ms"
+                ));
+            }
         }
         Ok(())
     }

@@ -17,8 +17,8 @@
 //! - Administration: `operator`, `restart_locks`, `splits` and `topology`.
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
-//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `growth`, `lasting`,
-//!   [`leaderless`], `regions` and `scale_out`.
+//! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `corruption`, `growth`,
+//!   `lasting`, [`leaderless`], `regions` and `scale_out`.
 //! - Measurements: [`traffic`] counts the frames of large clusters.
 
 mod backfill;
@@ -29,7 +29,8 @@ mod capacity;
 pub mod clock;
 mod contention;
 mod copies;
-pub mod counts;
+pub mod corruption;
+mod counts;
 pub mod disk;
 mod faults;
 mod growth;
@@ -124,7 +125,15 @@ pub fn run_with_backfill(options: Options) -> Outcome {
 
 /// Runs one seed with the usual faults that also takes backups and restores them.
 pub fn run_with_backups(options: Options) -> Outcome {
-    run_world(options, || World::backing_up(options).run())
+    run_world(options, || {
+        let mut world = World::backing_up(options);
+        world.run_to_end();
+        if world.failure.is_none() {
+            let found = world.check_index_verification(options.seed.is_multiple_of(2));
+            world.check(found);
+        }
+        world.outcome()
+    })
 }
 
 /// Runs one seed of the backup scenario in which all disks are rolled back (an odd seed), or a copy
@@ -156,6 +165,11 @@ pub fn run_with_leaderless(options: Options) -> Outcome {
 /// Runs one seed in which a node or a link is impaired for good, and all requests must succeed.
 pub fn run_with_lasting_fault(options: Options) -> Outcome {
     run_world(options, || lasting::run(options))
+}
+
+/// Runs one seed of the scenario with corrupt disks.
+pub fn run_with_corruption(options: Options) -> Outcome {
+    run_world(options, || corruption::run(options))
 }
 
 fn run_world(options: Options, run: impl FnOnce() -> Outcome + UnwindSafe) -> Outcome {

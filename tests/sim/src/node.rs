@@ -118,6 +118,7 @@ pub struct Node {
     pub flush_log_bytes: usize,
     pub dedup_entries_max: usize,
     backfill_page_bytes: u64,
+    scrub_interval_ms: u64,
     /// How long a reactor waits for a CPU whenever it wakes up, in microseconds.
     pub cpu_wait_us: u64,
 }
@@ -148,6 +149,7 @@ impl Node {
             flush_log_bytes: plan.flush_log_bytes,
             dedup_entries_max: plan.dedup_entries_max,
             backfill_page_bytes: plan.backfill_page_bytes,
+            scrub_interval_ms: plan.scrub_interval_ms,
             cpu_wait_us: 0,
         }
     }
@@ -234,6 +236,11 @@ impl Node {
                 0 => default.backfill_page_bytes,
                 bytes => bytes,
             },
+            scrub_interval_ms: match self.scrub_interval_ms {
+                0 => u64::MAX,
+                ms => ms,
+            },
+            scrub_step_bytes: 2_000,
             index_phases: VECTOR_PHASES,
             hot_requests: HOT_REQUESTS,
             dedup_entries_max: match self.dedup_entries_max {

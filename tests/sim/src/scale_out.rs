@@ -24,6 +24,7 @@ pub fn plan() -> Plan {
         repair_after_ms: 0,
         ahead_ms: 0,
         has_proxies: false,
+        scrub_interval_ms: 0,
         drift_ppm: vec![0; NODES_BEFORE as usize],
         faults: vec![(0, Fault::Heal)],
         operator_requests: vec![(10 * SECOND, OperatorRequest::Nodes(NODES_AFTER))],

@@ -224,6 +224,8 @@ pub struct Plan {
     pub ahead_ms: i64,
     /// Most writes have idempotency keys, and are sent through two nodes if they take long.
     pub has_proxies: bool,
+    /// The time between two scrubs, in ms. 0 selects a run without scrubs.
+    pub scrub_interval_ms: u64,
     pub drift_ppm: Vec<i64>,
     pub faults: Vec<(u64, Fault)>,
     /// The requests to the operator, with their times. If there are none, the run has no operator.
@@ -309,6 +311,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         repair_after_ms,
         ahead_ms,
         has_proxies: seed % 11 == 10,
+        scrub_interval_ms: if seed % 13 > 10 { 1_000 } else { 0 },
         drift_ppm,
         faults,
         operator_requests,

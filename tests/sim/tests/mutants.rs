@@ -7,8 +7,8 @@
 use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
     Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_forks, run_with_growth, run_with_lasting_fault,
-    run_with_leaderless, run_with_regions,
+    run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
+    run_with_lasting_fault, run_with_leaderless, run_with_regions,
 };
 use rayon::prelude::*;
 
@@ -129,6 +129,9 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::BalancesOntoUnhealthyNode
         | Mutant::SlownessIgnoresPeers
         | Mutant::NeverRelays => run_with_lasting_fault,
+        Mutant::DamagedLeaderStays | Mutant::ScrubTrustsLeader | Mutant::ScrubTrustsSilence => {
+            run_with_corruption
+        }
         _ => run,
     }
 }

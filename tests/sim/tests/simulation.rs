@@ -2,15 +2,17 @@
 //!
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
-//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS`, `LASTING_SEEDS` and
+//! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS`, `LASTING_SEEDS`,
+//! `CORRUPTION_SEEDS` and
 //! `REPLAY_SEEDS`. `FIRST_SEED` sets the first seed of the main scenario. The test runner selects
 //! these tests by the prefix `simulation_`.
 
 use kv_sim::backup::Tally;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_forks, run_with_growth, run_with_lasting_fault,
-    run_with_leaderless, run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
+    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_regions,
+    run_with_scale_out,
 };
 use rayon::prelude::*;
 
@@ -194,6 +196,12 @@ fn simulation_keeps_the_causal_history_of_leaderless_tables() {
 fn simulation_serves_all_requests_during_a_lasting_fault() {
     let seeds = setting("LASTING_SEEDS", 9);
     run_seeds(run_with_lasting_fault, Some("lasting"), 0, seeds);
+}
+
+#[test]
+fn simulation_finds_corruption_and_keeps_serving() {
+    let seeds = setting("CORRUPTION_SEEDS", 7);
+    run_seeds(run_with_corruption, Some("corruption"), 0, seeds);
 }
 
 #[test]

@@ -75,6 +75,17 @@ groups:
         ringkv replace`.
       condition: Degraded NodesUnhealthy
       runbook_url: docs/runbooks/alerts.md#ringkvnodeunhealthy
+  - alert: RingkvNodeDamaged
+    expr: max by (namespace, ringkv_cluster, pod) (ringkv_node_damaged) == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: Node {{ $labels.namespace }}/{{ $labels.pod }} has corrupt data
+      description: >-
+        Other replicas serve its data, and the operator replaces it. Check its volume and the
+        memory of its Kubernetes node.
+      condition: DataInconsistent NodesDamaged
+      runbook_url: docs/runbooks/alerts.md#ringkvnodedamaged
   - alert: RingkvDiskStalled
     # A node exits after a minute unless its peers have stalled too, so the range remembers it.
     expr: max by (namespace, ringkv_cluster, pod) (max_over_time(ringkv_disk_stall_seconds[5m])) > 10
@@ -301,6 +312,18 @@ groups:
         read the BackupReady condition of the KvCluster.
       condition: BackupReady LocationUnavailable
       runbook_url: docs/runbooks/alerts.md#ringkvbackuplagging
+  - alert: RingkvBackupDamaged
+    expr: max by (namespace, ringkv_cluster) (ringkv_backup_damaged) > 0
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: A backup or a recovery window of {{ $labels.namespace }}/{{ $labels.ringkv_cluster }} is damaged
+      description: >-
+        An object in the backup location is missing or corrupt. The RecoveryGap condition of the
+        KvCluster names it. Put the object back, or take a new backup, and find what changes the
+        bucket.
+      condition: RecoveryGap ObjectsDamaged
+      runbook_url: docs/runbooks/alerts.md#ringkvbackupdamaged
   - alert: RingkvRecoveryGap
     # The RecoveryGap condition stays True for as long as the gap is in a recovery window.
     expr: sum by (namespace, ringkv_cluster) (increase(ringkv_backup_gaps_total[1h])) > 0

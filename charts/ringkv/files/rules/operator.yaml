@@ -129,6 +129,17 @@ groups:
         {{ $labels.name }}`, then spread its writes over several keys, or cache its reads.
       condition: HotKey KeyTooHot
       runbook_url: docs/runbooks/alerts.md#ringkvhotkey
+  - alert: RingkvDataInconsistent
+    expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="DataInconsistent"}) == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Cluster {{ $labels.namespace }}/{{ $labels.name }} has damaged or inconsistent data
+      description: >-
+        A node is damaged, the replicas of a partition differ, or an index differs from its table.
+        The DataInconsistent condition says which, and whether the operator repairs it.
+      condition: DataInconsistent DataDiffers
+      runbook_url: docs/runbooks/alerts.md#ringkvdatainconsistent
   - alert: RingkvSplitsBlocked
     expr: max by (namespace, name) (ringkv_operator_cluster_condition{type="SplitsBlocked"}) == 1
     for: 15m

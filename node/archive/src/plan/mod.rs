@@ -1,7 +1,7 @@
 //! Turns the requests of users into jobs.
 //!
 //! Each function checks a request and returns the command that starts its job. The caller may edit
-//! that, and then executes it with [`BackupCommand::Start`](kv_core::meta::backup::BackupCommand).
+//! that, and then executes it with [`BackupCommand::Start`].
 //! The functions use the node's view, so the caller should first fetch the latest metadata.
 //!
 //! - `windows` chooses the archives and the time of a point-in-time restore.
@@ -9,14 +9,17 @@
 mod windows;
 
 use kv_core::meta::MetaState;
-use kv_core::meta::backup::{Job, JobKind, JobState, JobTable, StartJob};
+use kv_core::meta::backup::{
+    BackupCommand, Job, JobKind, JobState, JobTable, StartJob, SuspectArchive,
+};
 use kv_core::meta::records::{Index, TRANSACTIONS_ACCOUNT, Table, TableState};
 use kv_core::meta::wire::{CreateTable, TableName};
 use kv_core::tables::{TableSettings, TableSettingsChange};
 use kv_core::time::HlcTimestamp;
 
 use crate::partitions::Survey;
-use crate::{Error, Host, Result, catalog};
+use crate::verify::{Depth, check_snapshot};
+use crate::{Error, Host, Result, Snapshot, catalog};
 
 /// A restored table starts with one partition for this many bytes of items.
 const PARTITION_BYTES: u64 = 2 << 30;
@@ -245,6 +248,69 @@ pub async fn verify(
         uid,
         of_backup(host, backup_uid, origin, &[]).await?,
     ))
+}
+
+/// Checks that the objects of a planned point-in-time restore exist, and otherwise asks for the
+/// verification of its window.
+///
+/// # Errors
+/// [`Error::InvalidTime`] or [`Error::Bucket`].
+pub async fn check_objects(host: &dyn Host, job: &Job) -> Result<()> {
+    for table in &job.tables {
+        let archive = host.view().state.archives.get(&table.archive).cloned();
+        // A restore waits for a first scan that is still running.
+        if archive.is_none_or(|archive| archive.scans == 0 || archive.resolved < job.time) {
+            continue;
+        }
+        let bucket = host.bucket(&job.location)?;
+        let check = async {
+            let snapshot = Snapshot {
+                source: catalog::locate(&*bucket, &table.directory, job.time).await?,
+                ..Snapshot::of(bucket.clone(), job, table, false)
+            };
+            check_snapshot(&snapshot, &mut Depth::List).await
+        };
+        match check.await {
+            Err(error) if error.is_permanent() => {
+                let (archive, time) = (table.archive, job.time);
+                let suspect = BackupCommand::SuspectArchive(SuspectArchive { archive, time });
+                host.command(suspect).await?;
+                let name = &table.definition.name;
+                let message = format!("table {name} cannot be restored to that time: {error}");
+                return Err(Error::InvalidTime(message));
+            }
+            checked => checked?,
+        }
+    }
+    Ok(())
+}
+
+/// Plans a job that compares the active indexes of the table with the ID `table`, or of all tables
+/// if it is 0. Returns `None` if there is no such index.
+pub fn verify_indexes(state: &MetaState, uid: &str, table: u64) -> Option<StartJob> {
+    let tables = state.tables.values();
+    let tables = tables.filter(|it| it.can_be_backed_up() && (table == 0 || it.id == table));
+    let tables = tables.flat_map(|table| {
+        let indexes = table.indexes.iter();
+        let active = indexes.filter(|index| index.state() == TableState::Active);
+        active.map(|index| JobTable {
+            definition: Table {
+                id: table.id,
+                account: table.account.clone(),
+                name: table.name.clone(),
+                hash: table.hash.clone(),
+                range: table.range.clone(),
+                indexes: vec![index.clone()],
+                ..Default::default()
+            },
+            ..Default::default()
+        })
+    });
+    let source = Job {
+        tables: tables.collect(),
+        ..Default::default()
+    };
+    (!source.tables.is_empty()).then(|| new_job(JobKind::VerifyIndexes, uid, source))
 }
 
 /// Plans an export of a table at `time_ms`, or else at a time after all acknowledged writes. An

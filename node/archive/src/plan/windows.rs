@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kv_core::meta::backup::{ArchiveState, Job, JobTable, Totals};
+use kv_core::meta::backup::{
+    ArchiveState, BackupCommand, Job, JobTable, SuspectArchive, Totals, without_holes,
+};
 use kv_core::meta::records::{TRANSACTIONS_ACCOUNT, Table};
 use kv_core::time::HlcTimestamp;
 
@@ -32,6 +34,18 @@ impl Window {
         self.latest.max(self.continued)
     }
 
+    /// Returns the periods that can be restored, in order.
+    fn periods(&self) -> Vec<(u64, u64)> {
+        let periods = without_holes(self.earliest, self.reach(), &self.holes);
+        periods.into_iter().filter(|_| self.latest > 0).collect()
+    }
+
+    /// Returns the last time of this history that can be restored, or 0.
+    fn latest_intact(&self) -> u64 {
+        let periods = without_holes(self.earliest, self.latest, &self.holes);
+        periods.last().map_or(0, |period| period.1)
+    }
+
     fn contains(&self, time: u64) -> bool {
         self.latest > 0 && (self.earliest..=self.reach()).contains(&time)
     }
@@ -55,7 +69,10 @@ pub(super) async fn at(
             let bucket = host.bucket(&origin.location)?;
             (
                 origin.location.clone(),
-                catalog::windows_of(&*bucket, &origin.timeline, &is_wanted).await?,
+                match tables {
+                    [] => catalog::windows(&*bucket, &origin.timeline).await?,
+                    _ => catalog::windows_of(&*bucket, &origin.timeline, &is_wanted).await?,
+                },
             )
         }
         None => {
@@ -64,6 +81,9 @@ pub(super) async fn at(
             (location, windows)
         }
     };
+    if let Some(ms) = time_ms.filter(|_| origin.is_none()) {
+        verify_holes_at(host, &windows, ms).await;
+    }
     let (time, chosen) = choose(&windows, tables, time_ms)?;
     let view = host.view();
     let live = view.state.tables.values().filter(|table| {
@@ -92,6 +112,22 @@ pub(super) async fn at(
         skipped: skipped.into_iter().take(SKIPPED_MAX).collect(),
         ..Default::default()
     })
+}
+
+/// Asks for a new verification of the holes at a time, because their objects may be back.
+async fn verify_holes_at(host: &dyn Host, windows: &[Window], time_ms: u64) {
+    let time = end_of_millisecond(&[], time_ms);
+    let has_hole = |it: &&Window| it.contains(time) && it.holes.iter().any(|h| h.contains(time));
+    let damaged: Vec<u64> = windows
+        .iter()
+        .filter(has_hole)
+        .map(|it| it.archive)
+        .collect();
+    for archive in damaged {
+        // The request fails in any case, and its error says more than this one would.
+        let suspect = SuspectArchive { archive, time };
+        let _ = host.command(BackupCommand::SuspectArchive(suspect)).await;
+    }
 }
 
 /// Returns the windows of this cluster's selected tables from the metadata.
@@ -150,6 +186,7 @@ fn listed_windows(host: &dyn Host, location: &str, tables: &[Selection]) -> Vec<
             latest,
             continued: archive.continued,
             table_bytes: archive.table_bytes,
+            holes: archive.holes.clone(),
             damage: None,
         })
     });
@@ -203,6 +240,9 @@ fn choose<'a>(
                 damage: Some(error),
                 ..
             }) => return Err(error.clone()),
+            Some(window) if window.holes.iter().any(|hole| hole.contains(time)) => {
+                return Err(outside(windows, time));
+            }
             Some(window) => chosen.push(*window),
             None if is_all && is_absent => {}
             None => return Err(outside(windows, time)),
@@ -222,7 +262,8 @@ fn end_of_millisecond(named: &[&[&Window]], ms: u64) -> u64 {
     let ends = named
         .iter()
         .flat_map(|windows| windows.iter())
-        .map(|window| window.reach());
+        .flat_map(|window| window.periods())
+        .map(|period| period.1);
     let end = ends.filter(|latest| wall_ms(*latest) == ms && ms > 0).min();
     end.unwrap_or(HlcTimestamp::from_wall(ms + 1).0 - 1)
 }
@@ -238,7 +279,7 @@ fn latest(named: &[&[&Window]], is_all: bool) -> Result<u64> {
             .iter()
             .filter(|window| window.definition.uuid == last.definition.uuid);
         match own
-            .map(|window| window.latest)
+            .map(|window| window.latest_intact())
             .max()
             .filter(|latest| *latest > 0)
         {
@@ -259,15 +300,18 @@ fn outside(windows: &[&Window], time: u64) -> Error {
         Ok(date) => date.to_string(),
         Err(_) => "the distant future".to_owned(),
     };
-    let usable = windows.iter().filter(|window| window.latest > 0);
-    let periods = usable.map(|w| format!("from {} to {}", date(w.earliest), date(w.reach())));
+    let usable = windows.iter().flat_map(|window| window.periods());
+    let periods = usable.map(|(first, last)| format!("from {} to {}", date(first), date(last)));
     let periods = match periods.collect::<Vec<_>>().join(", or ") {
         none if none.is_empty() => "it has no restorable time yet".to_owned(),
         periods => format!("choose a time {periods}"),
     };
     let name = &windows[0].definition.name;
+    let mut holes = windows.iter().flat_map(|window| &window.holes);
+    let hole = holes.find(|hole| hole.contains(time));
+    let cause = hole.map_or_else(String::new, |hole| format!(" ({})", hole.error));
     Error::InvalidTime(format!(
-        "table {name} cannot be restored to {}: {periods}",
+        "table {name} cannot be restored to {}{cause}: {periods}",
         date(time)
     ))
 }
@@ -292,6 +336,7 @@ mod tests {
             latest: latest << 16,
             continued: 0,
             table_bytes: 0,
+            holes: Vec::new(),
             damage: None,
         }
     }
@@ -337,6 +382,23 @@ mod tests {
         assert_eq!(
             [None, Some(35), Some(40), Some(41)].map(time_ms),
             [Some(30), Some(35), Some(40), None]
+        );
+    }
+
+    #[test]
+    fn a_damaged_time_is_rejected_also_for_a_deleted_table() {
+        let mut windows = [
+            window("deleted", ArchiveState::TableDeleted, [1, 10, 60]),
+            window("live", ArchiveState::Interrupted, [1, 10, 90]),
+        ];
+        for (window, first) in windows.iter_mut().zip([50 << 16, 80 << 16]) {
+            let (last, error) = (u64::MAX, String::new());
+            window.holes = vec![kv_core::meta::backup::Hole { first, last, error }];
+        }
+        let time_ms = |asked| Some(wall_ms(choose(&windows, &[], asked).ok()?.0));
+        assert_eq!(
+            [Some(49), Some(55), None, Some(85)].map(time_ms),
+            [Some(49), None, Some(79), None]
         );
     }
 

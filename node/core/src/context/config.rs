@@ -78,6 +78,10 @@ pub struct Tuning {
     pub low_space_backoff_us: u64,
     /// How long a node initially gets no leaders after it was unhealthy, in µs.
     pub probation_us: u64,
+    /// The time between two scrubs unless the cluster's settings have one, in ms.
+    pub scrub_interval_ms: u64,
+    /// The size of the rows that a scrub compares in one step, in bytes.
+    pub scrub_step_bytes: u64,
     pub regions: RegionTuning,
     pub leaderless: LeaderlessTuning,
 }
@@ -97,6 +101,8 @@ impl Default for Tuning {
             balance_delay_us: BALANCE_DELAY_US,
             low_space_backoff_us: 300_000_000,
             probation_us: 30_000_000,
+            scrub_interval_ms: 7 * 24 * 3600 * 1000,
+            scrub_step_bytes: 2 << 20,
             regions: RegionTuning::default(),
             leaderless: LeaderlessTuning::default(),
         }

@@ -80,4 +80,6 @@ pub struct Counts {
     pub next_records: u64,
     #[cfg(feature = "next")]
     pub next_reports: u64,
+    /// The size of the rows that scrubs have read, in bytes.
+    pub scrubbed_bytes: u64,
 }

@@ -68,7 +68,7 @@ impl Context {
         } else if self.admission.reject_writes {
             Some(Reason::LowDiskSpace)
         } else {
-            self.health.symptom.map(|_| Reason::Unhealthy)
+            self.health.is_impaired().then_some(Reason::Unhealthy)
         }
     }
 }

@@ -18,6 +18,7 @@ use crate::meta::View;
 use crate::meta::wire::{Change, Outcome, TableName};
 use crate::partition::ReadResult;
 use crate::partition::split::SplitInit;
+use crate::scrub::{Checksum, ChecksumRequest};
 use crate::store::{Batch, ColumnFamily, KeyRange, LogWrite, Op};
 
 /// A write transaction. Either all of its writes happen or none does.
@@ -147,6 +148,16 @@ pub enum Input {
     },
     /// The size of the node's volume, in bytes.
     VolumeBytes(u64),
+    /// The result of an [`Output::Checksum`], or `None` if the rows could not be read.
+    Checksummed {
+        group: GroupId,
+        index: u64,
+        checksum: Option<Checksum>,
+    },
+    /// A read of this group's rows has met corrupt data.
+    Corrupt(GroupId),
+    /// The same for a piece of the snapshot with this transfer ID. The piece never follows.
+    CorruptSnapshot(u64),
 }
 
 /// The connection on which a frame is sent.
@@ -256,6 +267,13 @@ pub enum Output {
         range: KeyRange,
         log: Option<KeyRange>,
         cut_above: u64,
+    },
+    /// Runs the request on an engine snapshot of this point in the outputs. [`Input::Checksummed`]
+    /// follows. `index` is that of the command, or 0 for a leaderless replica.
+    Checksum {
+        group: GroupId,
+        index: u64,
+        request: ChecksumRequest,
     },
     /// Passes a split child to the reactor that owns its group.
     SplitInit(Box<SplitInit>),

@@ -93,12 +93,15 @@ pub struct Context {
     pub is_shutting_down: bool,
     /// The health of this node and of its links, as of the last tick.
     pub health: Arc<Assessment>,
+    /// The latest scrub in which this reactor has read all its leaderless replicas, or 0.
+    pub leaderless_scrub_pass: u64,
 }
 
 impl Context {
     pub fn new(config: Config, now: Now) -> Context {
         Context {
             counts: Counts::default(),
+            leaderless_scrub_pass: 0,
             now,
             ticks: 0,
             steps: 0,

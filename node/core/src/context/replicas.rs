@@ -263,6 +263,25 @@ impl Context {
         }
     }
 
+    /// Transfers the leadership of a group whose rows cannot be read here. If all voters are
+    /// damaged, it goes to each in turn, because their bad blocks hold different rows.
+    pub fn transfer_to_next_voter(&mut self, id: GroupId) {
+        let Some(replica) = self.replicas.get_mut(&id) else {
+            return;
+        };
+        let group = &mut replica.group;
+        let voters = group.voters().iter().copied().map(ReplicaId);
+        let others = voters.filter(|it| *it != group.replica && group.is_caught_up(*it, self.now));
+        let is_avoided = |it: &ReplicaId| group.is_on(*it, &self.health.avoided);
+        let next = others.min_by_key(|it| (is_avoided(it), *it < group.replica, *it));
+        if let Some(to) =
+            next.filter(|_| group.may_propose() && !active(Mutant::DamagedLeaderStays))
+        {
+            replica.leaders.transfer(group, to, Some(Reason::Unhealthy));
+            self.dirty.insert(id);
+        }
+    }
+
     /// Spares sole voters the election timeout. Those of partitions wait for the registration,
     /// because on an old copy of the disk they may only appear to be alone.
     pub fn elect_sole_voters(&mut self) {

@@ -2,7 +2,7 @@
 
 use super::{Event, Kind, Reason, TableName};
 use crate::meta::MetaState;
-use crate::meta::backup::{Archive, ArchiveState, Job, JobKind, JobState, timeline_name};
+use crate::meta::backup::{Archive, ArchiveState, Hole, Job, JobKind, JobState, timeline_name};
 
 /// Returns the event for a change of a job's record. The cluster's own scans have none.
 pub(super) fn job_event(old: Option<&Job>, new: Option<&Job>) -> Option<Event> {
@@ -14,6 +14,7 @@ pub(super) fn job_event(old: Option<&Job>, new: Option<&Job>) -> Option<Event> {
         JobKind::Export => "export",
         JobKind::Import => "import",
         JobKind::Verify => "verification",
+        JobKind::VerifyIndexes => "index verification",
         JobKind::Scan => return None,
     };
     let mut detail = format!("{kind} {}", job.uid);
@@ -28,6 +29,10 @@ pub(super) fn job_event(old: Option<&Job>, new: Option<&Job>) -> Option<Event> {
             Event::new(Kind::JobFailed, Reason::Error)
         }
         (Some(JobState::Running), _) => Event::new(Kind::JobFinished, Reason::Cancelled),
+        (_, Some(JobState::Completed)) if old?.error.is_empty() && !job.error.is_empty() => {
+            detail = format!("{detail}: {}", job.error);
+            Event::new(Kind::BackupDamaged, Reason::Error)
+        }
         _ => return None,
     };
     let table = match &job.tables[..] {
@@ -51,12 +56,18 @@ pub(super) fn timeline_event(before: &MetaState, after: &MetaState) -> Option<Ev
     })
 }
 
-/// Returns the event for a change of an archive's record.
-pub(super) fn archive_event(state: &MetaState, old: &Archive, new: &Archive) -> Option<Event> {
+/// Returns the events for a change of an archive's record.
+pub(super) fn archive_events(state: &MetaState, old: &Archive, new: &Archive) -> Vec<Event> {
     let table = state.tables.get(&new.table).or(new.definition.as_ref());
-    (old.is_open() && new.state() == ArchiveState::Interrupted).then(|| Event {
+    let event = |kind, detail: &String| Event {
         table: table.map(|table| TableName::of(table, None)),
-        detail: Some(new.error.clone()),
-        ..Event::new(Kind::RecoveryInterrupted, Reason::Error)
-    })
+        detail: Some(detail.clone()),
+        ..Event::new(kind, Reason::Error)
+    };
+    let is_new = |hole: &&Hole| !old.holes.iter().any(|known| known.contains(hole.first));
+    let holes = new.holes.iter().filter(is_new);
+    let holes = holes.map(|hole| event(Kind::BackupDamaged, &hole.error));
+    let is_interrupted = old.is_open() && new.state() == ArchiveState::Interrupted;
+    let interrupted = is_interrupted.then(|| event(Kind::RecoveryInterrupted, &new.error));
+    holes.chain(interrupted).collect()
 }

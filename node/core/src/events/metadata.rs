@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::backup::{archive_event, job_event, timeline_event};
+use super::backup::{archive_events, job_event, timeline_event};
+use super::scrub::scrub_events;
 use super::{Event, Kind, Reason, TableName};
 use crate::ids::GroupId;
 use crate::meta::MetaState;
@@ -105,6 +106,7 @@ impl MetadataEvents {
         keys.sort_unstable();
         keys.dedup();
         self.pending.extend(timeline_event(before, after));
+        self.pending.extend(scrub_events(before, after));
         for key in keys {
             let id = &key.id;
             if key == Key::table(key.id) {
@@ -126,7 +128,7 @@ impl MetadataEvents {
             } else if key == Key::archive(key.id)
                 && let (Some(old), Some(new)) = (before.archives.get(id), after.archives.get(id))
             {
-                self.pending.extend(archive_event(after, old, new));
+                self.pending.extend(archive_events(after, old, new));
             }
         }
     }

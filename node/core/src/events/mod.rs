@@ -16,6 +16,7 @@ mod event;
 mod leaders;
 mod metadata;
 mod names;
+mod scrub;
 
 pub use event::{Event, NodeName, TableName};
 pub(crate) use leaders::LeaderHistory;

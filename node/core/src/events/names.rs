@@ -20,6 +20,11 @@ pub enum Kind {
     NodeRecovered,
     LinkBroken,
     LinkRestored,
+    NodeDamaged,
+    ScrubStarted,
+    ScrubFinished,
+    DataInconsistent,
+    BackupDamaged,
     TableCreated,
     TableDeleted,
     IndexBuildStarted,
@@ -89,7 +94,7 @@ pub enum Reason {
 }
 
 impl Kind {
-    pub const ALL: [Kind; 39] = [
+    pub const ALL: [Kind; 44] = [
         Kind::LeaderElected,
         Kind::LeaderTransferred,
         Kind::PartitionSplit,
@@ -105,6 +110,11 @@ impl Kind {
         Kind::NodeRecovered,
         Kind::LinkBroken,
         Kind::LinkRestored,
+        Kind::NodeDamaged,
+        Kind::ScrubStarted,
+        Kind::ScrubFinished,
+        Kind::DataInconsistent,
+        Kind::BackupDamaged,
         Kind::TableCreated,
         Kind::TableDeleted,
         Kind::IndexBuildStarted,
@@ -149,6 +159,11 @@ impl Kind {
             Kind::NodeRecovered => "node_recovered",
             Kind::LinkBroken => "link_broken",
             Kind::LinkRestored => "link_restored",
+            Kind::NodeDamaged => "node_damaged",
+            Kind::ScrubStarted => "scrub_started",
+            Kind::ScrubFinished => "scrub_finished",
+            Kind::DataInconsistent => "data_inconsistent",
+            Kind::BackupDamaged => "backup_damaged",
             Kind::TableCreated => "table_created",
             Kind::TableDeleted => "table_deleted",
             Kind::IndexBuildStarted => "index_build_started",
@@ -194,6 +209,17 @@ impl Kind {
             Kind::NodeRecovered => "this node is as fast as its peers again",
             Kind::LinkBroken => "the link to a node is broken; another node relays its messages",
             Kind::LinkRestored => "the link to a node works again",
+            Kind::NodeDamaged => {
+                "this node's data is damaged; it keeps voting until it is replaced"
+            }
+            Kind::ScrubStarted => "a scrub has started",
+            Kind::ScrubFinished => "a scrub has finished",
+            Kind::DataInconsistent => {
+                "replicas or an index differ, and no replacement of a node can repair that"
+            }
+            Kind::BackupDamaged => {
+                "an object of a backup or a recovery window is missing or corrupt"
+            }
             Kind::TableCreated => "a table was created",
             Kind::TableDeleted => "a table was deleted",
             Kind::IndexBuildStarted => "an index build started",
@@ -229,6 +255,9 @@ impl Kind {
                 | Kind::NodeFailed
                 | Kind::NodeUnhealthy
                 | Kind::LinkBroken
+                | Kind::NodeDamaged
+                | Kind::DataInconsistent
+                | Kind::BackupDamaged
                 | Kind::RegionDown
                 | Kind::RegionSuspended
                 | Kind::RegionRemoved
@@ -314,7 +343,13 @@ impl Kind {
             Kind::TableReplicaRemoved => vec![Reason::Requested, Reason::MembershipChange],
             Kind::JobStarted => vec![Reason::Requested],
             Kind::JobFinished => vec![Reason::Completed, Reason::Cancelled],
-            Kind::JobFailed | Kind::RecoveryInterrupted => vec![Reason::Error],
+            Kind::JobFailed
+            | Kind::RecoveryInterrupted
+            | Kind::NodeDamaged
+            | Kind::DataInconsistent
+            | Kind::BackupDamaged => vec![Reason::Error],
+            Kind::ScrubStarted => vec![Reason::Requested],
+            Kind::ScrubFinished => vec![Reason::Completed, Reason::Unreachable],
             Kind::TimelineForked => vec![Reason::FellBehind],
             Kind::CapacityExceeded | Kind::CapacityScaled => vec![Reason::Load],
             Kind::RaftWarning => vec![Reason::Warning, Reason::Error],

@@ -659,6 +659,7 @@ mod tests {
                 ..Default::default()
             },
             deadline_us: 10_000_000,
+            has_fixed_deadline: false,
             expires: None,
             attempts: sent,
             pauses: 0,

@@ -21,7 +21,7 @@ mod delays;
 mod links;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
@@ -98,9 +98,16 @@ pub struct Assessment {
     pub broken_links: BTreeSet<NodeId>,
     /// Whether no peer has responded for several seconds, and none is known to be stopped.
     pub is_isolated: bool,
+    /// Why the data on this node's disk cannot be trusted. The node keeps its logs and its votes.
+    pub damage: Option<Arc<str>>,
 }
 
 impl Assessment {
+    /// Whether other nodes should lead and serve reads in this node's place.
+    pub fn is_impaired(&self) -> bool {
+        self.symptom.is_some() || self.damage.is_some()
+    }
+
     /// The symptom, if it has lasted for long enough to report it.
     pub fn reported_symptom(&self) -> Option<Symptom> {
         self.symptom
@@ -156,6 +163,8 @@ pub struct Monitor {
     links: Mutex<Links>,
     history: Mutex<History>,
     assessment: ArcSwap<Assessment>,
+    /// The first corrupt data that was found.
+    damage: OnceLock<Arc<str>>,
 }
 
 impl Monitor {
@@ -172,6 +181,7 @@ impl Monitor {
                 ..History::default()
             }),
             assessment: ArcSwap::default(),
+            damage: OnceLock::new(),
         }
     }
 
@@ -195,6 +205,11 @@ impl Monitor {
         self.delays.lock().on_reactor_tick(reactor, cpu_us, now_us);
     }
 
+    /// Records that the engine holds corrupt data.
+    pub fn on_damage(&self, detail: &str) {
+        self.damage.get_or_init(|| detail.into());
+    }
+
     pub fn on_probe(&self, from: NodeId, probe: Probe, now_us: u64) {
         self.links.lock().on_probe(from, probe, now_us);
     }
@@ -216,8 +231,12 @@ impl Monitor {
         let found = delays::diagnose(&measures, &links.measures().collect::<Vec<_>>());
         history.update(found, now_us);
 
-        let is_avoided = history.is_avoided(now_us);
+        if let Some(damage) = view.node(self.node).and_then(|node| node.damage.as_ref()) {
+            self.on_damage(&damage.detail);
+        }
         let mut new = links.assess(now_us);
+        new.damage = self.damage.get().cloned();
+        let is_avoided = history.is_avoided(now_us) || new.damage.is_some();
         new.avoided.extend(is_avoided.then_some(self.node));
         new.measures = measures;
         if let Some((symptom, since_us)) = history.unhealthy {
@@ -265,7 +284,13 @@ impl Monitor {
         let restored = old.broken_links.difference(&new.broken_links);
         let restored = restored.filter(|peer| !new.unreachable.contains(peer));
         let restored = restored.map(|peer| event(Kind::LinkRestored, Reason::Reachable, *peer));
-        own.into_iter().chain(broken).chain(restored).collect()
+        let damage = new.damage.as_deref().filter(|_| old.damage.is_none());
+        let damaged = damage.map(|detail| Event {
+            detail: Some(detail.to_owned()),
+            ..event(Kind::NodeDamaged, Reason::Error, self.node)
+        });
+        let own = own.into_iter().chain(damaged);
+        own.chain(broken).chain(restored).collect()
     }
 }
 

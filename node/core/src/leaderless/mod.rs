@@ -34,6 +34,8 @@ pub(crate) use self::gateway::table_of;
 use self::gateway::{QuorumGateway, Shared};
 pub use self::page::page_of;
 use self::replica::Replicas;
+pub(crate) use self::replica::replay_journals;
+pub use self::replica::{hint_key, row_of_hint};
 pub use self::status::{Counts, Status};
 use crate::context::Context;
 use crate::context::io::Request;

@@ -97,6 +97,7 @@ impl Leaderless {
                 group: group.id,
                 replica: replica.0,
                 bytes: self.replicas.of(group)?.tree.root().stored_bytes(),
+                scrub_pass: cx.leaderless_scrub_pass,
             })
         });
         let reports: Vec<ReplicaReport> = reports.collect();

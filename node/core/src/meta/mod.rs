@@ -8,6 +8,8 @@
 //! - [`regions`] holds the records and commands of global tables.
 //! - [`leaderless`] has those of leaderless tables.
 //! - [`backup`] has the records and commands of backups and restores.
+//! - [`scrub`] has those of scrubs and of damaged nodes.
+//! - `discard` gives up the partitions that have lost their majority.
 //! - [`adoption`] turns a copy into a cluster of its own.
 //! - [`capacity`] limits the number of replicas per node.
 //! - [`voters`] chooses the voters of the metadata group.
@@ -20,6 +22,7 @@ mod auto_scaling;
 pub mod backup;
 pub mod capacity;
 pub mod deletion;
+mod discard;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod indexes;
@@ -27,6 +30,7 @@ mod keyspaces;
 pub mod leaderless;
 pub mod records;
 pub mod regions;
+pub mod scrub;
 pub mod shared;
 pub mod splits;
 pub mod state;

@@ -8,6 +8,7 @@ use prost::Message;
 use super::backup::{Archive, Job, TableBackup, Task, Timeline};
 use super::leaderless::LeaderlessTable;
 use super::regions::{GlobalTable, Regions};
+use super::scrub::{Damage, Scrub};
 use crate::ids::{Epoch, GroupId, NodeId, ReplicaId};
 use crate::tables::TableSettings;
 
@@ -48,6 +49,9 @@ pub struct Cluster {
     /// The timeline of the backups. `None` until the cluster has used a backup location.
     #[prost(message, optional, tag = "80")]
     pub timeline: Option<Timeline>,
+    /// The latest scrub. `None` until the first one.
+    #[prost(message, optional, boxed, tag = "90")]
+    pub scrub: Option<Box<Scrub>>,
     /// The node that proposed the last change ([`Feature::ChangedBy`](crate::version::Feature)).
     #[cfg(feature = "next")]
     #[prost(uint64, tag = "100")]
@@ -89,6 +93,9 @@ pub struct Settings {
     /// The same for write units.
     #[prost(uint64, tag = "86")]
     pub table_write_units_max: u64,
+    /// The time from the end of one scrub to the start of the next, in ms. 0 means seven days.
+    #[prost(uint64, tag = "90")]
+    pub scrub_interval_ms: u64,
 }
 
 /// The capacity limits that throttle requests. Usage is metered in every mode.
@@ -191,6 +198,9 @@ pub struct Node {
     /// The node's limit on partition replicas, as of its last start. 0 means no limit.
     #[prost(uint32, tag = "60")]
     pub replicas_max: u32,
+    /// Set once the node has found corrupt data, or has differed from the other replicas.
+    #[prost(message, optional, tag = "90")]
+    pub damage: Option<Damage>,
 }
 
 /// The address of a node on one network.

@@ -391,6 +391,8 @@ impl MetaState {
             Some(Change::ScaleUnits(c)) => edit.scale_units(c),
             Some(Change::FinishMove(c)) => edit.finish_move(c),
             Some(Change::RequestRepair(c)) => edit.request_repair(c),
+            Some(Change::Scrub(c)) => edit.change_scrub(c),
+            Some(Change::DiscardLost(at_ms)) => edit.atomically(|edit| edit.discard_lost(*at_ms)),
             Some(Change::AdoptCopy(c)) => edit.atomically(|edit| edit.adopt_copy(c)),
             None => reject(
                 MetaRejection::Invalid,

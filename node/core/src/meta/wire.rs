@@ -86,6 +86,11 @@ pub enum Change {
     RequestRepair(TableName),
     #[prost(message, tag = "144")]
     AdoptCopy(super::adoption::AdoptCopy),
+    #[prost(message, tag = "90")]
+    Scrub(super::scrub::ScrubChange),
+    /// Drops what failed nodes have left without a majority. Holds the time in ms.
+    #[prost(uint64, tag = "91")]
+    DiscardLost(u64),
 }
 
 /// Reserves a node id for a name. Repeating the command returns the same id.
@@ -333,7 +338,7 @@ pub struct MetaRequest {
     pub proposed_by: u64,
     #[prost(
         oneof = "Change",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80, 84, 85, 141, 142, 143, 144"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 40, 41, 42, 43, 44, 50, 51, 52, 53, 54, 55, 56, 57, 58, 70, 80, 84, 85, 90, 91, 141, 142, 143, 144"
     )]
     pub change: Option<Change>,
 }
@@ -684,6 +689,9 @@ pub struct NodeReport {
     /// With `hintless_node`, the revision of that reactor's view.
     #[prost(uint64, tag = "33")]
     pub hintless_revision: u64,
+    /// The corrupt data that the node has found, until the metadata records it. Otherwise empty.
+    #[prost(string, tag = "90")]
+    pub damage: String,
 }
 
 /// A leader's report on its group.
@@ -732,6 +740,9 @@ pub struct GroupReport {
     /// The indexes that are being built from this partition.
     #[prost(message, repeated, tag = "65")]
     pub backfills: Vec<BackfillReport>,
+    /// The group's progress in the running scrub, without the key of its cursor.
+    #[prost(message, optional, boxed, tag = "90")]
+    pub scrub: Option<Box<crate::scrub::ScrubState>>,
 }
 
 /// How much of a partition has been added to a new index.
@@ -787,6 +798,9 @@ pub struct ReplicaReport {
     /// The approximate size of its rows, in bytes.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+    /// The latest scrub in which the replica has read all its rows, or 0.
+    #[prost(uint64, tag = "90")]
+    pub scrub_pass: u64,
 }
 
 /// Reports that the new replica of a leaderless partition has copied the data of all members.

@@ -5,12 +5,14 @@
 //! - `schedule`: the leader's scheduling loop, for nodes, replicas and load.
 //! - `housekeeping`: the lifecycle of tables, indexes and streams.
 //! - `builds`, `blocked_splits`: index build progress and blocked splits, for the cluster's status.
+//! - `scrub`: starts and ends scrubs, and records their results.
 //! - `throughput`: token buckets, usage and auto scaling.
 
 mod blocked_splits;
 mod builds;
 mod housekeeping;
 mod schedule;
+mod scrub;
 mod throughput;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +26,8 @@ use self::blocked_splits::RejectedSplits;
 use self::builds::Builds;
 pub use self::builds::IndexBuild;
 pub use self::housekeeping::{IndexPhases, Timing};
+pub use self::scrub::ScrubProgress;
+use self::scrub::ScrubTimes;
 use self::throughput::Throughput;
 use crate::consensus::RaftGroup;
 use crate::events::{MetadataEvents, Reason};
@@ -97,6 +101,8 @@ pub struct SchedulerStatus {
     pub balance_due: PendingBalance,
     /// Replicas have just moved, and their leaders are still being spread.
     pub leaders_due: bool,
+    /// The progress of the scrub, while one is running.
+    pub scrub: Option<ScrubProgress>,
 }
 
 impl SchedulerStatus {
@@ -158,6 +164,7 @@ pub struct Metadata {
     housekept_at: Option<(u64, u64)>,
     /// The revision and the time at which target replicas were last planned, in monotonic µs.
     planned_at: (u64, u64),
+    scrub_times: ScrubTimes,
 }
 
 impl Metadata {
@@ -191,6 +198,7 @@ impl Metadata {
             progress: Progress::default(),
             builds: Builds::default(),
             throughput: Throughput::default(),
+            scrub_times: ScrubTimes::default(),
             served_from: 0,
             registered_at: BTreeMap::new(),
             has_leader_from: 0,
@@ -374,13 +382,13 @@ impl Metadata {
             return;
         }
         let proposed = self.proposed.remove(&entry.index);
-        let Some(Command {
-            kind: Some(CommandKind::Meta(request)),
-            term,
-            ..
-        }) = Command::decode_entry(&entry.data)
-        else {
-            return;
+        let command = Command::decode_entry(&entry.data).unwrap_or_default();
+        let (term, request) = match command.kind {
+            Some(CommandKind::Meta(request)) => (command.term, request),
+            Some(CommandKind::Checksum(scrub)) => {
+                return self.replica.scrub = Some(Box::new(scrub));
+            }
+            _ => return,
         };
         let outcome = if term == entry.term {
             #[cfg(feature = "next")]
@@ -527,6 +535,9 @@ impl Metadata {
     pub fn on_report(&mut self, group: &mut RaftGroup, report: NodeReport, now: Now) {
         if !self.serving {
             return;
+        }
+        if !report.damage.is_empty() {
+            self.on_damage(group, report.node, &report.damage, now);
         }
         if report.low_space && !self.reports.low_space(report.node) {
             self.housekept_at = None;

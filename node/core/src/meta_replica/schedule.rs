@@ -50,6 +50,7 @@ impl Metadata {
             blocked_splits: self.rejected_splits.blocked(&self.state),
             hot_keys: self.load_balancer.hot_keys.clone(),
             index_builds: self.index_builds(),
+            scrub: self.scrub_progress(),
             balance_due: self.balance.due.clone(),
             leaders_due: self.load_balancer.is_following_moves(),
             ..Default::default()

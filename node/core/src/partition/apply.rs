@@ -91,6 +91,10 @@ impl Partition {
                 kind: Some(CommandKind::Bootstrap(_)),
                 ..
             }) => {}
+            Some(Command {
+                kind: Some(CommandKind::Checksum(scrub)),
+                ..
+            }) => self.state.scrub = Some(Box::new(scrub)),
             Some(command) if matches!(command.kind, Some(CommandKind::WriteEntries(_))) => {
                 self.apply_entries(command, entry, fx);
             }

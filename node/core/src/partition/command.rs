@@ -9,6 +9,7 @@ use prost::Message;
 
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
+use crate::scrub::ScrubState;
 use crate::store::{ColumnFamily, KeyRange};
 use crate::wire::RequestId;
 
@@ -52,6 +53,9 @@ pub enum CommandKind {
     /// Advances the partition's clock and the checkpoint of an archive, or ends its load.
     #[prost(message, tag = "80")]
     Archive(crate::api::ArchiveRequest),
+    /// Makes every replica hash its next rows. The other fields of this command are not set.
+    #[prost(message, tag = "90")]
+    Checksum(ScrubState),
 }
 
 /// Commands that are applied in order, each as if it had an entry of its own.
@@ -163,12 +167,25 @@ pub struct Command {
     pub deadline: u64,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 30, 31, 50, 51, 52, 80"
+        tags = "10, 11, 12, 13, 14, 30, 31, 50, 51, 52, 80, 90"
     )]
     pub kind: Option<CommandKind>,
 }
 
 impl Command {
+    pub fn checksum(state: ScrubState) -> Command {
+        Command {
+            kind: Some(CommandKind::Checksum(state)),
+            ..Command::default()
+        }
+    }
+
+    /// Returns whether an entry's data is from [`Command::checksum`], without decoding it.
+    pub fn is_checksum(data: &[u8]) -> bool {
+        // The last two bytes are the key of field 90, which is the command's only field.
+        data.starts_with(&[COMMAND_FORMAT, 0xd2, 0x05])
+    }
+
     pub fn encode_entry(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(1 + self.encoded_len());
         out.put_u8(COMMAND_FORMAT);
@@ -277,6 +294,9 @@ pub struct ReplicaState {
     /// Whether a restore or an import has finished loading the partition.
     #[prost(bool, tag = "80")]
     pub load_ended: bool,
+    /// The group's progress in the latest scrub.
+    #[prost(message, optional, boxed, tag = "90")]
+    pub scrub: Option<Box<ScrubState>>,
 }
 
 impl ReplicaState {
@@ -415,6 +435,13 @@ pub struct DedupEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn recognizes_a_checksum_by_its_first_bytes() {
+        let is_checksum = |command: Command| Command::is_checksum(&command.encode_entry());
+        assert!(is_checksum(Command::checksum(ScrubState::default())));
+        assert!(!is_checksum(Command::default()));
+    }
 
     #[test]
     fn content_ranges_are_sorted() {

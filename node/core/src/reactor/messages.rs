@@ -111,6 +111,7 @@ impl Reactor {
             PeerMessage::Backpressure(message) => {
                 on_backpressure(&mut self.cx, GroupId(message.group))
             }
+            PeerMessage::ChecksumResponse(it) => self.scrubber.on_response(&mut self.cx, it),
             PeerMessage::StartCheck(check) => self.rollback.on_check(&mut self.cx, from, check),
             PeerMessage::StartCheckResponse(response) => {
                 self.rollback.on_response(&mut self.cx, from, response)
@@ -158,7 +159,9 @@ impl Reactor {
             .replicas
             .get(&group)
             .is_some_and(|r| r.partition().is_some());
-        if !known || !self.cx.registered {
+        // A damaged follower may hold wrong rows. A damaged leader has no better successor.
+        let is_distrusted = self.cx.health.damage.is_some() && !self.cx.leads(group);
+        if !known || !self.cx.registered || is_distrusted {
             let reply = ForwardResponse {
                 id: forward.id,
                 group: group.0,

@@ -40,7 +40,9 @@ pub use crate::context::io::{self, Fatal, Input, Lane, MetaError, Output, Reques
 pub use crate::context::log_batch::APPENDS_MAX;
 pub use crate::context::reservations::RangeReservations;
 pub use crate::gateway::GATEWAY_STEP_US;
-pub use crate::meta_replica::{BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus};
+pub use crate::meta_replica::{
+    BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus, ScrubProgress,
+};
 pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX};
 pub use crate::replica::recover::Error as RecoverError;
 
@@ -57,6 +59,7 @@ use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::catch_up::delete_catch_up_logs;
 use crate::reporting::Reporter;
 use crate::rollback::RollbackCheck;
+use crate::scrub::Scrubber;
 use crate::store::{Reader, RecoveredLog};
 use crate::time::Now;
 use crate::transactions::coordinator::Coordinator;
@@ -76,6 +79,7 @@ pub struct Reactor {
     pub(crate) meta_client: MetadataClient,
     pub(crate) reporter: Reporter,
     rollback: RollbackCheck,
+    scrubber: Scrubber,
     replays: ReplayFilter,
     /// When the last tick ran, in monotonic µs.
     last_tick: u64,
@@ -111,6 +115,7 @@ impl Reactor {
             leaderless: Leaderless::default(),
             meta_client: MetadataClient::default(),
             reporter: Reporter::default(),
+            scrubber: Scrubber::default(),
             replays: ReplayFilter::default(),
             last_tick: now.mono_us,
             has_replayed: false,

@@ -13,6 +13,7 @@ use crate::mutants::{Mutant, active};
 use crate::partition::{Effects, Partition};
 use crate::replica::flush::truncate;
 use crate::reporting::reports::report_new_leader;
+use crate::scrub::is_checksum;
 use crate::store::LogWrite;
 use crate::time::Now;
 use crate::version;
@@ -120,7 +121,13 @@ impl Reactor {
             };
             self.cx.log.push_ready(id, write, sync);
         }
-        self.apply(id, &committed);
+        // A checksum must see the state at exactly its entry.
+        for entries in committed.split_inclusive(is_checksum) {
+            self.apply(id, entries);
+            if let Some(entry) = entries.last().filter(|entry| is_checksum(entry)) {
+                self.scrubber.on_applied(&mut self.cx, id, entry);
+            }
+        }
         for (context, index) in reads {
             self.with_partition(id, |partition, _, _, fx| {
                 partition.on_read_index(context, index, fx)

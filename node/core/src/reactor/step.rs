@@ -148,6 +148,19 @@ impl Reactor {
                     self.reapply_view();
                 }
             }
+            Input::Checksummed {
+                group,
+                index,
+                checksum,
+            } => self
+                .scrubber
+                .on_computed(&mut self.cx, group, index, checksum),
+            Input::Corrupt(group) => self.cx.transfer_to_next_voter(group),
+            Input::CorruptSnapshot(transfer) => {
+                if let Some(group) = self.snapshots.senders.group_of(transfer) {
+                    self.cx.transfer_to_next_voter(group);
+                }
+            }
             Input::WantFlush => self.flush.request(),
             Input::SnapshotPiece {
                 transfer,

@@ -42,7 +42,7 @@ impl Reactor {
         self.cx.compare_clocks();
         if self.cx.admission.clock_ahead || self.cx.is_shutting_down || is_full {
             self.cx.transfer_all_leaders();
-        } else if self.cx.health.symptom.is_some() && !active(Mutant::UnhealthyNodeKeepsLeaders) {
+        } else if self.cx.health.is_impaired() && !active(Mutant::UnhealthyNodeKeepsLeaders) {
             self.cx.transfer_leaders_to_healthy_nodes();
         }
         if self.lifecycle.end_deferral(&self.cx) {
@@ -68,6 +68,7 @@ impl Reactor {
             .tick_heat(&mut self.cx, &self.snapshots, &self.meta_client);
         self.follower_leases.tick(&mut self.cx);
         self.snapshots.tick(&mut self.cx);
+        self.scrubber.tick(&mut self.cx);
         self.cx.emit_raft_warnings();
         self.flush
             .maybe_flush(&mut self.cx, self.lifecycle.waits_for_flush());

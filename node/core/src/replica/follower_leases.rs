@@ -88,7 +88,7 @@ impl FollowerLeases {
         let index = replica.group.last_index();
         let is_still = std::mem::replace(&mut candidate.index, index) == index;
         // Writes wait for the holder of a lease.
-        let may_delay = cx.is_shutting_down || cx.health.symptom.is_some();
+        let may_delay = cx.is_shutting_down || cx.health.is_impaired();
         let is_wanted = candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !may_delay;
         // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {

@@ -189,6 +189,7 @@ pub fn run_control_loops(cx: &mut Context) {
         placement_token_changes = metadata.rebalance_tokens(group, tuning.balance_delay_us, now);
         metadata.schedule(group, now);
         metadata.tick_throughput(group, now);
+        metadata.tick_scrub(group, tuning.scrub_interval_ms, now);
         transfers = metadata.balance_load(group, f64::from(tuning.hot_requests), now);
     });
     cx.counts.placement_token_changes += placement_token_changes;

@@ -229,7 +229,7 @@ impl RangeReservations {
 }
 
 /// The ranges that hold a replica's dedup table and intents.
-fn kept_ranges(state: &ReplicaState) -> Vec<KeyRange> {
+pub(crate) fn kept_ranges(state: &ReplicaState) -> Vec<KeyRange> {
     replica_ranges(state)
         .into_iter()
         .filter(|range| range.column_family == ColumnFamily::State)
@@ -237,7 +237,7 @@ fn kept_ranges(state: &ReplicaState) -> Vec<KeyRange> {
 }
 
 /// The states of all replicas in the engine.
-fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, ReplicaState>, Error> {
+pub(crate) fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, ReplicaState>, Error> {
     let range = KeyRange {
         column_family: ColumnFamily::State,
         start: Bytes::from_static(b"r"),
@@ -263,7 +263,10 @@ fn read_states(store: &dyn Reader) -> Result<BTreeMap<ReplicaId, ReplicaState>, 
 }
 
 /// Decodes the metadata row by row, so that it is never in memory twice.
-fn read_metadata(store: &dyn Reader, replica: &ReplicaState) -> Result<MetaState, Error> {
+pub(crate) fn read_metadata(
+    store: &dyn Reader,
+    replica: &ReplicaState,
+) -> Result<MetaState, Error> {
     let mut state = MetaState::default();
     let ranges = replica_ranges(replica).into_iter();
     for range in ranges.filter(|range| range.column_family == ColumnFamily::Meta) {
@@ -276,7 +279,7 @@ fn read_metadata(store: &dyn Reader, replica: &ReplicaState) -> Result<MetaState
     Ok(state)
 }
 
-fn rows(
+pub(crate) fn rows(
     store: &dyn Reader,
     ranges: &[KeyRange],
 ) -> Result<Vec<(ColumnFamily, Bytes, Bytes)>, Error> {
@@ -299,7 +302,7 @@ fn index_of_request(key: &[u8]) -> Option<u64> {
 }
 
 /// Builds the dedup table from a group's state rows, which must be in key order.
-pub(super) fn dedup_table_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> DedupTable {
+pub(crate) fn dedup_table_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> DedupTable {
     let mut table = DedupTable::default();
     for (keyspace, key, value) in pairs {
         if let (ColumnFamily::State, Some(index)) = (keyspace, index_of_request(key)) {
@@ -312,7 +315,7 @@ pub(super) fn dedup_table_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> DedupTab
 }
 
 /// Builds the intents from a group's state rows.
-pub(super) fn intents_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Intents {
+pub(crate) fn intents_of(pairs: &[(ColumnFamily, Bytes, Bytes)]) -> Intents {
     let mut intents = Intents::default();
     for (keyspace, key, value) in pairs {
         if *keyspace == ColumnFamily::State

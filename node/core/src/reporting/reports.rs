@@ -83,7 +83,13 @@ impl Reporter {
             .map(|m| m.replica)
             .filter(|id| group.is_caught_up(ReplicaId(*id), cx.now))
             .collect();
+        let is_running = |it: &_| cx.view.state.running_scrub().map(|s| s.pass) == Some(*it);
+        let mut scrub = state.scrub.clone().filter(|it| is_running(&it.pass));
+        if let Some(cursor) = scrub.as_mut().and_then(|it| it.cursor.as_mut()) {
+            cursor.key.clear();
+        }
         GroupReport {
+            scrub,
             group: group.id.0,
             range_version: state.range_version,
             member_version: state.member_version,
@@ -115,8 +121,12 @@ impl Reporter {
         let low_space = cx.low_space_backoff.is_in_effect(cx.now.mono_us);
         let is_avoided = cx.health.avoided.contains(&cx.config.node)
             && !active(Mutant::BalancesOntoUnhealthyNode);
+        let node = cx.view.node(cx.config.node);
+        let is_news = cx.config.reactor == 0 && node.is_some_and(|node| node.damage.is_none());
+        let damage = cx.health.damage.clone().filter(|_| is_news);
         for to in meta_client.leader_candidates(cx) {
             let report = NodeReport {
+                damage: damage.as_deref().unwrap_or_default().to_owned(),
                 node: cx.config.node.0,
                 incarnation: cx.config.incarnation,
                 reactor: cx.config.reactor,

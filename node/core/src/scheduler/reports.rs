@@ -7,6 +7,7 @@ use super::load::request_load;
 use crate::meta::MetaState;
 use crate::meta::records::{Member, Role};
 use crate::meta::wire::{GroupReport, Heat, NodeReport, ReplicaReport};
+use crate::scrub::ScrubState;
 
 /// A node that has not reported for this long is down, in microseconds.
 pub const DOWN_US: u64 = 5_000_000;
@@ -41,8 +42,8 @@ pub struct Reports {
     groups: BTreeMap<u64, (u64, u64, GroupReport)>,
     /// The time of the last report that may justify a leader transfer or a split, in microseconds.
     last_activity_us: u64,
-    /// For each leaderless partition, the time and the size that each replica has last reported.
-    replicas: BTreeMap<u64, BTreeMap<u64, (u64, u64)>>,
+    /// For each leaderless partition, the last report of each replica with its time.
+    replicas: BTreeMap<u64, BTreeMap<u64, (u64, ReplicaReport)>>,
     /// For each draining node, its number of reactors and those that have reported no hints.
     hintless: BTreeMap<u64, (u32, BTreeSet<u32>)>,
     /// For each node, the peers that it reaches only through a relay.
@@ -133,15 +134,25 @@ impl Reports {
         };
         let known = self.replicas.entry(group.id).or_default();
         known.retain(|_, (at_us, _)| now_us < *at_us + HEALTHY_US);
-        known.insert(report.replica, (now_us, report.bytes));
-        let bytes = |member: &Member| known.get(&member.replica).map(|(_, bytes)| *bytes);
+        known.insert(report.replica, (now_us, *report));
+        let bytes = |member: &Member| known.get(&member.replica).map(|(_, it)| it.bytes);
         let healthy = || group.members.iter().filter(|it| bytes(it).is_some());
         let Some(first) = healthy().next() else {
             return;
         };
         let new = group.target.iter().filter(|it| !group.members.contains(it));
         let moving_bytes = new.filter_map(bytes).sum();
+        let scrub = state.running_scrub().map(|scrub| {
+            let is_done = known.values().all(|(_, it)| it.scrub_pass == scrub.pass);
+            Box::new(ScrubState {
+                pass: scrub.pass,
+                cursor: (!is_done).then(Default::default),
+                is_unverified: healthy().count() < group.members.len(),
+                ..ScrubState::default()
+            })
+        });
         let combined = GroupReport {
+            scrub,
             group: group.id,
             range_version: group.range_version,
             member_version: group.member_version,

@@ -60,7 +60,7 @@ pub enum Error {
     #[error("no space left: {0}")]
     Full(String),
     /// The data on disk differs from what was written. `place` names the damaged file or component.
-    /// The node must be retired.
+    /// After a read, other data can still be used. After a write, the node must be retired.
     #[error("corrupt data in {place}: {detail}")]
     Corrupt { place: String, detail: String },
     /// An I/O operation failed. The state of the write is unknown, so the process must stop using
@@ -193,6 +193,15 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
     /// disk. One caller samples it periodically.
     fn sample_reads(&self) -> u64 {
         0
+    }
+
+    /// Durably records that the store holds corrupt data, and stops background work that would fail
+    /// on it.
+    fn record_damage(&self, _detail: &str) {}
+
+    /// Returns the damage that was recorded, also before a restart.
+    fn damage(&self) -> Option<String> {
+        None
     }
 
     /// Makes all earlier writes durable.

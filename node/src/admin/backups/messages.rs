@@ -2,7 +2,9 @@
 
 use kv_api::time::HlcTimestamp;
 use kv_core::meta::MetaState;
-use kv_core::meta::backup::{DAY_MS, Job, JobKind, JobState, Phase, timeline_name};
+use kv_core::meta::backup::{
+    DAY_MS, Hole, Job, JobKind, JobState, Phase, timeline_name, without_holes,
+};
 use kv_core::meta::records::Table;
 use kv_proto::admin::{
     ArchiveStatus, Backup, BackupState, ListBackupsResponse, ListRestoresResponse,
@@ -67,7 +69,7 @@ pub fn stored_backup(cluster_id: &str, job: &Job) -> Backup {
             .collect(),
         time_ms: HlcTimestamp(job.time).wall_ms(),
         verified_ms: if state == BackupState::Available {
-            job.ended_ms
+            job.ended_ms.max(job.verified_ms)
         } else {
             0
         },
@@ -84,15 +86,10 @@ pub fn backup(state: &MetaState, job: &Job, now_ms: u64) -> Backup {
     if job.is_running() {
         backup.bytes = state.job_progress(job, now_ms).totals.bytes;
     }
-    let later = last_verification(state, &job.uid).filter(|later| later.id > job.id);
-    if let Some(verification) = later {
+    if let Some(verification) = last_verification(state, &job.uid).filter(|it| it.is_running()) {
         backup.progress = progress(state, verification, now_ms);
         backup.error = verification.error.clone();
-        match verification.state() {
-            JobState::Running => backup.set_state(BackupState::Verifying),
-            JobState::Completed => backup.verified_ms = verification.ended_ms,
-            _ => backup.set_state(BackupState::Failed),
-        }
+        backup.set_state(BackupState::Verifying);
     }
     backup
 }
@@ -222,25 +219,38 @@ fn live_windows(state: &MetaState, now_ms: u64) -> impl Iterator<Item = Recovery
     })
 }
 
+/// Extends a window by the HLC timestamps `first..=last`, apart from their holes.
+pub fn add_periods(window: &mut RecoveryWindow, first: u64, last: u64, holes: &[Hole]) {
+    for (first, last) in without_holes(first, last, holes) {
+        let first_ms = HlcTimestamp(first).wall_ms();
+        match window.latest_ms {
+            0 => window.earliest_ms = first_ms,
+            start_ms => window.gaps.push(RecoveryGap {
+                table: window.table.clone(),
+                start_ms,
+                end_ms: first_ms,
+            }),
+        }
+        window.latest_ms = HlcTimestamp(last).wall_ms();
+    }
+}
+
 /// Lists the backups and the recovery windows in the metadata.
 pub fn own_list(state: &MetaState, now_ms: u64) -> ListBackupsResponse {
     let jobs = state.jobs.values();
     let jobs = jobs.filter(|job| job.kind() == JobKind::Backup && job.state() != JobState::Deleted);
     let archives = state.archives.values().filter(|archive| archive.begins > 0);
     let deleted = archives.filter_map(|archive| {
-        let latest_ms = HlcTimestamp(archive.latest()).wall_ms();
-        let oldest_ms = now_ms.saturating_sub(archive.retention_ms());
-        Some(RecoveryWindow {
+        let oldest = HlcTimestamp::from_wall(now_ms.saturating_sub(archive.retention_ms()));
+        let earliest = archive.begins.max(oldest.0).min(archive.latest());
+        let mut window = RecoveryWindow {
             cluster_id: state.cluster.cluster_id.clone(),
             table: Some(table_name(archive.definition.as_ref()?)),
-            earliest_ms: HlcTimestamp(archive.begins)
-                .wall_ms()
-                .max(oldest_ms)
-                .min(latest_ms),
-            latest_ms,
-            gaps: Vec::new(),
             table_deleted: true,
-        })
+            ..RecoveryWindow::default()
+        };
+        add_periods(&mut window, earliest, archive.latest(), &archive.holes);
+        Some(window)
     });
     ListBackupsResponse {
         backups: jobs.map(|job| backup(state, job, now_ms)).collect(),
@@ -258,7 +268,7 @@ fn recent_fork(state: &MetaState, now_ms: u64) -> Option<TimelineFork> {
     })
 }
 
-/// Summarizes point-in-time recovery and a recent fork, or returns `None` if there is neither.
+/// Summarizes point-in-time recovery, damage and a recent fork, or returns `None` without any.
 pub fn archive_status(state: &MetaState, now_ms: u64) -> Option<ArchiveStatus> {
     let mut status = ArchiveStatus::default();
     for window in live_windows(state, now_ms) {
@@ -271,5 +281,6 @@ pub fn archive_status(state: &MetaState, now_ms: u64) -> Option<ArchiveStatus> {
     status.gaps.truncate(GAPS_MAX);
     status.lag_ms = state.backup_lag_ms(now_ms);
     status.fork = recent_fork(state, now_ms);
-    (status.tables > 0 || status.fork.is_some()).then_some(status)
+    status.damage = state.backup_damage().take(GAPS_MAX).collect();
+    (status.tables > 0 || status.fork.is_some() || !status.damage.is_empty()).then_some(status)
 }

@@ -3,13 +3,10 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use kv_api::time::HlcTimestamp;
 use kv_archive::catalog::{self, Listed, Window};
 use kv_archive::{Error, Host as _, Result, plan};
 use kv_core::meta::backup::ArchiveState;
-use kv_proto::admin::{
-    Backup, BackupState, ListBackupsResponse, Origin, RecoveryGap, RecoveryWindow,
-};
+use kv_proto::admin::{Backup, BackupState, ListBackupsResponse, Origin, RecoveryWindow};
 
 use super::messages::{self, table_name};
 use crate::backup::{Locations, Service};
@@ -110,19 +107,9 @@ fn join(cluster_id: &str, windows: &[Window]) -> Vec<RecoveryWindow> {
         joined.cluster_id = cluster_id.to_owned();
         joined.table = Some(table_name(&window.definition));
         joined.table_deleted = window.state == ArchiveState::TableDeleted;
-        if window.latest == 0 {
-            continue;
+        if window.latest > 0 {
+            messages::add_periods(joined, window.earliest, window.latest, &window.holes);
         }
-        let earliest_ms = HlcTimestamp(window.earliest).wall_ms();
-        match joined.latest_ms {
-            0 => joined.earliest_ms = earliest_ms,
-            start_ms => joined.gaps.push(RecoveryGap {
-                table: joined.table.clone(),
-                start_ms,
-                end_ms: earliest_ms,
-            }),
-        }
-        joined.latest_ms = HlcTimestamp(window.latest).wall_ms();
     }
     tables.into_values().collect()
 }

@@ -2,6 +2,7 @@
 //!
 //! - `topology`: nodes, the ring, settings, the restart lock and the progress of moves.
 //! - `regions`: the peers of this region, and the conflicts of global tables.
+//! - `scrub`: scrubs and index verifications.
 //! - `splits`: manual splits.
 //! - `tables`: table-level DynamoDB operations.
 //! - `top`: the busiest partitions, keys and nodes.
@@ -9,6 +10,7 @@
 
 mod capacity;
 mod regions;
+mod scrub;
 mod splits;
 mod tables;
 mod top;
@@ -257,6 +259,8 @@ fn node_of(record: &NodeRecord, share: f64) -> admin::Node {
         failed: record.failed,
         overdue: record.overdue,
         replicas_max: record.replicas_max,
+        damage: (record.damage.iter().map(|it| it.detail.as_str())).collect(),
+        damaged_ms: record.damage.as_ref().map_or(0, |it| it.at_ms),
         ..Default::default()
     }
 }
@@ -333,6 +337,8 @@ impl Control for NodeControl {
             meta_leader: view.meta_leader.map_or(0, |n| n.0),
             tables: state.table_count() as u64,
             partitions: view.routes().count() as u64,
+            inconsistencies: state.findings().map(|it| it.detail.clone()).collect(),
+            scrubbed_ms: state.cluster.scrub.as_ref().map_or(0, |it| it.verified_ms),
             meta_voters: view.meta_voters().iter().map(|n| n.0).collect(),
             ..Default::default()
         };
@@ -570,6 +576,39 @@ impl Control for NodeControl {
         let table = kv_core::meta::wire::TableName { account, name };
         self.apply(Change::RequestRepair(table)).await?;
         Ok(admin::RepairTableResponse {})
+    }
+
+    async fn discard_lost(
+        &self,
+        request: admin::DiscardLostRequest,
+    ) -> Result<admin::DiscardLostResponse, ControlError> {
+        let view = self.joined()?;
+        if request.cluster_id != view.state.cluster.cluster_id {
+            let message = "that is not the ID of this cluster; the DataLost condition shows it";
+            return Err(ControlError::Rejected(message.to_owned()));
+        }
+        let discarded = view.state.describe_keyspaces_without(|node| node.failed);
+        let now_ms = self.mailboxes.clock.now().wall_ms;
+        if discarded.is_empty() || self.apply(Change::DiscardLost(now_ms)).await? == 0 {
+            let message = "no partition has a majority of its replicas on failed nodes; run \
+                `replace` for each lost node, and wait until it is marked as failed";
+            return Err(ControlError::Rejected(message.to_owned()));
+        }
+        Ok(admin::DiscardLostResponse { discarded })
+    }
+
+    async fn start_scrub(
+        &self,
+        request: admin::StartScrubRequest,
+    ) -> Result<admin::StartScrubResponse, ControlError> {
+        self.begin_scrub(request).await
+    }
+
+    async fn scrub(
+        &self,
+        request: admin::GetScrubRequest,
+    ) -> Result<admin::GetScrubResponse, ControlError> {
+        self.describe_scrub(request).await
     }
 
     async fn set_auto_scaling(

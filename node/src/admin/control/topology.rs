@@ -112,6 +112,7 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
         enforcement,
         table_read_units_max,
         table_write_units_max,
+        scrub_interval_ms,
     } = request.settings.unwrap_or_default();
     Change::Configure(Configure {
         replication_factor,
@@ -127,6 +128,7 @@ pub fn configure(request: admin::ConfigureRequest) -> Change {
             enforcement,
             table_read_units_max,
             table_write_units_max,
+            scrub_interval_ms,
         }),
     })
 }
@@ -144,6 +146,7 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         enforcement,
         table_read_units_max,
         table_write_units_max,
+        scrub_interval_ms,
     } = settings;
     admin::Settings {
         replication_factor,
@@ -158,6 +161,7 @@ pub fn settings_of(replication_factor: u32, settings: Settings) -> admin::Settin
         enforcement,
         table_read_units_max,
         table_write_units_max,
+        scrub_interval_ms,
     }
 }
 
@@ -204,7 +208,16 @@ pub fn add_group_status(
         }
     }
     let of = |counts: &BTreeMap<u64, u64>, node: u64| counts.get(&node).copied().unwrap_or(0);
+    let is_down = |node: &kv_core::meta::records::Node| node.down_since_ms > 0 || node.failed;
+    let mut blocking = std::collections::BTreeSet::new();
+    if state.nodes.values().any(is_down) {
+        let members = state.partitions_without(is_down).flat_map(|it| &it.members);
+        blocking.extend(members.map(|member| member.node));
+        reply.unavailable = state.describe_keyspaces_without(is_down);
+        reply.unavailable.truncate(100);
+    }
     for node in &mut reply.nodes {
+        node.blocks_quorum = blocking.contains(&node.id) && (node.down_since_ms > 0 || node.failed);
         node.failed_but_needed = node.failed && state.is_needed_for_quorum(node.id);
         if node.overdue
             && !node.failed

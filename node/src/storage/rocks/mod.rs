@@ -9,9 +9,11 @@
 //!
 //! - `options`: RocksDB options and memory budgets.
 //! - `read`: point reads, scans and snapshots.
+//! - `read_only`: the engine as salvage opens it.
 //! - `progress`: finds reads that are stuck on the disk.
 //! - `row_cache`: the cache for frequently read items.
 //! - `stage` and `job`: staged data, and the durable record of an install.
+//! - `damage`: keeps an engine with a bad block writable.
 //! - `headroom`: the free space check before writes and flushes.
 //! - `pace`: compaction throttling.
 //! - `sample`: the choice of split keys.
@@ -27,11 +29,13 @@
 //! a memtable overlaps the file's range. Small installs, which include most partition moves,
 //! therefore use no files, and large installs flush their range deletes before ingesting.
 
+mod damage;
 mod headroom;
 mod options;
 mod pace;
 mod progress;
 mod read;
+mod read_only;
 mod row_cache;
 mod sample;
 mod stage;
@@ -51,11 +55,13 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
+use self::damage::Damage;
 use self::headroom::Headroom;
 pub use self::options::RocksConfig;
 use self::pace::Pace;
 use self::progress::ReadProgress;
 use self::read::{LiveReader, OwnedSnapshot};
+pub use self::read_only::ReadOnlyEngine;
 use self::row_cache::RowCache;
 use self::stage::{Stage, Staging};
 use super::space::file_system_space;
@@ -92,6 +98,24 @@ fn jobs(db: &Db) -> &rocksdb::ColumnFamily {
         .expect("RocksDB always has the default column family")
 }
 
+fn families(options: &Options) -> Vec<rocksdb::ColumnFamilyDescriptor> {
+    let names = ColumnFamily::ALL.map(family_name).into_iter().chain([JOBS]);
+    let families = names.map(|name| {
+        let options = match name == family_name(ColumnFamily::Data) {
+            true => options::items(options),
+            false => options.clone(),
+        };
+        rocksdb::ColumnFamilyDescriptor::new(name, options)
+    });
+    families.collect()
+}
+
+/// Whether an error is about the content of an SST file, and not about a lost one or the manifest.
+fn is_bad_table_file(error: &Error) -> bool {
+    let is_about_content = |detail: &str| detail.contains("checksum") || detail.contains("magic");
+    matches!(error, Error::Corrupt { detail, .. } if detail.contains(".sst") && is_about_content(detail))
+}
+
 /// A node's storage engine.
 pub struct RocksStore {
     db: Arc<Db>,
@@ -105,6 +129,7 @@ pub struct RocksStore {
     options: Options,
     headroom: Headroom,
     pace: Pace,
+    damage: Damage,
     /// Held during an install. A checkpoint taken between its steps would also need the staged
     /// files.
     installing: Mutex<()>,
@@ -139,17 +164,22 @@ impl RocksStore {
         let mut options = options::database(config, &cache).map_err(open_error)?;
         let pace = Pace::default();
         options.set_compaction_filter_factory(pace.clone());
-        let names = ColumnFamily::ALL.map(family_name).into_iter().chain([JOBS]);
-        let families: Vec<_> = names
-            .map(|name| {
-                let options = match name == family_name(ColumnFamily::Data) {
-                    true => options::items(&options),
-                    false => options.clone(),
-                };
-                rocksdb::ColumnFamilyDescriptor::new(name, options)
-            })
-            .collect();
-        let db = Db::open_cf_descriptors(&options, &dir, families).map_err(open_error)?;
+        let mut damage = Damage::load(&dir);
+        let mut open = |is_strict: bool, is_damaged: bool| {
+            options.set_disable_auto_compactions(is_damaged);
+            options.set_paranoid_checks(is_strict);
+            Db::open_cf_descriptors(&options, &dir, families(&options)).map_err(open_error)
+        };
+        let db = match open(true, damage.was_known) {
+            // RocksDB reads the footers of some files when it opens. Without its strict checks,
+            // only the reads that need such a file fail.
+            Err(error) if is_bad_table_file(&error) => {
+                damage.store(&error.to_string());
+                damage.was_known = true;
+                open(false, true)?
+            }
+            opened => opened?,
+        };
         let staging = Staging::new(staging.into(), config.staged_file_bytes);
         let headroom = Headroom::new(dir.clone(), config.family_buffer_bytes());
         let db = Arc::new(db);
@@ -166,6 +196,7 @@ impl RocksStore {
             options,
             headroom,
             pace,
+            damage,
             installing: Mutex::default(),
             ingesting: RwLock::default(),
         };
@@ -217,7 +248,8 @@ impl RocksStore {
                     &options::ingest(),
                     links,
                 );
-                ingested.map_err(|error| store_error("ingest", error))?;
+                ingested
+                    .map_err(|error| self.damage.on_write_error(store_error("ingest", error)))?;
             }
         }
         let mut last = self.translate(&job.batch)?;
@@ -232,10 +264,14 @@ impl RocksStore {
     fn clear(&self, batch: &mut WriteBatch, ranges: &[KeyRange]) -> Result<()> {
         for range in ranges {
             let mut has_any = false;
-            self.scan(range, false, &mut |_, _| {
+            let scanned = self.scan(range, false, &mut |_, _| {
                 has_any = true;
                 false
-            })?;
+            });
+            match scanned {
+                Err(Error::Corrupt { .. }) => has_any = true,
+                scanned => scanned?,
+            }
             if has_any {
                 delete_range(&self.db, batch, range);
             }
@@ -287,6 +323,11 @@ impl RocksStore {
         Ok(())
     }
 
+    fn write_error(&self, action: &str, error: rocksdb::Error) -> Error {
+        self.damage
+            .on_write_error(full_to_fatal(store_error(action, error)))
+    }
+
     fn write_batch(&self, batch: WriteBatch) -> Result<()> {
         self.write_with(batch, &options::write())
     }
@@ -298,7 +339,7 @@ impl RocksStore {
         self.headroom.admit(&self.db, batch.size_in_bytes())?;
         self.db
             .write_opt(batch, options)
-            .map_err(|error| full_to_fatal(store_error("write", error)))
+            .map_err(|error| self.write_error("write", error))
     }
 }
 
@@ -342,11 +383,19 @@ impl Store for RocksStore {
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db
             .flush_cfs_opt(&all, &options::flush())
-            .map_err(|error| full_to_fatal(store_error("flush", error)))
+            .map_err(|error| self.write_error("flush", error))
     }
 
     fn snapshot(&self) -> Result<Box<dyn Snapshot>> {
         Ok(Box::new(OwnedSnapshot::take(&self.db, &self.progress)))
+    }
+
+    fn record_damage(&self, detail: &str) {
+        self.damage.record(&self.db, detail);
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.damage.detail()
     }
 
     fn sample_reads(&self) -> u64 {

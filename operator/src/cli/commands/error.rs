@@ -127,7 +127,7 @@ pub enum Error {
         found: String,
     },
     /// `reinitialize` was run on a cluster that may still have data.
-    #[error("cannot reinitialize: some nodes are still running or hold data ({}); this command requires the condition DataLost=True", nodes.join(", "))]
+    #[error("cannot reinitialize: some nodes are still running or hold data ({}); this command requires the condition DataLost=True with the reason AllVolumesEmpty", nodes.join(", "))]
     NotLost {
         /// The names of the nodes that are running or hold data.
         nodes: Vec<String>,

@@ -4,7 +4,8 @@
 //! - [`operation`]: `restart`, `drain`, `replace` and `reinitialize`.
 //! - [`backup`]: `backup` and `restore`.
 //! - [`cache`]: the commands for the proxies of a cache.
-//! - [`cost`], [`plan`], [`repair`], [`split`], [`top`]: the commands of the same names.
+//! - [`cost`], [`plan`], [`repair`], [`split`], [`top`], [`verify`]: the commands of these names.
+//! - [`salvage`]: `salvage` and `discard-lost`.
 //! - [`regions`], [`conflicts`]: the commands for global tables.
 //! - [`manifest_file`]: reads a manifest. `observed`: the cluster on which a command works.
 
@@ -19,9 +20,11 @@ pub mod operation;
 pub mod plan;
 pub mod regions;
 pub mod repair;
+pub mod salvage;
 pub mod show;
 pub mod split;
 pub mod top;
+pub mod verify;
 
 pub use error::Error;
 pub use observed::ObservedCluster;

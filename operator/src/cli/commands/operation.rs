@@ -7,6 +7,7 @@ use kv_proto::admin::Node;
 use kv_ring::NodeId;
 
 use super::{Error, ObservedCluster};
+use crate::crd::condition::{ConditionType, holds};
 use crate::crd::{KvCluster, NodeState, STATUS_NODES_MAX};
 use crate::model::operations::OperationRequests;
 use crate::model::validate::validate;
@@ -55,6 +56,12 @@ impl PreparedOperation {
         }
         (self.change)(operations);
     }
+}
+
+fn has_lost_metadata(cluster: &ObservedCluster, object: &KvCluster) -> bool {
+    let (status, known) = (object.status.as_ref(), cluster.view.cluster.as_ref());
+    status.is_some_and(|status| holds(&status.conditions, ConditionType::DataLost))
+        && known.is_none_or(|known| known.meta_leader == 0)
 }
 
 /// Validates an operation against the cluster, its spec and the active `operations`.
@@ -129,6 +136,13 @@ pub fn operation(
                 ("replace", select),
                 message,
             )?
+        }
+        Operation::Replace(_) if has_lost_metadata(cluster, object) => {
+            return Err(Error::Request {
+                action: "replace a node".to_owned(),
+                message: "the cluster metadata is lost; follow the condition DataLost".to_owned(),
+                is_invalid: true,
+            });
         }
         Operation::Replace(name) => {
             let node = cluster.node(&name)?;

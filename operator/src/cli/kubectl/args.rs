@@ -165,6 +165,9 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
             AdminRequest::Operation(operation) => handlers::operation(&options, operation).await?,
             AdminRequest::Split(target) => handlers::split(&options, target).await?,
             AdminRequest::Repair(request) => handlers::repair(&options, request).await?,
+            AdminRequest::Verify(request) => handlers::verify(&options, request).await?,
+            AdminRequest::Salvage(request) => handlers::salvage(&options, request).await?,
+            AdminRequest::DiscardLost(id) => handlers::discard_lost(&options, id).await?,
         }),
     };
     let written = std::io::stdout().write_all(text.as_bytes());

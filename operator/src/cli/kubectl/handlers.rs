@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
 use kv_proto::admin::ListConflictsRequest;
-use kv_proto::admin::RepairTableRequest;
+use kv_proto::admin::{RepairTableRequest, StartScrubRequest};
 
 use super::error::format_names;
 use super::observe::{ALL, ANY, identity, list_owned, observe};
@@ -17,13 +17,13 @@ use super::server::Server;
 use super::{Error, Options, operations};
 use crate::cli::commands::cost::{self, CostRequest};
 use crate::cli::commands::operation::{self, Operation};
-use crate::cli::commands::repair;
 use crate::cli::commands::show::{self, Format};
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
 use crate::cli::commands::{
     self, ObservedCluster, backup, cache, conflicts, manifest_file, plan, regions,
 };
+use crate::cli::commands::{repair, salvage, verify};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState};
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Reader;
@@ -198,6 +198,35 @@ pub async fn repair(options: &Options, request: RepairTableRequest) -> Result<St
     let (server, object) = cluster(options, None).await?;
     let mut observed = observe(&server, &object, ANY).await?;
     Ok(repair::repair(&mut observed, request).await?)
+}
+
+/// Runs a scrub, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds, or the scrub finds damage or cannot compare every replica.
+pub async fn verify(options: &Options, request: StartScrubRequest) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(verify::verify(&mut observed, request).await?)
+}
+
+/// Deletes what has lost its majority, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the cluster rejects the request.
+pub async fn discard_lost(options: &Options, cluster_id: String) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    let mut observed = observe(&server, &object, ANY).await?;
+    Ok(salvage::discard_lost(&mut observed, cluster_id).await?)
+}
+
+/// Turns the remaining volumes into a backup, and returns the report.
+///
+/// # Errors
+/// Fails if a pod cannot run or no backup was written.
+pub async fn salvage(options: &Options, request: salvage::Salvage) -> Result<String, Error> {
+    let (server, object) = cluster(options, None).await?;
+    super::salvage::salvage(&server, &object, request).await
 }
 
 /// Requests a split, and returns the message to print.

@@ -13,6 +13,7 @@
 //! - `server`, `proxy`: the connection to the API server. `select`: selects the cluster.
 //! - `observe`, `forward`: observe the cluster through port-forwards.
 //! - `operations`: writes the annotation.
+//! - `salvage`: runs `kv-node salvage` in pods.
 //! - `pipeline`: the commands for a `KvPipeline`.
 
 pub(super) mod args;
@@ -23,6 +24,7 @@ mod observe;
 mod operations;
 mod pipeline;
 mod proxy;
+mod salvage;
 mod select;
 mod server;
 #[cfg(test)]

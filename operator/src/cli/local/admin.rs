@@ -3,19 +3,19 @@
 use std::path::Path;
 
 use kv_proto::admin::ListConflictsRequest;
-use kv_proto::admin::RepairTableRequest;
+use kv_proto::admin::{RepairTableRequest, StartScrubRequest};
 
 use super::{Error, operations, program, run, status};
 use crate::admin_client::{AdminClients, ObserveNodes, Targets};
 use crate::cli::commands::cost::{self, CostRequest};
 use crate::cli::commands::operation::{self, Operation};
-use crate::cli::commands::repair;
 use crate::cli::commands::show::Format;
 use crate::cli::commands::split::{self, SplitTarget};
 use crate::cli::commands::top::{self, Kind};
 use crate::cli::commands::{
     self, ObservedCluster, backup, cache, conflicts, manifest_file, plan, regions,
 };
+use crate::cli::commands::{repair, salvage, verify};
 use crate::crd::KvCluster;
 use crate::model::Phase;
 use crate::platform::Observe;
@@ -93,6 +93,24 @@ pub async fn cost(root: &Path, request: CostRequest) -> Result<String, Error> {
 pub async fn repair(root: &Path, request: RepairTableRequest) -> Result<String, Error> {
     let (_, _, mut observed) = observe(root).await?;
     Ok(repair::repair(&mut observed, request).await?)
+}
+
+/// Runs a scrub, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds, or the scrub finds damage or cannot compare every replica.
+pub async fn verify(root: &Path, request: StartScrubRequest) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(verify::verify(&mut observed, request).await?)
+}
+
+/// Deletes what has lost its majority, and returns the message to print.
+///
+/// # Errors
+/// Fails if no node responds or the cluster rejects the request.
+pub async fn discard_lost(root: &Path, cluster_id: String) -> Result<String, Error> {
+    let (_, _, mut observed) = observe(root).await?;
+    Ok(salvage::discard_lost(&mut observed, cluster_id).await?)
 }
 
 /// Requests a split, and returns the message to print.

@@ -17,6 +17,7 @@ mod keys;
 pub mod object;
 pub mod operations;
 pub mod run;
+pub mod salvage;
 pub mod shutdown;
 mod signals;
 pub mod status;

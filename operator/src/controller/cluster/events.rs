@@ -36,6 +36,7 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
     let is_bad = [
         "Degraded",
         "DataLost",
+        "DataInconsistent",
         "HotKey",
         "SplitsBlocked",
         "RecoveryGap",

@@ -24,6 +24,11 @@ pub struct BackupSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
     pub interval: Option<String>,
+    /// How often every backup and recovery window is read again to find missing or corrupt objects,
+    /// such as `24h`. Default: 168h.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    pub verify_interval: Option<String>,
     /// Share of each node's volume that changes may fill while they cannot be archived, from `1%`
     /// to `50%`. Beyond it, they are dropped, which leaves a gap in the recovery window. Default:
     /// 10%.

@@ -178,6 +178,16 @@ pub const CLUSTER: &[Rule] = &[
     ),
     rule!(
         "backup",
+        "verifyInterval must be a positive duration such as 30m or 168h",
+        |spec| {
+            let mut intervals = spec.backup.iter().flat_map(|it| &it.verify_interval);
+            intervals.all(|text| !text.starts_with('0') && duration(text).is_some())
+        },
+        "!has(self.backup) || ",
+        optional!("self.backup.verifyInterval", "[1-9][0-9]{0,5}[smh]")
+    ),
+    rule!(
+        "backup",
         "maxBacklog must be a percentage from 1% to 50%",
         |spec| spec.backup.iter().all(|backup| {
             let fits = |text| percent(text).is_some_and(|share| share <= 50);

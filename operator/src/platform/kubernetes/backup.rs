@@ -133,6 +133,7 @@ mod tests {
                 },
                 claim_name: claim_name.map(str::to_owned),
                 interval: Duration::from_secs(30),
+                verify_interval: None,
                 max_backlog_percent: 10,
                 transfer_urls: Vec::new(),
             };

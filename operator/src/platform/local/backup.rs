@@ -89,6 +89,7 @@ mod tests {
             },
             claim_name: None,
             interval: Duration::from_secs(30),
+            verify_interval: None,
             max_backlog_percent: 10,
             transfer_urls: Vec::new(),
         };

@@ -640,7 +640,9 @@ impl LocalPlatform {
             } else {
                 None
             },
-            is_retired: supervisor.is_retired(),
+            // A command such as `status` has not seen the exit status, but finds the node's file.
+            is_retired: supervisor.is_retired()
+                || phase == Phase::Absent && supervisor.dir.data().join("retired").exists(),
         }
     }
 }

@@ -7,8 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::access::access;
 use super::backup::backup;
+use super::data_lost::data_lost;
 use super::degraded::degraded;
 use super::inputs::{Facts, Inputs};
+use super::integrity::integrity;
 use super::nodes::{endpoints, node_status};
 use super::progress;
 use super::progressing::progressing;
@@ -21,7 +23,6 @@ use crate::crd::condition::{ConditionType, ConditionUpdate, Reason};
 use crate::crd::{KvCluster, KvClusterStatus, NodeState, NodeStatus, STATUS_NODES_MAX, kstatus};
 use crate::error_chain::chain;
 use crate::model::validate;
-use crate::plan::Blocked;
 
 /// Computes the status. Equal inputs give an equal status.
 #[must_use]
@@ -158,24 +159,20 @@ fn updates(
     // A problem of this cluster matters more than one of a peer.
     let of_peers = regions.and_then(Report::degraded);
     let mut degraded = of_peers.filter(|_| !degraded.holds).unwrap_or(degraded);
+    let known = inputs.observed.view().cluster.as_ref();
+    let integrity = integrity(known, before, &mut degraded);
     let access = access(inputs, before, &mut degraded);
     let backup = backup(inputs, before, &mut degraded);
-    let lost = match &inputs.plan.get().blocked {
-        Some(Blocked::DataLost { cluster_id }) => ConditionUpdate::yes(
-            ConditionType::DataLost,
-            Reason::AllVolumesEmpty,
-            format!(
-                "all volumes of cluster {cluster_id} are empty, so no nodes are started. Restore \
-                 the volumes, or permanently abandon the data with \
-                 `kubectl ringkv reinitialize --confirm-data-loss {cluster_id}` \
-                 (locally, `kv-operator local reinitialize`)"
-            ),
-        ),
-        _ => ConditionUpdate::no(ConditionType::DataLost, Reason::DataPresent, ""),
-    };
+    let lost = data_lost(inputs);
+    // The usual advice for empty disks is to replace their nodes, which now needs a salvage first.
+    if lost.reason == Reason::MajorityLost && degraded.reason == Reason::IdentityLost {
+        let message = "a majority of replicas is lost; follow the condition DataLost";
+        message.clone_into(&mut degraded.message);
+    }
     let hot_key = progress::hot_key(inputs.observed.view());
     let splits_blocked = progress::splits_blocked(inputs.observed.view());
-    let mut updates = vec![ready, progressing, degraded, lost, hot_key, splits_blocked];
+    let mut updates = vec![ready, progressing, degraded, lost, integrity];
+    updates.extend([hot_key, splits_blocked]);
     updates.extend(regions.map(|report| report.ready.clone()));
     updates.extend(backup);
     updates.extend(access);

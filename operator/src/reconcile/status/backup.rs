@@ -94,11 +94,24 @@ fn gaps(progress: Option<&GetProgressResponse>, before: &[Condition]) -> Conditi
     let type_ = ConditionType::RecoveryGap;
     let none = || ConditionUpdate::no(type_, Reason::NoGaps, "");
     let Some(progress) = progress else {
-        let reasons = [Reason::ChangesNotArchived, Reason::TimelineForked];
+        let reasons = [
+            Reason::ChangesNotArchived,
+            Reason::TimelineForked,
+            Reason::ObjectsDamaged,
+        ];
         return keep(before, type_, &reasons).unwrap_or_else(none);
     };
     let all = progress.archive.iter().flat_map(|archive| &archive.gaps);
     let gaps: Vec<String> = all.clone().map(describe).collect();
+    let damage = progress.archive.as_ref().map_or(&[][..], |it| &it.damage);
+    if !damage.is_empty() {
+        let times = match gaps.is_empty() {
+            true => String::new(),
+            false => format!("these times cannot be restored: {}; ", listed(&gaps)),
+        };
+        let message = format!("{times}objects are damaged in {}", listed(damage));
+        return ConditionUpdate::yes(type_, Reason::ObjectsDamaged, message);
+    }
     let fork = progress.archive.as_ref().and_then(|it| it.fork.as_ref());
     // A gap that began later has another cause, which the administrator must see.
     if let Some(fork) = fork.filter(|fork| all.clone().all(|gap| gap.start_ms <= fork.time_ms)) {
@@ -127,7 +140,7 @@ fn gaps(progress: Option<&GetProgressResponse>, before: &[Condition]) -> Conditi
     ConditionUpdate::yes(type_, Reason::ChangesNotArchived, message)
 }
 
-fn time(ms: u64) -> Timestamp {
+pub(super) fn time(ms: u64) -> Timestamp {
     let seconds = i64::try_from(ms / 1_000).unwrap_or(i64::MAX);
     Timestamp::from_second(seconds).unwrap_or_default()
 }

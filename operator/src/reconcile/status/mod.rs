@@ -13,8 +13,10 @@
 mod access;
 mod assemble;
 mod backup;
+mod data_lost;
 mod degraded;
 mod inputs;
+mod integrity;
 mod nodes;
 mod progress;
 mod progressing;

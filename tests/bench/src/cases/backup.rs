@@ -41,7 +41,7 @@ const SETTLE: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(1800);
 
-fn item(n: u64) -> String {
+pub(super) fn item(n: u64) -> String {
     let (name, value) = (key_name(n), value_of(n, VALUE_CHARS));
     format!(r#"{{"id":{{"S":"{name}"}},"v":{{"B":"{value}"}}}}"#)
 }

@@ -128,6 +128,10 @@ impl Local {
         Ok(output.stdout)
     }
 
+    pub fn data_dir(&self, node: &Node) -> PathBuf {
+        self.dir.join("nodes").join(&node.name).join("data")
+    }
+
     pub fn status(&self) -> anyhow::Result<Value> {
         let output = self.command(&["status", "-o", "json"])?;
         Ok(serde_json::from_slice::<Value>(&output)?["status"].take())

@@ -11,7 +11,7 @@
 //! - Limits and fairness: [`capacity`].
 //! - The cache tier: [`cache`].
 //! - Lifecycle: [`start`], [`idle`], [`restart`] and [`kill`].
-//! - Backups, restores and imports: [`backup`].
+//! - Backups, restores and imports: [`backup`]. Scrubs and salvage: [`recovery`].
 //! - Change data capture and aggregation: [`pipeline`].
 //! - Helpers: [`local`] runs a cluster, and [`foreground`] puts load on it.
 
@@ -39,6 +39,7 @@ pub mod parse;
 pub mod pipeline;
 pub mod put;
 pub mod query;
+pub mod recovery;
 pub mod regions;
 pub mod restart;
 pub mod scan;

@@ -152,6 +152,7 @@ impl World {
                 return self.damage_backup(backup);
             }
             _ if running.len() >= JOBS_MAX => return,
+            (50..53, _) => return self.request_index_verification(node, uid),
             (7..22, _) => return self.request_backup(node, uid),
             (22..32, Some(backup)) => RestoreSource::Backup(backup.uid.clone()),
             (32..36, _) => RestoreSource::Clone,

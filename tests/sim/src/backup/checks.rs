@@ -364,6 +364,7 @@ impl World {
             }
             match (job.state(), job.kind()) {
                 (JobState::Completed, JobKind::Backup) => backups.examine_backup(job)?,
+                (JobState::Completed, JobKind::VerifyIndexes) => {}
                 (JobState::Completed, _) => self.examine_restore(&view.state, job)?,
                 _ => backups.examine_failure(&view.state, job)?,
             }

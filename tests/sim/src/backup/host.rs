@@ -42,6 +42,7 @@ const SETTINGS: Settings = Settings {
     interval_ms: 1_000,
     scan_interval_ms: 6_000,
     scan_log_bytes: 30_000,
+    verify_interval_ms: 4_000,
     day_ms: 10_000,
     grace_ms: 2_000,
     page_bytes: 300,

@@ -10,6 +10,7 @@
 //! - `admin`: requests backups, restores and deletions.
 //! - `history`: every version of every row.
 //! - `checks`: compares restored states with the history.
+//! - `indexes`: verifies the indexes.
 //! - `forks`: a scenario that adds a rollback of all disks, or a copy of the cluster.
 
 mod admin;
@@ -18,6 +19,7 @@ mod clients;
 pub(crate) mod forks;
 mod history;
 mod host;
+mod indexes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

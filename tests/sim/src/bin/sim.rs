@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use clap::Parser;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
-    run_with_contention, run_with_forks, run_with_growth, run_with_lasting_fault,
-    run_with_leaderless, run_with_lying_gossip, run_with_regions, run_with_scale_out,
+    run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
+    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_regions,
+    run_with_scale_out,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -56,6 +57,9 @@ struct Arguments {
     /// Impair one node or link for good, and require progress during the fault.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless", "forks"])]
     lasting: bool,
+    /// Run the scenario with bad blocks and changed rows.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless", "forks", "lasting"])]
+    corruption: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -102,6 +106,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         leaderless,
         forks,
         lasting,
+        corruption,
         soak,
         traffic,
     } = arguments;
@@ -124,6 +129,7 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if capacity => (run_with_capacity, " WORLD=capacity"),
         _ if leaderless => (run_with_leaderless, " WORLD=leaderless"),
         _ if forks => (run_with_forks, " WORLD=forks"),
+        _ if corruption => (run_with_corruption, " WORLD=corruption"),
         _ if lasting => (run_with_lasting_fault, " WORLD=lasting"),
         _ => (run, ""),
     };

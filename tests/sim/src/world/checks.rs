@@ -35,6 +35,26 @@ impl World {
         }
         let left = self.check_no_leftovers();
         self.check(left);
+        let alarms = self.check_no_false_alarms();
+        self.check(alarms);
+    }
+
+    /// Checks that scrubs report nothing unless a disk is corrupt.
+    fn check_no_false_alarms(&self) -> Result<(), String> {
+        let is_corrupt = |id: u64| self.nodes[id as usize - 1].disk.is_corrupt;
+        for state in self.nodes.iter().map(|node| &node.view.state) {
+            if let Some((_, damage)) = state.damaged_nodes().find(|it| !is_corrupt(it.0.id)) {
+                return Err(format!("false alarm: {damage:?}"));
+            }
+            if let Some(finding) = state
+                .findings()
+                .next()
+                .filter(|_| !self.survives_bad_blocks)
+            {
+                return Err(format!("false alarm: {finding:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that removed replicas have left no data behind, once the faults have ended.

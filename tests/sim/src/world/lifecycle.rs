@@ -115,6 +115,15 @@ impl World {
         }
     }
 
+    /// Returns whether a node continues after a failed read, which makes it damaged.
+    pub(crate) fn survives(&mut self, id: u64, error: &Error) -> bool {
+        let survives = self.survives_bad_blocks && matches!(error, Error::Corrupt { .. });
+        if survives {
+            self.node(id).health.on_damage(&error.to_string());
+        }
+        survives
+    }
+
     pub(crate) fn wake(&mut self, node: u64, reactor: u32, after_us: u64) {
         let after_us = after_us + self.node(node).cpu_wait_us;
         let at = self.at_us + after_us;

@@ -216,6 +216,8 @@ pub struct World {
     pub(super) traffic: Option<crate::traffic::Traffic>,
     /// Set in the scenario of lasting faults.
     pub(super) requests: Option<crate::lasting::Requests>,
+    /// A node that reads a bad block keeps running. Otherwise its engine counts as lost.
+    pub(crate) survives_bad_blocks: bool,
     next_uuid: u64,
     /// The times of the last successful write and strong read, by partition.
     progress: Vec<(u64, u64)>,
@@ -314,6 +316,7 @@ impl World {
             port: None,
             traffic: None,
             requests: None,
+            survives_bad_blocks: false,
             next_uuid: 0,
             progress: vec![(0, 0); PARTITIONS as usize],
         };
@@ -569,6 +572,10 @@ impl World {
             } => {
                 let result = match self.read(node, &operation, raw) {
                     Ok(result) => result,
+                    Err(error) if self.survives(node, &error) => {
+                        self.deliver(node, reactor, Input::Corrupt(group));
+                        kv_core::partition::ReadResult::Failed(error.to_string())
+                    }
                     Err(error) => return self.stop_on_error(node, &error),
                 };
                 let most = if self.random.chance(100) {

@@ -153,6 +153,25 @@ impl World {
             }
             // No proxy watches a simulated partition.
             Output::Applied(_) => {}
+            Output::Checksum {
+                group,
+                index,
+                request,
+            } => {
+                let checksum = match request.run(&self.node(id).disk.store) {
+                    Err(error) if !self.survives(id, &error) => {
+                        return self.stop_on_error(id, &error);
+                    }
+                    checksum => checksum.ok(),
+                };
+                let input = Box::new(Input::Checksummed {
+                    group,
+                    index,
+                    checksum,
+                });
+                let after = self.random.below(3 * MILLISECOND);
+                self.push_at(after, id, LocalEvent::Input { reactor, input })
+            }
             Output::Measure {
                 group,
                 range,
@@ -328,6 +347,7 @@ fn fingerprint(output: &Output) -> [u64; 2] {
         Output::View(view) => [16, view.revision()],
         Output::Measure { group, .. } => [17, group.0],
         Output::SplitInit(_) => [18, 0],
+        Output::Checksum { index, .. } => [90, *index],
         Output::Fatal(_) => [19, 0],
         Output::Applied(applied) => [83, applied.through],
         Output::RegionRequest { payload, .. } => [41, payload.len() as u64],

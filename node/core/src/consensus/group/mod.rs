@@ -129,7 +129,6 @@ pub fn next_random(state: &mut u64) -> u64 {
 
 impl RaftGroup {
     /// Like [`Self::with_logger`], but discards the warnings of raft-rs.
-    #[cfg(test)]
     pub fn new(
         id: GroupId,
         replica: ReplicaId,

@@ -12,6 +12,7 @@ mod journal;
 mod ranges;
 mod recover;
 mod rows;
+mod salvage;
 mod serve;
 mod tree;
 
@@ -19,8 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::journal::{Journal, state_range};
 pub use self::ranges::LocalReplica;
-use self::rows::{data_range, hint_key};
-pub use self::rows::{expires_items, is_first_member};
+use self::rows::data_range;
+pub use self::rows::{expires_items, hint_key, is_first_member, row_of_hint};
+pub(crate) use self::salvage::replay_journals;
 use self::serve::{Job, PendingRead};
 pub use self::tree::FANOUT;
 #[cfg(test)]

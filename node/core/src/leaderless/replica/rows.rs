@@ -27,11 +27,13 @@ use crate::wire::quorum::{IssueDot, ReplicaRejection, ReplicaResponse, Watermark
 /// A hint's key is its row key with this first byte. In a row key, that byte is 0.
 const HINT_PREFIX: u8 = 0xff;
 
-pub(super) fn hint_key(row: &[u8]) -> Bytes {
+/// Returns the key under which a node keeps its hint for a row.
+pub fn hint_key(row: &[u8]) -> Bytes {
     with_first_byte(row, HINT_PREFIX)
 }
 
-pub(super) fn row_of_hint(key: &[u8]) -> Bytes {
+/// The inverse of [`hint_key`].
+pub fn row_of_hint(key: &[u8]) -> Bytes {
     with_first_byte(key, 0)
 }
 

@@ -5,6 +5,7 @@ use prost::Message;
 
 use super::records::{ArchiveState, Job, JobTable, Phase, Task, TaskProgress};
 use super::timeline::Claim;
+use super::verification::{ArchiveVerified, SuspectArchive};
 use crate::meta::wire::{Change, CreateTable, TableName};
 
 /// A command with the time of its request.
@@ -15,7 +16,7 @@ pub struct BackupChange {
     pub at_ms: u64,
     #[prost(
         oneof = "BackupCommand",
-        tags = "10, 11, 12, 13, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42"
+        tags = "10, 11, 12, 13, 20, 21, 22, 23, 24, 30, 31, 32, 33, 34, 35, 36, 40, 41, 42, 50, 51, 52"
     )]
     pub command: Option<BackupCommand>,
 }
@@ -71,6 +72,13 @@ pub enum BackupCommand {
     Resume(u64),
     #[prost(message, tag = "42")]
     Fork(ForkTimeline),
+    #[prost(message, tag = "50")]
+    ArchiveVerified(ArchiveVerified),
+    #[prost(message, tag = "51")]
+    SuspectArchive(SuspectArchive),
+    /// Records the verification of a backup. The message is empty if it has passed.
+    #[prost(message, tag = "52")]
+    BackupVerified(Failure),
 }
 
 impl BackupCommand {

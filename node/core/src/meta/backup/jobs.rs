@@ -5,6 +5,7 @@
 //!   Clone         Starting ─► Scanning ─► Archiving ─► Loading ─► Indexing ──► Done
 //!   Restore, Import           Starting ──────────────► Loading ─► Indexing ──► Done
 //!   Export, Verify            Starting ──────────────► Exporting, Verifying ─► Done
+//!   VerifyIndexes             Starting ──────────────► Verifying ────────────► Done
 //! ```
 //! A job may fail or be cancelled in any phase. The tables that it was creating are then dropped in
 //! the same command, so a partial table never becomes active.
@@ -314,12 +315,12 @@ impl Edit<'_> {
 
     fn end_job(&mut self, mut job: Job, state: JobState, at_ms: u64) -> Result<()> {
         self.replace_tasks(&mut job, &[])?;
+        if state != JobState::Cancelled {
+            self.learn_from(&job, at_ms);
+        }
         if job.kind() == JobKind::Scan {
             self.unset(Key::job(job.id));
             return Ok(());
-        }
-        if job.kind() == JobKind::Verify && state != JobState::Cancelled {
-            self.record_verification(&job);
         }
         let owns_archives = job.scans();
         for table in &mut job.tables {
@@ -339,18 +340,6 @@ impl Edit<'_> {
         (job.state, job.ended_ms) = (state as i32, at_ms);
         self.set(Record::Job(job));
         Ok(())
-    }
-
-    /// Copies the result of a verification into its backup, whose record outlives the job's.
-    fn record_verification(&mut self, job: &Job) {
-        let backup = self.state.job_named(JobKind::Backup, &job.source_uid);
-        if let Some(backup) = backup.filter(|backup| backup.state() == JobState::Completed) {
-            self.set(Record::Job(Job {
-                error: job.error.clone(),
-                error_code: job.error_code.clone(),
-                ..backup.clone()
-            }));
-        }
     }
 
     /// An active table stays, because it is complete and clients may have written to it.

@@ -9,6 +9,7 @@
 //! | `commands` | The commands that change them. |
 //! | `jobs`, `archives` | The effects of those commands. |
 //! | `timeline` | The claims by which a cluster finds that it was rolled back or copied. |
+//! | `verification` | What the verification of backups and recovery windows has found. |
 //! | `status` | Progress, recovery windows and the values of metrics. |
 
 mod archives;
@@ -19,12 +20,14 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod timeline;
+mod verification;
 
 pub use self::commands::*;
 pub use self::jobs::{TASKS_MAX, TASKS_PER_TABLE_MAX};
 pub use self::records::*;
 pub use self::status::{JobProgress, RecoveryWindow};
 pub use self::timeline::*;
+pub use self::verification::{ArchiveVerified, Hole, SuspectArchive, without_holes};
 use super::records::{Key, Record};
 use super::state::{Edit, Result, reject};
 use super::wire::MetaRejection;
@@ -59,6 +62,11 @@ impl Edit<'_> {
             Some(BackupCommand::NextClaim(next)) => self.next_claim(next),
             Some(BackupCommand::Resume(started_ms)) => Ok(self.resume_timeline(*started_ms)),
             Some(BackupCommand::Fork(fork)) => self.fork_timeline(fork, at_ms),
+            Some(BackupCommand::ArchiveVerified(done)) => self.archive_verified(done, at_ms),
+            Some(BackupCommand::SuspectArchive(suspect)) => Ok(self.suspect_archive(*suspect)),
+            Some(BackupCommand::BackupVerified(it)) => {
+                Ok(self.backup_verified(it.id, &it.code, &it.message, at_ms))
+            }
             None => reject(
                 MetaRejection::Invalid,
                 "this build does not support the backup command: upgrade all nodes first",

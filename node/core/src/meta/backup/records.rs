@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use prost::Message;
 
+use super::Hole;
 use crate::meta::records::{Table, TableState};
 
 /// The longest recovery window, in days.
@@ -115,6 +116,18 @@ pub struct Archive {
     /// The time up to which the history that a rollback has discarded continued the archive, or 0.
     #[prost(uint64, tag = "21")]
     pub continued: u64,
+    /// The times that cannot be restored, in order.
+    #[prost(message, repeated, tag = "22")]
+    pub holes: Vec<Hole>,
+    /// When all times were last verified, or 0 if they have not been since the archive was opened.
+    #[prost(uint64, tag = "23")]
+    pub verified_ms: u64,
+    /// The time at which the running verification continues, or 0 if none is running.
+    #[prost(uint64, tag = "24")]
+    pub verified_to: u64,
+    /// A time at which a reader has met a missing or corrupt object, until it is verified, or 0.
+    #[prost(uint64, tag = "25")]
+    pub suspect: u64,
 }
 
 /// The kind of a long operation.
@@ -132,6 +145,8 @@ pub enum JobKind {
     Verify = 5,
     /// A scan for point-in-time recovery. The cluster starts it, and removes it when it ends.
     Scan = 6,
+    /// Compares indexes with their tables. Each of the job's tables has one index.
+    VerifyIndexes = 7,
 }
 
 /// The outcome of a job so far.
@@ -235,6 +250,9 @@ pub struct Job {
     /// For a restore of all tables: up to 100 known tables that it leaves out, as `account/name`.
     #[prost(string, repeated, tag = "25")]
     pub skipped: Vec<String>,
+    /// When a completed backup was last read again, or 0 if it has not been.
+    #[prost(uint64, tag = "26")]
+    pub verified_ms: u64,
 }
 
 /// One table of a job.
@@ -308,7 +326,7 @@ pub struct Totals {
     /// The size of the items, in bytes.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
-    /// The number of items that an import has skipped.
+    /// The number of items that an import has skipped, or of wrong entries in an index.
     #[prost(uint64, tag = "3")]
     pub errors: u64,
 }
@@ -336,6 +354,9 @@ pub struct Task {
     pub reports: u64,
     #[prost(message, required, tag = "7")]
     pub progress: TaskProgress,
+    /// The global index whose entries the task compares with their items, or 0.
+    #[prost(uint64, tag = "8")]
+    pub keyspace: u64,
 }
 
 /// How far a task has come.

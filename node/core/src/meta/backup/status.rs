@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Archive, DAY_MS, Job, JobKind, JobState, Phase, Task, Totals};
+use super::{Archive, DAY_MS, Job, JobKind, JobState, Phase, Task, Totals, without_holes};
 use crate::meta::MetaState;
 use crate::meta::records::Table;
 use crate::time::HlcTimestamp;
@@ -124,16 +124,23 @@ impl MetaState {
             a.begins > 0 && (a.scans > 0 || !has_gap) && Some(&a.location) == location
         };
         let usable: Vec<&&Archive> = archives.iter().filter(is_usable).collect();
-        let latest_ms = usable
-            .last()
-            .map_or(enabled_ms, |last| wall_ms(last.latest()));
-        let begins_ms = usable
-            .first()
-            .map_or(enabled_ms, |first| wall_ms(first.begins));
+        // Each period has its first time, its last time, and its last time in this history.
+        let periods = usable.iter().flat_map(|archive| {
+            let periods = without_holes(archive.begins, archive.reach(), &archive.holes);
+            let own = |(first, last): (u64, u64)| (first, last, archive.latest().min(last));
+            periods.into_iter().map(own)
+        });
+        let periods: Vec<(u64, u64, u64)> = periods.collect();
+        let latest_ms = periods.last().map_or(enabled_ms, |last| wall_ms(last.2));
+        let begins_ms = periods.first().map_or(enabled_ms, |first| wall_ms(first.0));
         let oldest_ms = now_ms.saturating_sub(u64::from(backup.recovery_days) * DAY_MS);
-        let between = |pair: &[&&Archive]| (wall_ms(pair[0].reach()), wall_ms(pair[1].begins));
-        let mut gaps: Vec<(u64, u64)> = usable.windows(2).map(between).collect();
+        let between = |pair: &[(u64, u64, u64)]| (wall_ms(pair[0].1), wall_ms(pair[1].0));
+        let mut gaps: Vec<(u64, u64)> = periods.windows(2).map(between).collect();
         gaps.retain(|(_, end_ms)| *end_ms > oldest_ms);
+        // A window does not begin within a gap.
+        let first_gap = gaps.first().copied().filter(|gap| gap.0 < oldest_ms);
+        let oldest_ms = first_gap.map_or(oldest_ms, |gap| gap.1);
+        gaps.retain(|gap| Some(*gap) != first_gap);
         let is_protected = usable.last().is_some_and(|last| last.is_open());
         let is_interrupted = has_gap && !is_protected;
         if is_interrupted {

@@ -101,7 +101,8 @@ pub fn backups(
     if sections.is_empty() {
         sections.push("no backups and no recovery windows\n".to_owned());
         if !shows_clusters {
-            sections.push("to list those of another cluster, pass --from URL\n".to_owned());
+            let advice = "to list those of another cluster, pass --from URL or --from-cluster ID\n";
+            sections.push(advice.to_owned());
         }
     }
     if listed.truncated {
