@@ -16,6 +16,7 @@ use crate::api::{
     self, FETCH_UNIT_BYTES, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows,
     RowsResponse, TtlFilter,
 };
+use crate::meta::scrub::{Checksum, ScrubCursor};
 use crate::store::{self, ColumnFamily, KeyRange, Reader};
 
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
@@ -318,6 +319,47 @@ fn corrupt(row: &[u8], detail: &dyn std::fmt::Display) -> store::Error {
     store::Error::Corrupt {
         place,
         detail: detail.to_string(),
+    }
+}
+
+/// The rows of one step of a scrub.
+#[derive(Clone, Debug)]
+pub struct ChecksumRequest {
+    pub(crate) ranges: Vec<KeyRange>,
+    pub(crate) from: ScrubCursor,
+    pub(crate) max_bytes: u64,
+}
+
+impl ChecksumRequest {
+    /// Reads and hashes the rows.
+    ///
+    /// # Errors
+    /// Fails if the engine cannot read them.
+    pub fn run(&self, reader: &dyn Reader) -> store::Result<Checksum> {
+        let (mut hasher, mut result) = (crc32fast::Hasher::new(), Checksum::default());
+        for (number, range) in (0..).zip(&self.ranges).skip(self.from.range as usize) {
+            let mut range = range.clone();
+            if number == self.from.range {
+                range.start = range.start.max(self.from.key.clone());
+            }
+            reader.scan(&range, false, &mut |key, value| {
+                for part in [key, value] {
+                    hasher.update(&(part.len() as u64).to_be_bytes());
+                    hasher.update(part);
+                    result.bytes += part.len() as u64;
+                }
+                result.next = (result.bytes >= self.max_bytes).then(|| ScrubCursor {
+                    range: number,
+                    key: [key, &[0]].concat().into(),
+                });
+                result.next.is_none()
+            })?;
+            if result.next.is_some() {
+                break;
+            }
+        }
+        result.crc = hasher.finalize();
+        Ok(result)
     }
 }
 

@@ -13,7 +13,7 @@ use raft::eraftpb::HardState;
 
 use crate::consensus::{GroupLog, RaftGroup};
 use crate::ids::{GroupId, NodeId, ReplicaId};
-use crate::leaderless::replay_journals;
+use crate::leaderless::{journaled_writes, stored_ranges};
 use crate::meta::MetaState;
 use crate::meta_replica::Metadata;
 use crate::partition::command::{Command, CommandKind, ReplicaState};
@@ -84,7 +84,7 @@ fn contains(range: &KeyRange, column_family: ColumnFamily, key: &[u8]) -> bool {
 }
 
 impl Overlay<'_> {
-    pub(crate) fn write(&mut self, batch: Batch) {
+    fn write(&mut self, batch: Batch) {
         for op in batch.ops {
             match op {
                 Op::Put {
@@ -192,12 +192,9 @@ pub fn replay<'a>(engine: &'a (dyn Reader + Sync), logs: &[RecoveredLog]) -> Rep
         };
         let _ = replayed.replay_group(metadata, None);
     }
-    match replay_journals(&mut replayed.rows, logs) {
-        Ok(replicas) => replayed.replicas.extend(replicas),
-        Err(error) => {
-            let problem = format!("its leaderless replicas cannot be read: {}", cause(&error));
-            replayed.problems.push(problem);
-        }
+    if let Err(error) = replayed.replay_journals(logs) {
+        let problem = format!("its leaderless replicas cannot be read: {}", cause(&error));
+        replayed.problems.push(problem);
     }
     replayed.replicas.sort_by(|a, b| a.start.cmp(&b.start));
     replayed
@@ -248,6 +245,20 @@ fn committed_group(state: &ReplicaState, log: &RecoveredLog) -> Option<RaftGroup
 }
 
 impl Replayed<'_> {
+    /// Adds the leaderless replicas, which have no term and no voters.
+    fn replay_journals(&mut self, logs: &[RecoveredLog]) -> Result<(), Error> {
+        self.rows.write(journaled_writes(logs)?);
+        for (range, has_log) in stored_ranges(&self.rows, logs)? {
+            self.replicas.push(SurvivingReplica {
+                start: range.start,
+                end: range.end,
+                has_log,
+                ..SurvivingReplica::default()
+            });
+        }
+        Ok(())
+    }
+
     fn replay_groups(&mut self, logs: &[RecoveredLog]) -> Result<(), Error> {
         let logs: BTreeMap<_, _> = logs.iter().map(|log| (log.replica, log)).collect();
         let mut states = read_states(&self.rows)?;

@@ -15,18 +15,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use prost::Message;
 use raft::eraftpb::Entry;
 
 use crate::context::Context;
 use crate::context::io::{Lane, Output};
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::GroupRecord;
-use crate::meta::scrub::Scrub;
+use crate::meta::scrub::{Checksum, ChecksumResponse, Scrub, ScrubCursor, ScrubState};
 use crate::mutants::{Mutant, active};
 use crate::partition::command::{Command, CommandKind, replica_ranges};
-use crate::store::{self, ColumnFamily, KeyRange, Reader};
+use crate::read::ChecksumRequest;
+use crate::store::{ColumnFamily, KeyRange};
 use crate::wire::{PeerMessage, Target};
 
 /// How long a leader waits for the checksums of a step, in µs.
@@ -39,109 +38,6 @@ const PAUSE_MAX_US: u64 = 2_000_000;
 const RUNNING_MAX: usize = 16;
 /// A replica reads no more than this in one step, whatever the command says, in bytes.
 const STEP_BYTES_MAX: u64 = 64 << 20;
-
-/// A position in the ranges of a replica.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub struct ScrubCursor {
-    /// The index in [`replica_ranges`].
-    #[prost(uint32, tag = "1")]
-    pub range: u32,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub key: Bytes,
-}
-
-/// How far a group has come in a pass. A `Checksum` command replaces it.
-#[derive(Clone, PartialEq, Message)]
-pub struct ScrubState {
-    #[prost(uint64, tag = "1")]
-    pub pass: u64,
-    /// Where the current step begins, or `None` once the group is done.
-    #[prost(message, optional, tag = "2")]
-    pub cursor: Option<ScrubCursor>,
-    /// The step ends with the row that reaches this size, in bytes.
-    #[prost(uint64, tag = "3")]
-    pub step_bytes: u64,
-    /// The size of the rows before the cursor, in bytes.
-    #[prost(uint64, tag = "4")]
-    pub done_bytes: u64,
-    /// Some voter could not be compared.
-    #[prost(bool, tag = "5")]
-    pub is_unverified: bool,
-    /// The replicas differ, and no majority of them agrees.
-    #[prost(bool, tag = "6")]
-    pub is_inconsistent: bool,
-    /// The nodes whose replicas differ from the majority.
-    #[prost(uint64, repeated, tag = "7")]
-    pub wrong_nodes: Vec<u64>,
-}
-
-/// The result of one step on one replica.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub struct Checksum {
-    /// The CRC-32 of the rows with their lengths.
-    #[prost(fixed32, tag = "1")]
-    pub crc: u32,
-    #[prost(uint64, tag = "2")]
-    pub bytes: u64,
-    /// Where the next step begins, or `None` after the last row.
-    #[prost(message, optional, tag = "3")]
-    pub next: Option<ScrubCursor>,
-}
-
-/// A replica's response to the `Checksum` command at `index`.
-#[derive(Clone, PartialEq, Message)]
-pub struct ChecksumResponse {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(uint64, tag = "2")]
-    pub index: u64,
-    #[prost(uint64, tag = "3")]
-    pub replica: u64,
-    /// `None` if the replica could not read its rows.
-    #[prost(message, optional, tag = "4")]
-    pub checksum: Option<Checksum>,
-}
-
-/// The rows of one step.
-#[derive(Clone, Debug)]
-pub struct ChecksumRequest {
-    ranges: Vec<KeyRange>,
-    from: ScrubCursor,
-    max_bytes: u64,
-}
-
-impl ChecksumRequest {
-    /// Reads and hashes the rows.
-    ///
-    /// # Errors
-    /// Fails if the engine cannot read them.
-    pub fn run(&self, reader: &dyn Reader) -> store::Result<Checksum> {
-        let (mut hasher, mut result) = (crc32fast::Hasher::new(), Checksum::default());
-        for (number, range) in (0..).zip(&self.ranges).skip(self.from.range as usize) {
-            let mut range = range.clone();
-            if number == self.from.range {
-                range.start = range.start.max(self.from.key.clone());
-            }
-            reader.scan(&range, false, &mut |key, value| {
-                for part in [key, value] {
-                    hasher.update(&(part.len() as u64).to_be_bytes());
-                    hasher.update(part);
-                    result.bytes += part.len() as u64;
-                }
-                result.next = (result.bytes >= self.max_bytes).then(|| ScrubCursor {
-                    range: number,
-                    key: [key, &[0]].concat().into(),
-                });
-                result.next.is_none()
-            })?;
-            if result.next.is_some() {
-                break;
-            }
-        }
-        result.crc = hasher.finalize();
-        Ok(result)
-    }
-}
 
 /// A step that this reactor has proposed.
 #[derive(Debug)]

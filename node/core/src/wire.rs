@@ -319,7 +319,7 @@ pub enum PeerMessage {
     #[prost(message, tag = "29")]
     ReplicaResponse(quorum::ReplicaResponse),
     #[prost(message, tag = "18")]
-    ChecksumResponse(crate::scrub::ChecksumResponse),
+    ChecksumResponse(crate::meta::scrub::ChecksumResponse),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -386,14 +386,14 @@ fn broken() -> Vec<(KvClusterSpec, Option<KvClusterSpec>)> {
             ..base()
         }),
         alone(KvClusterSpec {
-            upgrade: Some(Upgrade {
-                soak: Some("10".into()),
+            scrub: Some(Scrub {
+                interval: Some("0h".into()),
             }),
             ..base()
         }),
         alone(KvClusterSpec {
-            scrub: Some(Scrub {
-                interval: Some("0h".into()),
+            upgrade: Some(Upgrade {
+                soak: Some("10".into()),
             }),
             ..base()
         }),

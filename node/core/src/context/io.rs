@@ -15,10 +15,11 @@ use crate::events::Event;
 pub use crate::gateway::Request;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
+use crate::meta::scrub::Checksum;
 use crate::meta::wire::{Change, Outcome, TableName};
 use crate::partition::ReadResult;
 use crate::partition::split::SplitInit;
-use crate::scrub::{Checksum, ChecksumRequest};
+use crate::read::ChecksumRequest;
 use crate::store::{Batch, ColumnFamily, KeyRange, LogWrite, Op};
 
 /// A write transaction. Either all of its writes happen or none does.

@@ -1,6 +1,7 @@
-//! The metadata of scrubs: the latest pass, and what the passes have found. See
+//! The records of scrubs: the latest pass, its steps, and what the passes have found. See
 //! `docs/architecture/corruption.md`.
 
+use bytes::Bytes;
 use prost::Message;
 
 use super::MetaState;
@@ -71,6 +72,68 @@ pub struct Damage {
     pub at_ms: u64,
     #[prost(string, tag = "3")]
     pub detail: String,
+}
+
+/// A position in the ranges of a replica.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub struct ScrubCursor {
+    /// The index in the list of the replica's ranges.
+    #[prost(uint32, tag = "1")]
+    pub range: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: Bytes,
+}
+
+/// How far a group has come in a pass. A `Checksum` command replaces it.
+#[derive(Clone, PartialEq, Message)]
+pub struct ScrubState {
+    #[prost(uint64, tag = "1")]
+    pub pass: u64,
+    /// Where the current step begins, or `None` once the group is done.
+    #[prost(message, optional, tag = "2")]
+    pub cursor: Option<ScrubCursor>,
+    /// The step ends with the row that reaches this size, in bytes.
+    #[prost(uint64, tag = "3")]
+    pub step_bytes: u64,
+    /// The size of the rows before the cursor, in bytes.
+    #[prost(uint64, tag = "4")]
+    pub done_bytes: u64,
+    /// Some voter could not be compared.
+    #[prost(bool, tag = "5")]
+    pub is_unverified: bool,
+    /// The replicas differ, and no majority of them agrees.
+    #[prost(bool, tag = "6")]
+    pub is_inconsistent: bool,
+    /// The nodes whose replicas differ from the majority.
+    #[prost(uint64, repeated, tag = "7")]
+    pub wrong_nodes: Vec<u64>,
+}
+
+/// The result of one step on one replica.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
+pub struct Checksum {
+    /// The CRC-32 of the rows with their lengths.
+    #[prost(fixed32, tag = "1")]
+    pub crc: u32,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// Where the next step begins, or `None` after the last row.
+    #[prost(message, optional, tag = "3")]
+    pub next: Option<ScrubCursor>,
+}
+
+/// A replica's response to the `Checksum` command at `index`.
+#[derive(Clone, PartialEq, Message)]
+pub struct ChecksumResponse {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+    #[prost(uint64, tag = "3")]
+    pub replica: u64,
+    /// `None` if the replica could not read its rows.
+    #[prost(message, optional, tag = "4")]
+    pub checksum: Option<Checksum>,
 }
 
 /// A command with the time of its request.

@@ -742,7 +742,7 @@ pub struct GroupReport {
     pub backfills: Vec<BackfillReport>,
     /// The group's progress in the running scrub, without the key of its cursor.
     #[prost(message, optional, boxed, tag = "90")]
-    pub scrub: Option<Box<crate::scrub::ScrubState>>,
+    pub scrub: Option<Box<crate::meta::scrub::ScrubState>>,
 }
 
 /// How much of a partition has been added to a new index.

@@ -4,8 +4,7 @@
 use super::Metadata;
 use crate::consensus::RaftGroup;
 use crate::meta::records::GroupRecord;
-use crate::meta::scrub::{Damage, FINDINGS_MAX, Finding, Scrub, ScrubCommand};
-use crate::scrub::ScrubState;
+use crate::meta::scrub::{Damage, FINDINGS_MAX, Finding, Scrub, ScrubCommand, ScrubState};
 use crate::time::Now;
 
 /// The interval between the checks, in µs.

@@ -9,7 +9,7 @@ use prost::Message;
 
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
-use crate::scrub::ScrubState;
+use crate::meta::scrub::ScrubState;
 use crate::store::{ColumnFamily, KeyRange};
 use crate::wire::RequestId;
 

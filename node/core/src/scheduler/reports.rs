@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::load::request_load;
 use crate::meta::MetaState;
 use crate::meta::records::{Member, Role};
+use crate::meta::scrub::ScrubState;
 use crate::meta::wire::{GroupReport, Heat, NodeReport, ReplicaReport};
-use crate::scrub::ScrubState;
 
 /// A node that has not reported for this long is down, in microseconds.
 pub const DOWN_US: u64 = 5_000_000;

@@ -22,7 +22,7 @@ use self::journal::{Journal, state_range};
 pub use self::ranges::LocalReplica;
 use self::rows::data_range;
 pub use self::rows::{expires_items, hint_key, is_first_member, row_of_hint};
-pub(crate) use self::salvage::replay_journals;
+pub(crate) use self::salvage::{journaled_writes, stored_ranges};
 use self::serve::{Job, PendingRead};
 pub use self::tree::FANOUT;
 #[cfg(test)]

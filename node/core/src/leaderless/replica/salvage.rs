@@ -1,4 +1,6 @@
-//! Applies the journals of a disk for [`crate::salvage`].
+//! Reads the journals and the replicas of a disk for a salvage.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -6,41 +8,37 @@ use prost::Message as _;
 use super::journal::{JournalEntry, REPLICA_KEY, STATE_PREFIX};
 use super::ranges::LocalReplicaState;
 use crate::replica::recover::{Error, rows};
-use crate::salvage::{Overlay, SurvivingReplica};
-use crate::store::{Batch, ColumnFamily, KeyRange, RecoveredLog, root_of_log};
+use crate::store::{Batch, ColumnFamily, KeyRange, Reader, RecoveredLog, root_of_log};
 
-/// Applies all journals, and returns the leaderless replicas. These have no term and no voters.
-pub(crate) fn replay_journals(
-    engine: &mut Overlay<'_>,
-    logs: &[RecoveredLog],
-) -> Result<Vec<SurvivingReplica>, Error> {
-    let journals = || {
-        logs.iter()
-            .filter_map(|it| Some((root_of_log(it.replica)?, it)))
-    };
-    for entry in journals().flat_map(|(_, log)| &log.entries) {
-        let mut batch = Batch::default();
+/// Returns the writes of all journals, in order.
+pub(crate) fn journaled_writes(logs: &[RecoveredLog]) -> Result<Batch, Error> {
+    let mut batch = Batch::default();
+    let journals = logs.iter().filter(|it| root_of_log(it.replica).is_some());
+    for entry in journals.flat_map(|log| &log.entries) {
         for write in JournalEntry::decode(entry.data.clone())?.writes {
             write.add_to(&mut batch);
         }
-        engine.write(batch);
     }
+    Ok(batch)
+}
+
+/// Returns the range of each leaderless replica, and whether its journal is among `logs`.
+pub(crate) fn stored_ranges(
+    engine: &dyn Reader,
+    logs: &[RecoveredLog],
+) -> Result<Vec<(Range<Bytes>, bool)>, Error> {
     let states = KeyRange {
         column_family: ColumnFamily::State,
         start: Bytes::from_static(&[STATE_PREFIX]),
         end: Bytes::from_static(&[STATE_PREFIX + 1]),
     };
-    let mut replicas = Vec::new();
+    let mut ranges = Vec::new();
     for (_, key, value) in rows(engine, &[states])? {
         if let Some((root, [REPLICA_KEY, ..])) = key[1..].split_first_chunk() {
-            let state = LocalReplicaState::decode(value)?;
-            replicas.push(SurvivingReplica {
-                start: state.start,
-                end: state.end,
-                has_log: journals().any(|(id, _)| id == u64::from_be_bytes(*root)),
-                ..SurvivingReplica::default()
-            });
+            let (state, root) = (LocalReplicaState::decode(value)?, u64::from_be_bytes(*root));
+            let has_journal = logs.iter().any(|it| root_of_log(it.replica) == Some(root));
+            ranges.push((state.start..state.end, has_journal));
         }
     }
-    Ok(replicas)
+    Ok(ranges)
 }
