@@ -185,7 +185,7 @@ pub fn replay<'a>(engine: &'a (dyn Reader + Sync), logs: &[RecoveredLog]) -> Rep
             cause(&error)
         );
         replayed.problems.push(problem);
-        // The records of the metadata are in other files, and say which ranges the node had.
+        // The metadata is in other files, and says which ranges the node had.
         let metadata = ReplicaState {
             group: GroupId::META.0,
             ..ReplicaState::default()
