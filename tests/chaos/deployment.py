@@ -1,6 +1,7 @@
 """Two regions and a proxy as real processes, on file systems that can lose power."""
 
 import contextlib
+import os
 import shutil
 
 from harness import cache
@@ -149,6 +150,10 @@ class Deployment:
         """Discards the unsynced data of `disks`. Returns a function that restores the power."""
         # A running operator would take the empty mount point for a lost volume.
         region.kill_operator()
+        # The checkers and whoever studies a failure need the logs, which nobody else syncs.
+        for path in self._logs(region):
+            with contextlib.suppress(OSError), open(path, "rb") as log:
+                os.fsync(log.fileno())
         for disk in disks:
             disk.cut_power()
         kill()
@@ -162,13 +167,17 @@ class Deployment:
 
         return restore
 
+    @staticmethod
+    def _logs(region):
+        return [*region.dir.glob("nodes/*/log*"), *region.dir.glob("caches/*/log*")]
+
     def save_logs(self, folder):
         """Copies the logs of the operators, and of the nodes and proxies that still exist."""
         for region in self.regions.values():
             (folder / region.name).mkdir(parents=True)
             for path in region.root.glob("operator*.log"):
                 shutil.copy(path, folder / region.name)
-            for path in (*region.dir.glob("nodes/*/log*"), *region.dir.glob("caches/*/log*")):
+            for path in self._logs(region):
                 with contextlib.suppress(OSError):
                     shutil.copy(path, folder / region.name / f"{path.parent.name}.{path.name}")
 

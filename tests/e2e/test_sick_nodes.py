@@ -167,16 +167,21 @@ def test_a_node_exits_after_its_disk_has_stalled_for_a_minute(cluster):
     assert "unlike its peers" in (rides.node_dir(victim) / "log").read_text()
 
 
+def fill_files(rides):
+    """Writes items whose next read needs the disk."""
+    # Each item fills a block of its own.
+    backups.put_all(rides.client(), TABLE, [{"id": {"S": key}, "v": {"N": "1"}, "pad": {"S": "x" * 8000}} for key in KEYS])
+    # An orderly stop moves the items to files, and the restart empties the caches.
+    rides.stop()
+    rides.start()
+
+
 @pytest.mark.parametrize("send", [read, write_or_read])
 def test_requests_only_pause_when_the_reads_of_one_node_stall(cluster, log_result, send):
     rides = cluster()
     rides.write("spec:\n  nodes: 3\n  drainSeconds: 0\n")
     faults = start(rides)
-    # Each item fills a block of its own, so the first read of each item needs the disk.
-    backups.put_all(rides.client(), TABLE, [{"id": {"S": key}, "v": {"N": "1"}, "pad": {"S": "x" * 8000}} for key in KEYS])
-    # An orderly stop moves the items to files, and the restart empties the caches.
-    rides.stop()
-    rides.start()
+    fill_files(rides)
     victim, others = choose_victim(rides)
     traffic, _ = measure(rides, others, send, lambda: faults.stall_reads(victim))
     assert faults.affected_calls(victim, READS) > 0
@@ -309,6 +314,21 @@ def test_requests_through_a_proxy_only_pause_when_the_syncs_of_one_node_stall(cl
     victim, _ = choose_victim(rides)
     traffic, _ = measure(rides, proxies, write_or_read, lambda: faults.stall_syncs(victim), clients_each=4)
     assert faults.affected_calls(victim, SYNCS) > 0
+    assert_only_paused(traffic, log_result)
+
+
+def test_requests_through_a_proxy_only_pause_when_the_reads_of_one_node_stall(cluster, log_result):
+    """One reactor is stuck with the proxy's calls, while another thread responds to heartbeats."""
+    rides = cluster()
+    rides.env["RINGKV_THREADS"] = "4"
+    faults = Faults(rides)
+    proxies = cache.start(rides)
+    create_table(rides.client(), TABLE)
+    fill_files(rides)
+    cache.wait_for_proxy(rides, 1)
+    victim, _ = choose_victim(rides)
+    traffic, _ = measure(rides, proxies, write_or_read, lambda: faults.stall_reads(victim), clients_each=4)
+    assert faults.affected_calls(victim, READS) > 0
     assert_only_paused(traffic, log_result)
 
 

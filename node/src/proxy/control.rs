@@ -88,7 +88,9 @@ impl Proxy {
             .map(|response| response.into_inner())
         {
             Ok(response) => {
-                let health = if response.stopping {
+                let health = if response.impaired {
+                    Health::Impaired
+                } else if response.stopping {
                     Health::Stopping
                 } else {
                     Health::Up

@@ -48,15 +48,26 @@ const REPLY_GRACE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const CERTIFICATE_POLL: Duration = Duration::from_secs(2);
 
-/// What the last heartbeat or call has shown of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What the last heartbeat or call has shown of a node, from best to worst. A node gets requests
+/// only if no other is in a better state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Health {
     Up,
-    /// The node is stopping or unhealthy. It gets requests only if no other node is up.
+    /// The node finishes the calls that it has.
     Stopping,
-    /// A heartbeat is overdue. The node gets requests only if no other node responds.
+    /// The node reports that it is sick. It responds to heartbeats even if its reactors are stuck.
+    Impaired,
+    /// A heartbeat is overdue.
     Late,
+    /// The node gets no requests.
     Down,
+}
+
+impl Health {
+    /// Returns whether the calls that the node has may never finish.
+    fn may_be_stuck(self) -> bool {
+        self >= Health::Impaired
+    }
 }
 
 /// Why a call has no reply.
@@ -157,11 +168,11 @@ impl Link {
         unless(give_up, reply).await
     }
 
-    /// Waits until the node's heartbeats turn late or stop.
+    /// Waits until the node's health declines to a state in which it may be stuck.
     async fn turns_worse(&self) {
         let mut health = self.health.subscribe();
-        let was_late = *health.borrow() == Health::Late;
-        let is_worse = |now: &Health| *now == Health::Down || *now == Health::Late && !was_late;
+        let before = *health.borrow();
+        let is_worse = |now: &Health| *now == Health::Down || now.may_be_stuck() && *now > before;
         let _ = health.wait_for(is_worse).await;
     }
 
@@ -346,7 +357,7 @@ impl Pool {
     pub fn any_link(&self) -> Option<Arc<Link>> {
         let links = self.links();
         let next = self.next_link.fetch_add(1, Ordering::Relaxed);
-        [Health::Up, Health::Stopping, Health::Late]
+        [Health::Up, Health::Stopping, Health::Impaired, Health::Late]
             .into_iter()
             .find_map(|health| {
                 let usable: Vec<_> = links
@@ -452,13 +463,13 @@ impl Pool {
         Err(Error::Unavailable(problem.unwrap_or_else(unreachable)))
     }
 
-    /// Waits until `link` is late or down while another node is up. If all nodes are late, a retry
+    /// Waits until `link` may be stuck while another node is up. If all nodes are late, a retry
     /// would only add to their load.
     async fn finds_better_node(&self, link: &Link) {
         let is_up = |link: &Arc<Link>| link.health() == Health::Up;
-        let is_late = |health: &Health| matches!(health, Health::Late | Health::Down);
+        let is_stuck = |health: &Health| health.may_be_stuck();
         let mut health = link.health.subscribe();
-        while health.wait_for(is_late).await.is_ok() && !self.links().iter().any(is_up) {
+        while health.wait_for(is_stuck).await.is_ok() && !self.links().iter().any(is_up) {
             sleep(HEARTBEAT_INTERVAL).await;
         }
     }

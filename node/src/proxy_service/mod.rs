@@ -171,9 +171,9 @@ impl Proxy for ProxyService {
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let backend = self.backend()?;
         let health = backend.mailboxes.health.assessment();
-        let is_impaired = health.is_impaired() || health.is_isolated;
         Ok(Response::new(HeartbeatResponse {
-            stopping: is_impaired || backend.is_stopping.load(Ordering::Relaxed),
+            stopping: backend.is_stopping.load(Ordering::Relaxed),
+            impaired: health.is_impaired() || health.is_isolated,
             commands: self.registry.on_heartbeat(request.into_inner()),
         }))
     }
