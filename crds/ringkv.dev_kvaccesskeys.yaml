@@ -65,6 +65,10 @@ spec:
                 description: 'How long the previous key stays valid after a rotation, such as `30m`. With `0s`, it is revoked at once. Default: 1h.'
                 maxLength: 7
                 type: string
+              quotaPercent:
+                description: 'Percentage of the cluster''s tables, partition replicas, backups and other shared resources that the key''s tables may use, from 1 to 100. The key can then create no more. Default: 25 with `tables`, and otherwise 100.'
+                format: int32
+                type: integer
               role:
                 description: '`ReadOnly` reads items and streams, and lists and describes resources. `ReadWrite` also writes items. `Admin` also creates, changes and deletes tables, policies and backups. Required.'
                 enum:
@@ -101,6 +105,9 @@ spec:
             - fieldPath: .tables
               message: must be table names of 3 to 255 characters from a-z, A-Z, 0-9, '_', '.' and '-', or prefixes of them followed by '*'
               rule: '!has(self.tables) || self.tables.all(name, name.matches(''^([a-zA-Z0-9_.-]{3,255}|[a-zA-Z0-9_.-]{1,254}[*])$''))'
+            - fieldPath: .quotaPercent
+              message: must be from 1 to 100
+              rule: '!has(self.quotaPercent) || (self.quotaPercent >= 1 && self.quotaPercent <= 100)'
             - fieldPath: .account
               message: must be 12 digits
               rule: (!has(self.account) || self.account.matches('^[0-9]{12}$'))

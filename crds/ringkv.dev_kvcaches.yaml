@@ -2328,7 +2328,7 @@ spec:
                     type: object
                 type: object
               tables:
-                description: 'Tables to cache, at most 64. The first entry that matches a table applies. Requests for other tables, and for leaderless tables, are only passed on. Default: none.'
+                description: 'Tables to cache, at most 64. A table''s own entry applies, or else the one with its longest prefix. Requests for other tables, and for leaderless tables, are only passed on. Default: none.'
                 items:
                   description: Tables to cache, together with their indexes.
                   properties:

@@ -3200,7 +3200,7 @@ spec:
                 type: integer
               conditions:
                 default: []
-                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused and Hibernated are present only when they apply. A hibernated cluster has no Ready.'
+                description: 'Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey, SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused, Hibernated and EncryptionIgnored are present only when they apply. A hibernated cluster has no Ready.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -71,6 +71,9 @@ enum Command {
         /// changes.
         #[arg(long)]
         to: Edge,
+        /// Also reset if the table's earlier stream has changes that were not delivered.
+        #[arg(long)]
+        discard_unread: bool,
     },
     /// Process the dead letters again, and remove those that succeed.
     Redrive(Target),
@@ -305,12 +308,16 @@ async fn execute(command: Command) -> Result<(), Error> {
         Command::Pause(target) => commands::set_paused(&target.open()?, true).await?,
         Command::Resume(target) => commands::set_paused(&target.open()?, false).await?,
         Command::Redrive(target) => commands::redrive(&target.open()?).await?,
-        Command::Reset { target, to } => {
+        Command::Reset {
+            target,
+            to,
+            discard_unread,
+        } => {
             let start = match to {
                 Edge::Oldest => Start::Oldest,
                 Edge::Latest => Start::Latest,
             };
-            commands::reset(&target.open()?, start).await?
+            commands::reset(&target.open()?, start, discard_unread).await?
         }
     };
     // The reader may have closed the pipe.

@@ -15,6 +15,8 @@ use crate::{aggregate, discovery};
 
 /// `status` reads at most this many pages of the dead-letter table.
 const COUNTED_PAGES_MAX: usize = 16;
+/// `redrive` gives up on a sink that is unavailable for this many letters in a row.
+const FAILURES_MAX: usize = 10;
 
 /// Returns the status as text or as JSON.
 pub async fn status(context: &Context, as_json: bool) -> Result<String, Problem> {
@@ -69,10 +71,17 @@ pub async fn set_paused(context: &Context, paused: bool) -> Result<String, Probl
 }
 
 /// Moves all checkpoints to one end of the source's current stream.
-pub async fn reset(context: &Context, start: Start) -> Result<String, Problem> {
+///
+/// # Errors
+/// Also fails if `start` is the oldest change, but an earlier stream has unread changes that
+/// `may_discard` does not allow to lose.
+pub async fn reset(context: &Context, start: Start, may_discard: bool) -> Result<String, Problem> {
     let mut is_done = false;
     while !is_done {
         let (view, _) = read_view(context).await?;
+        if start == Start::Oldest && !may_discard {
+            discovery::check_nothing_is_left(context, &view).await?;
+        }
         context
             .tables
             .create_others(&context.client, &context.pipeline)
@@ -95,7 +104,7 @@ pub async fn reset(context: &Context, start: Start) -> Result<String, Problem> {
 /// Also fails, after all letters, if some remain.
 pub async fn redrive(context: &Context) -> Result<String, Problem> {
     read_view(context).await?;
-    let sink = Sink::of(context);
+    let (sink, mut failures) = (Sink::of(context), 0);
     let (mut done, mut left, mut example, mut cursor) = (0, 0, None, None);
     loop {
         let items;
@@ -108,7 +117,7 @@ pub async fn redrive(context: &Context) -> Result<String, Problem> {
                 continue;
             };
             let reason = match (&sink, context.pipeline.aggregation()) {
-                (Some(sink), _) => deliver(context, sink, &letter).await?,
+                (Some(sink), _) => deliver(context, sink, &letter, &mut failures).await?,
                 (None, Some(totals)) => aggregate::redrive(context, totals, &letter).await?,
                 (None, None) => None,
             };
@@ -134,18 +143,25 @@ pub async fn redrive(context: &Context) -> Result<String, Problem> {
 }
 
 /// Delivers and deletes a dead letter. Returns the reason if the sink rejects it again.
+/// `failures` counts the letters in a row for which the sink was unavailable.
 async fn deliver(
     context: &Context,
     sink: &Sink,
     letter: &Letter,
+    failures: &mut usize,
 ) -> Result<Option<String>, Problem> {
     let record = match Record::parse(&letter.text) {
         Ok(record) => record,
         Err(error) => return Ok(Some(format!("the record is invalid: {error}"))),
     };
-    match sink.send(context, &record).await {
+    let outcome = sink.send(context, &record).await;
+    *failures = match outcome {
+        Err(Failure::Unavailable(_)) => *failures + 1,
+        _ => 0,
+    };
+    match outcome {
         Ok(()) => letter.delete_from(context, 0).await?,
-        Err(failure @ Failure::Unavailable(_)) => return Err(failure.into()),
+        Err(failure) if *failures >= FAILURES_MAX => return Err(failure.into()),
         Err(failure) => return Ok(Some(failure.to_string())),
     }
     Ok(None)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::AtomicBool;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use kv_pipeline_spec::valid::Pipeline;
@@ -33,8 +33,8 @@ pub struct Context {
     pub unfinished: Mutex<Arc<BTreeSet<String>>>,
     /// The ID in the control item, when it was last read.
     pub id: Mutex<String>,
-    /// The number of records that the sink has rejected since it last accepted one.
-    pub rejections: AtomicUsize,
+    /// Whether the journal's stream has been disabled, so that no worker would read a new post.
+    pub is_journal_closed: AtomicBool,
 }
 
 impl Context {
@@ -54,7 +54,7 @@ impl Context {
             pages: Semaphore::new(PAGES_MAX),
             unfinished: Mutex::default(),
             id: Mutex::default(),
-            rejections: AtomicUsize::new(0),
+            is_journal_closed: AtomicBool::new(false),
         })
     }
 

@@ -2,12 +2,13 @@
 //! afterwards. It also notices shards that have disappeared unread.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use kv_pipeline_spec::spec::Start;
 use kv_pipeline_spec::status::State;
 use kv_pipeline_spec::valid::Input;
 
-use crate::balance::data_lost;
+use crate::balance::{View, data_lost};
 use crate::client::items::If;
 use crate::client::streams::{Origin, Shard};
 use crate::context::{Context, now_ms};
@@ -31,6 +32,7 @@ pub async fn set_up(context: &Context) -> Result<(), Problem> {
             .iter()
             .try_for_each(|control| check_definition(context, control))?;
         tables.create_others(client, pipeline).await?;
+        check_filter(context).await?;
         let start = match pipeline.input {
             Input::Table { start, .. } => start,
             Input::Http => Start::Oldest,
@@ -44,6 +46,55 @@ pub async fn set_up(context: &Context) -> Result<(), Problem> {
             return Ok(());
         }
     }
+}
+
+/// Rejects a filter that no record of the source's stream has the attributes for.
+async fn check_filter(context: &Context) -> Result<(), Problem> {
+    let (Some(filter), source) = (&context.pipeline.filter, &context.tables.inputs[0]) else {
+        return Ok(());
+    };
+    let table = tables::describe(&context.client, source)
+        .await?
+        .unwrap_or_default();
+    let is_key = |name: &str| {
+        let mut keys = table["KeySchema"].as_array().into_iter().flatten();
+        keys.any(|key| key["AttributeName"] == name)
+    };
+    match filter.paths().into_iter().find(|path| !is_key(path.head())) {
+        Some(path) if table["StreamSpecification"]["StreamViewType"] == "KEYS_ONLY" => {
+            let message = format!(
+                "the filter needs the attribute {}, but the stream of table {source} has only \
+                keys; choose another view type, or filter by the key",
+                path.head()
+            );
+            Err(Problem::new(State::Misconfigured, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a reset that would leave behind the unread changes of a stream that was replaced.
+pub async fn check_nothing_is_left(context: &Context, view: &View) -> Result<(), Problem> {
+    let is_unread = |one: &Checkpoint| one.tier == 0 && !one.finished;
+    let Some(old) = view.control.streams.first() else {
+        return Ok(());
+    };
+    if view.control.lost.is_some() || !view.checkpoints.iter().any(is_unread) {
+        return Ok(());
+    }
+    let source = &context.tables.inputs[0];
+    let is_readable = match context.client.describe_stream(old).await {
+        Err(error) if error.is_not_found() => false,
+        other => other.map(|_| true)?,
+    };
+    if is_readable && current_stream(context, source).await?.0 != *old {
+        let message = format!(
+            "the earlier stream of table {source} has not been read to its end; let the pipeline \
+            run until its state is SourceEnded, or pass --discard-unread"
+        );
+        return Err(Problem::new(State::Misconfigured, message));
+    }
+    Ok(())
 }
 
 /// Rejects a spec that differs in an immutable field from the one that created the checkpoints.
@@ -249,7 +300,17 @@ pub async fn refresh(context: &Context) -> Result<(), Problem> {
             );
             Err(Problem::new(State::SourceEnded, message))
         };
-        let stream = match context.client.describe_stream(arn).await {
+        let stream = context.client.describe_stream(arn).await;
+        let is_closed = match &stream {
+            Ok(stream) => Some(stream.stream_status != "ENABLED"),
+            Err(error) => error.is_not_found().then_some(true),
+        };
+        if let Some(is_closed) = is_closed.filter(|_| tier == 0) {
+            context
+                .is_journal_closed
+                .store(is_closed, Ordering::Relaxed);
+        }
+        let stream = match stream {
             // This loss is not recorded, because a key without access gets the same error.
             Err(error) if error.is_not_found() => {
                 let loss =

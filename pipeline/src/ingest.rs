@@ -3,7 +3,9 @@
 //! A post is aggregated in memory and stored as one item of the journal before it is acknowledged.
 //! The item's key is the `Idempotency-Key`, so a repeated post stores nothing.
 
+use std::collections::HashMap;
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -45,6 +47,9 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: usize = 1000;
 /// The number of posts that are read and processed at a time.
 const POSTS_MAX: usize = 32;
+/// The parts of these two limits that one address may use, so that it cannot lock the others out.
+const CLIENT_CONNECTIONS_MAX: usize = CONNECTIONS_MAX * 3 / 4;
+const CLIENT_POSTS_MAX: usize = POSTS_MAX * 3 / 4;
 const BUFFER_BYTES: usize = 16 << 10;
 /// The time for a request's headers, including the idle time before it.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(75);
@@ -76,12 +81,20 @@ fn unavailable(cause: &str) -> Rejection {
 pub async fn serve(listener: TcpListener, worker: Arc<Worker>) {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let posts = Arc::new(Semaphore::new(POSTS_MAX));
+    // Each connection holds a clone of its client's semaphore.
+    let mut clients: HashMap<IpAddr, Arc<Semaphore>> = HashMap::new();
     while let Ok(permit) = connections.clone().acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, address)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (worker, posts) = (worker.clone(), posts.clone());
+        clients.retain(|_, posts| Arc::strong_count(posts) > 1);
+        let own = clients.entry(address.ip());
+        let own = own.or_insert_with(|| Arc::new(Semaphore::new(CLIENT_POSTS_MAX)));
+        if Arc::strong_count(own) > CLIENT_CONNECTIONS_MAX {
+            continue;
+        }
+        let (worker, posts) = (worker.clone(), [own.clone(), posts.clone()]);
         tokio::spawn(async move {
             let _ = stream.set_nodelay(true);
             let is_known = AtomicBool::new(false);
@@ -124,7 +137,7 @@ fn respond(outcome: Result<serde_json::Value, Rejection>) -> Response<Full<Bytes
 
 async fn accept(
     worker: &Worker,
-    posts: &Semaphore,
+    [own_posts, all_posts]: &[Arc<Semaphore>; 2],
     is_known: &AtomicBool,
     request: Request<Incoming>,
 ) -> Result<serde_json::Value, Rejection> {
@@ -149,7 +162,8 @@ async fn accept(
             ));
         }
     };
-    let _permit = timeout(BODY_TIMEOUT, posts.acquire())
+    let permits = async { (own_posts.acquire().await, all_posts.acquire().await) };
+    let _permits = timeout(BODY_TIMEOUT, permits)
         .await
         .map_err(|_| unavailable("too many posts"))?;
     let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
@@ -168,6 +182,7 @@ async fn accept(
     // The journal is the only copy of an event, so it takes none that may expire unread.
     let status = worker.status();
     if !worker.is_set_up()
+        || worker.context.is_journal_closed.load(Ordering::Relaxed)
         || status.state == State::DataLost
         || status.lag_seconds > LAG_SECONDS_MAX
     {

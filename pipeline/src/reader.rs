@@ -10,7 +10,7 @@ use crate::client::streams::{Origin, Page};
 use crate::context::Context;
 use crate::lease::Interruption;
 use crate::problems::Problem;
-use crate::record::Sequence;
+use crate::record::{Record, Sequence};
 use crate::store::Checkpoint;
 
 const RECORDS_MAX: u32 = 1000;
@@ -27,6 +27,7 @@ pub struct Reader<'a> {
     position: Sequence,
     iterator: Option<String>,
     pause: Duration,
+    records_max: u32,
 }
 
 impl<'a> Reader<'a> {
@@ -39,7 +40,28 @@ impl<'a> Reader<'a> {
             position: checkpoint.position,
             iterator: None,
             pause: Duration::ZERO,
+            records_max: RECORDS_MAX,
         }
+    }
+
+    /// Lowers the number of records in a page.
+    pub fn limit_pages(&mut self, records: usize) {
+        self.records_max = records.clamp(1, RECORDS_MAX as usize) as u32;
+    }
+
+    /// Reads the page after a position, or else after the last page, without moving on. Returns its
+    /// records and its end, or `None` if there is no such page or it cannot be read at once.
+    pub async fn peek(&self, after: Option<Sequence>) -> Option<(Vec<Record>, Sequence)> {
+        let (client, after) = (&self.context.client, after.unwrap_or(self.position));
+        let _permit = self.context.pages.try_acquire().ok()?;
+        let iterator = client.shard_iterator(self.arn, &self.shard, Origin::After(after));
+        let iterator = iterator.await.ok()?;
+        let page = client
+            .small_records(self.arn, &iterator, RECORDS_MAX)
+            .await
+            .ok()?;
+        let end = page.progress.sequence_number;
+        (end > after).then_some((page.records, end))
     }
 
     /// Continues after `position`.
@@ -82,7 +104,9 @@ impl<'a> Reader<'a> {
                     .await?
             }
         };
-        let page = client.records(self.arn, &iterator, RECORDS_MAX).await?;
+        let page = client
+            .records(self.arn, &iterator, self.records_max)
+            .await?;
         self.position = page.progress.sequence_number;
         self.iterator.clone_from(&page.next);
         self.pause = match (page.progress.caught_up, page.records.is_empty()) {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::num::ParseIntError;
 
 use kv_model::Item;
-use kv_model::expression::Condition;
+use kv_model::expression::{Condition, Path};
 use kv_model::json::Checked;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -118,19 +118,27 @@ impl Record {
 
     /// Returns the new item. If the record has none, returns the old item, or else the key.
     pub fn item(&self) -> serde_json::Result<Item> {
-        let envelope: Envelope<'_> = serde_json::from_str(&self.json)?;
-        let change: Change<'_> = serde_json::from_str(envelope.dynamodb.get())?;
-        let image = change.new_image.or(change.old_image).unwrap_or(change.keys);
-        let item: Checked<Item> = serde_json::from_str(image.get())?;
-        item.into_result().map_err(serde::de::Error::custom)
+        Ok(self.image()?.0)
     }
 
-    /// Returns whether the record passes a filter. A record that cannot be read is not dropped.
+    /// Returns [`Record::item`], and whether that is a whole item.
+    fn image(&self) -> serde_json::Result<(Item, bool)> {
+        let envelope: Envelope<'_> = serde_json::from_str(&self.json)?;
+        let change: Change<'_> = serde_json::from_str(envelope.dynamodb.get())?;
+        let image = change.new_image.or(change.old_image);
+        let item: Checked<Item> = serde_json::from_str(image.unwrap_or(change.keys).get())?;
+        let item = item.into_result().map_err(serde::de::Error::custom)?;
+        Ok((item, image.is_some()))
+    }
+
+    /// Returns whether the record passes a filter. It also passes if the filter cannot judge it,
+    /// because it is unreadable, or has no image and the filter needs more than the key.
     pub fn passes(&self, filter: Option<&Condition>) -> bool {
         filter.is_none_or(|filter| {
-            self.item()
-                .ok()
-                .is_none_or(|item| filter.matches(Some(&item)))
+            self.image().ok().is_none_or(|(item, is_whole)| {
+                let is_unknown = |path: &&Path| !item.contains_key(path.head());
+                !is_whole && filter.paths().iter().any(is_unknown) || filter.matches(Some(&item))
+            })
         })
     }
 }

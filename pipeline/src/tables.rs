@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::client::{self, Client};
 use crate::problems::Problem;
 
-/// The TTL attribute of the journal and of the dead-letter table.
+/// The TTL attribute of the journal, the tier tables and the dead-letter table.
 pub const EXPIRES_AT: &str = "expiresAt";
 const CREATION_POLL: Duration = Duration::from_millis(100);
 const CREATION_POLLS_MAX: usize = 300;
@@ -74,6 +74,7 @@ impl Tables {
         }
         schemas.extend(self.inputs[1..].iter().map(|name| Schema {
             has_stream: true,
+            has_ttl: true,
             ..Schema::new(name, &[("bucket", "S"), ("shard", "S")])
         }));
         schemas.extend(pipeline.aggregation().map(|totals| match totals.window {

@@ -150,7 +150,7 @@ class Deployment:
         """Discards the unsynced data of `disks`. Returns a function that restores the power."""
         # A running operator would take the empty mount point for a lost volume.
         region.kill_operator()
-        # The checkers and whoever studies a failure need the logs, which nobody else syncs.
+        # The nodes do not sync their logs, which the checkers need.
         for path in self._logs(region):
             with contextlib.suppress(OSError), open(path, "rb") as log:
                 os.fsync(log.fileno())

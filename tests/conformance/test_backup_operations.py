@@ -280,7 +280,7 @@ def test_imports_of_bad_files(client, put_object):
     put_object("bad", "none/1", lines({"other": {"S": "a"}}))
     put_object("bad", "cut/1.gz", gzip.compress(lines(*(plain(str(n)) for n in range(100))))[:-20])
     for table, options, message in [
-        ("none", {}, "none/1, record 1: One or more parameter values were invalid: Missing the key id"),
+        ("none", {}, "none/1, line 1: One or more parameter values were invalid: Missing the key id"),
         ("cut", {"InputCompressionType": "GZIP"}, "bad/cut/1.gz"),
         ("absent", {}, "no object's name begins with"),
     ]:

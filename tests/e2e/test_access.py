@@ -155,6 +155,55 @@ def test_table_limits_cover_backups_restores_exports_and_imports(tmp_path):
     assert admin.list_tables()["TableNames"] == ["payroll", "team-a", "team-copy"]
 
 
+@pytest.mark.part("access")
+def test_a_limited_key_can_neither_block_maintenance_nor_use_up_the_cluster(cluster, tmp_path):
+    (tmp_path / "backups").mkdir()
+    rides = cluster()
+    rides.env["RINGKV_MAX_REPLICAS"] = "2000"
+    keys = {"team": {"role": "Admin", "tables": ["team-*"]}, "small": {"role": "Admin", "tables": ["small-*"], "quotaPercent": 2}}
+    declare(rides, keys, backup={"location": {"url": f"file://{tmp_path}/backups"}})
+    rides.start()
+    admin, team, small = (connect(environment(rides, name)) for name in ("rides-credentials", "team", "small"))
+
+    def create(client, name, **more):
+        client.create_table(TableName=name, BillingMode="PAY_PER_REQUEST", **backups.ID_KEY, **more)
+        return backups.wait_for_table(client, name)["TableArn"]
+
+    def tags(**settings):
+        return [{"Key": f"ringkv:{name.replace('_', '-')}", "Value": str(value)} for name, value in settings.items()]
+
+    def assert_denied(call, **parameters):
+        name, message = error_of(call, **parameters)
+        assert name == DENIED and " blocks the " in message, message
+
+    arn = create(team, "team-a", Tags=tags(replication="leaderless"))
+    for settings in ({"r": 3, "w": 1}, {"w": 3}, {"w": 1}, {"sloppy_quorum": "true"}):
+        assert_denied(team.tag_resource, ResourceArn=arn, Tags=tags(**settings))
+        assert_denied(lambda: create(team, "team-b", Tags=tags(replication="leaderless", **settings)))
+    for n in (1, 2, 5):
+        assert_denied(lambda: create(team, "team-b", Tags=tags(replication="leaderless", n=n)))
+    # What the administrator has allowed stays, but does not spread.
+    admin.tag_resource(ResourceArn=arn, Tags=tags(w=1))
+    team.tag_resource(ResourceArn=arn, Tags=tags(r=1))
+    assert_denied(team.restore_table_from_backup, BackupArn=backups.back_up(team, "team-a"), TargetTableName="team-copy")
+
+    def assert_at_quota(what, call, **parameters):
+        name, message = error_of(call, **parameters)
+        assert name == "LimitExceededException" and what in message and "quotaPercent" in message, message
+
+    stream = {"StreamSpecification": {"StreamEnabled": True, "StreamViewType": "KEYS_ONLY"}}
+    arns = [create(small, f"small-{n}", **stream) for n in range(3)]
+    for n in range(2):
+        small.delete_table(TableName=f"small-{n}")
+    assert_at_quota("deleted tables", small.delete_table, TableName="small-2")
+    small.tag_resource(ResourceArn=arns[2], Tags=[{"Key": str(n), "Value": "é" * 256} for n in range(45)])
+    assert_at_quota("table definitions", lambda: create(small, "small-more"))
+    small.untag_resource(ResourceArn=arns[2], TagKeys=[str(n) for n in range(45)])
+    assert_at_quota("partition replicas", lambda: create(small, "small-warm", WarmThroughput={"WriteUnitsPerSecond": 128_000}))
+    create(small, "small-more")
+    create(team, "team-more")
+
+
 def verifies(rides, ca):
     """Returns whether a client that trusts only the PEM text `ca` accepts the node."""
     host, port = rides.config(rides.names[0])["listen"]["dynamo"].split(":")

@@ -215,15 +215,15 @@ def test_buckets_that_exceed_an_item_are_divided(dev, tmp_path):
     pipeline.run("pause")
     wait_for_shards([worker], 0)
     # All windows of a city share a bucket, and each post fills half an item.
-    for post in range(12):
-        assert worker.post([{"city": "x" * 2000, "at": 100 * post + n} for n in range(100)])[0] == 200
+    for post in range(6):
+        assert worker.post([{"city": "x" * 1000, "at": 200 * post + n} for n in range(200)])[0] == 200
     pipeline.run("resume")
     eventually("each window has a total", lambda: len(scan(node.client(), TARGET)) == 1200, 120, every=1)
     settle(pipeline, [worker])
     assert [item["rides"]["N"] for item in scan(node.client(), TARGET)] == ["1"] * 1200
 
 
-def test_values_that_an_index_cannot_hold_are_counted(dev, tmp_path):
+def test_values_that_an_index_cannot_hold_do_not_stop_the_shard(dev, tmp_path):
     node = dev()
     client = node.client()
     keys = [{"AttributeName": "zone", "KeyType": "HASH"}, {"AttributeName": "city", "KeyType": "RANGE"}]
@@ -235,11 +235,41 @@ def test_values_that_an_index_cannot_hold_are_counted(dev, tmp_path):
         BillingMode="PAY_PER_REQUEST",
     )
     aggregate = {"groupBy": ["city", "zone"], "values": {"rides": "count"}}
+    pipeline = Pipeline(tmp_path, [node.url], source={"http": {}}, aggregate=aggregate, sink={"table": TARGET})
+    worker = pipeline.start()
+    worker.wait_for_state("Running")
+    assert worker.post([{"city": "x" * size, "zone": 1} for size in (0, 1022, 1023)])[1]["invalid"] == 1
+    eventually("the valid events have totals", lambda: len(scan(client, TARGET)) == 2, every=0.2)
+    assert [len(item["city"]["S"]) for item in scan(client, TARGET) if "city" in item] == [1022]
+    assert len(pipeline.dead_letters(client)) == 1
+
+
+def test_totals_never_overwrite_what_clients_have_written(dev, tmp_path):
+    node = dev()
+    client = node.client()
+    create_table(client, TARGET)
+    aggregate = {"groupBy": ["city"], "values": {"rides": "count"}, "tiers": 2}
     worker = Pipeline(tmp_path, [node.url], source={"http": {}}, aggregate=aggregate, sink={"table": TARGET}).start()
     worker.wait_for_state("Running")
-    assert worker.post([{"city": "x" * size, "zone": 1} for size in (0, 1024, 1025)])[0] == 200
-    eventually("each event has a total", lambda: len(scan(client, TARGET)) == 3, every=0.2)
-    assert [len(item["city"]["S"]) for item in scan(client, TARGET) if "city" in item] == [1024]
+    oslo, edits, until = {"id": {"S": "Oslo"}}, 0, time.monotonic() + 5
+    while time.monotonic() < until:
+        assert worker.post([{"city": "Oslo"}])[0] == 200
+        client.update_item(TableName=TARGET, Key=oslo, UpdateExpression="ADD edits :one", ExpressionAttributeValues={":one": {"N": "1"}})
+        edits += 1
+    eventually("the total is complete", lambda: scan(client, TARGET)[0].get("rides") == {"N": str(edits)}, every=0.2)
+    assert scan(client, TARGET)[0]["edits"] == {"N": str(edits)}
+    tier = "pipeline.feed.tier-1"
+    assert client.describe_time_to_live(TableName=tier)["TimeToLiveDescription"]["AttributeName"] == "expiresAt"
+    assert min(int(item["expiresAt"]["N"]) for item in scan(client, tier)) > time.time() + 86_400
+
+    bergen = {"id": {"S": "Bergen"}, "rides": {"N": "5000"}}
+    client.put_item(TableName=TARGET, Item=bergen)
+    worker.post([{"city": "Bergen"}])
+    assert "which no pipeline has written" in worker.wait_for_state("Misconfigured")
+    assert bergen in scan(client, TARGET)
+
+    client.update_table(TableName="pipeline.feed.journal", StreamSpecification={"StreamEnabled": False})
+    eventually("posts that no worker would read are rejected", lambda: worker.post([{"city": "Oslo"}])[0] == 503, every=0.5)
 
 
 def test_another_pipeline_does_not_add_to_the_totals(dev, tmp_path):

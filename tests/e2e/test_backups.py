@@ -4,6 +4,7 @@ import base64
 import json
 import math
 import random
+import re
 import shutil
 import signal
 import time
@@ -371,6 +372,29 @@ def test_outage_never_blocks_writes_and_a_long_one_leaves_a_reported_gap(root, c
     for name, at, expected in (("before", timestamp(in_short_outage), count), ("after", "latest", total)):
         command(rides, "restore", "start", "--time", at, f"bulk={name}")
         assert len(scan(client, name, ProjectionExpression="id")) == expected
+
+
+def test_a_table_whose_window_has_ended_takes_no_other_table_back_unasked(cluster, directory):
+    rides = cluster(nodes=1)
+    client, item = start(rides, {"url": f"file://{directory}"}), {"id": {"S": "late"}}
+    for table in ("ended", "current"):
+        create_table(client, table)
+        backups.protect(client, table)
+    now = backups.mark()
+    for table in ("ended", "current"):
+        backups.wait_until_restorable(client, table, now)
+    # Both windows are open, so this needs no choice. It also waits for their first scans.
+    command(rides, "restore", "start", "--time", "latest", "ended=first", "current=second")
+    client.update_continuous_backups(TableName="ended", PointInTimeRecoverySpecification={"PointInTimeRecoveryEnabled": False})
+    client.put_item(TableName="current", Item=item)
+    backups.wait_until_restorable(client, "current", backups.mark())
+    tables = ("ended=ended-copy", "current=current-copy")
+    status, _, err = try_command(rides, "restore", "start", "--time", "latest", *tables)
+    assert status != 0 and "current would lose" in err, err
+    assert client.list_tables()["TableNames"] == ["current", "ended", "first", "second"]
+    command(rides, "restore", "start", "--time", re.search(r"only up to (\S+):", err)[1], *tables)
+    command(rides, "restore", "start", "--time", "latest", "current=alone")
+    assert (scan(client, "current-copy"), scan(client, "alone")) == ([], [item])
 
 
 def test_writes_of_one_interval_may_exceed_the_backlog_limit(root, cluster, directory):

@@ -298,8 +298,29 @@ def test_memory_and_age_bound_the_entries(cluster):
         assert served(hot()) == "hit", "the least recently used entry goes first"
     assert metric(rides, name, "ringkv_cache_bytes") <= 4 << 20 and metric(rides, name, "ringkv_cache_evictions_total") > 100
     assert served(reader(proxy, "large", "0")()) == "miss"
+    assert sum(page["Count"] for page in proxy.get_paginator("scan").paginate(TableName="large")) == 200
+    assert served(hot()) == "hit", "a scan evicts no hot item"
     until_hit(lambda: proxy.scan(TableName="large", Limit=1))
     eventually("the page to expire", lambda: served(proxy.scan(TableName="large", Limit=1)) == "miss", 10)
+
+
+@pytest.mark.part("cache")
+def test_a_partition_that_no_client_reads_is_not_polled(cluster):
+    rides = cluster(nodes=1)
+    (name,) = start(rides, itemTtl="2s", queryTtl="2s")
+    proxy = rides.client(name)
+    create_table(proxy, "idle")
+    read = reader(proxy, "idle", "a")
+    until_hit(read)
+    time.sleep(12)
+    before = metric(rides, name, "ringkv_cache_invalidations_total")
+    rides.client().put_item(TableName="idle", Item=item("a", 1))
+    time.sleep(6)
+    assert metric(rides, name, "ringkv_cache_invalidations_total") == before
+    assert metric(rides, name, "ringkv_cache_staleness_seconds") < 5
+    assert served(read()) == "bypass"
+    until_hit(read)
+    assert read()["Item"] == item("a", 1)
 
 
 @pytest.mark.part("cache")

@@ -1,5 +1,6 @@
 """Leaderless tables on real processes: the DynamoDB API, backups, faults and cluster changes."""
 
+import os
 import re
 import shutil
 import signal
@@ -275,6 +276,43 @@ def test_a_node_that_may_hold_the_only_copies_is_not_replaced_automatically(clus
     rides.send_signal("rides-2", signal.SIGCONT)
     settle(rides, 4)
     assert {node["id"] for node in rides.status()["nodes"]} == {1, 2, 3, 4}
+
+
+@pytest.mark.parametrize("settings", [{"r": 1, "w": 1}, {"r": 1, "w": 2, "sloppy_quorum": "true"}], ids=["strict", "sloppy"])
+def test_an_update_on_a_node_that_was_frozen_undoes_no_write(cluster, settings):
+    rides = cluster()
+    rides.start()
+    frozen, other, _ = rides.names
+    client, old, new = rides.client(other), [f"old-{n}" for n in range(20)], [f"new-{n}" for n in range(20)]
+    create(client, **settings)
+    backups.put_all(client, TABLE, [{"id": {"S": key}, "v": {"N": "1"}} for key in old])
+    time.sleep(1)
+    os.kill(rides.pid(frozen), signal.SIGSTOP)
+    # Messages wait in the node's sockets until its peers give up on the connections.
+    time.sleep(15)
+    backups.put_all(client, TABLE, [{"id": {"S": key}, "v": {"N": "2"}} for key in new])
+    for key in old:
+        client.delete_item(TableName=TABLE, Key={"id": {"S": key}})
+    os.kill(rides.pid(frozen), signal.SIGCONT)
+    update, stale = {"UpdateExpression": "SET seen = :one", "ExpressionAttributeValues": {":one": {"N": "1"}}}, rides.client(frozen, retries=5)
+    with ThreadPoolExecutor(8) as pool:
+        results = pool.map(lambda key: stale.update_item(TableName=TABLE, Key={"id": {"S": key}}, ReturnValues="ALL_NEW", **update), old + new)
+        assert [result["Attributes"].get("v") for result in results] == [None] * 20 + [{"N": "2"}] * 20
+
+
+def test_a_small_limit_gets_past_many_tombstones(dev):
+    client = dev().client()
+    create(client, n=1)
+    keys = [{"id": {"S": str(n)}} for n in range(5000)]
+    for first in range(0, len(keys), 25):
+        client.batch_write_item(RequestItems={TABLE: [{"DeleteRequest": {"Key": key}} for key in keys[first : first + 25]]})
+
+    def seconds(**limit):
+        began = time.monotonic()
+        assert client.scan(TableName=TABLE, **limit)["Items"] == []
+        return time.monotonic() - began
+
+    assert min(seconds(Limit=1) for _ in range(5)) < 4 * min(seconds() for _ in range(5))
 
 
 def test_a_clock_that_is_ahead_does_not_hide_later_writes(cluster, tmp_path):

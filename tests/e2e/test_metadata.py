@@ -208,3 +208,15 @@ def test_the_replica_limit_blocks_tables_indexes_and_splits_but_not_repair(clust
     before = sum(node["partitions"] for node in nodes_up(rides))
     settle(rides, 9)
     eventually("a split", lambda: sum(node["partitions"] for node in nodes_up(rides)) > before, SECONDS, every=1)
+
+
+def test_a_kms_key_without_an_effect_is_reported(cluster):
+    rides = cluster(nodes=1)
+    rides.start()
+    client = rides.client()
+    create_table(client, "secret")
+    client.update_table(TableName="secret", SSESpecification={"Enabled": True})
+    assert "secret" in rides.wait_for_condition("EncryptionIgnored", "True", "KmsKeyNotUsed")
+    assert "KMS key is reported but not used" in (rides.node_dir(rides.names[0]) / "log").read_text()
+    client.delete_table(TableName="secret")
+    eventually("the condition to be removed", lambda: rides.condition("EncryptionIgnored")[0] is None)

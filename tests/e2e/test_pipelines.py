@@ -8,6 +8,7 @@ import hmac
 import json
 import signal
 import sys
+from decimal import Decimal
 
 import aiohttp
 import pytest
@@ -178,6 +179,102 @@ def test_each_restart_passes_a_hundred_more_rejected_records(node, tmp_path, see
         assert worker.terminate() == 0
     pipeline.start()
     eventually("all records are dead letters", lambda: len(pipeline.dead_letters(node.client())) == 230, 60, every=0.2)
+
+
+def keys_of(records):
+    return {record["dynamodb"]["Keys"]["id"]["S"] for record in list(records)}
+
+
+def put_keys(client, keys):
+    for key in keys:
+        client.put_item(TableName=TABLE, Item={"id": {"S": key}})
+
+
+def test_the_error_of_a_lambda_function_is_retried(node, tmp_path):
+    webhook, keys = Webhook(), {f"item-{n}" for n in range(10)}
+    webhook.respond = lambda *_: (200, {"errorType": "ValueError"})
+    put_keys(node.client(), keys)
+    worker = Pipeline(tmp_path, [node.url], source=SOURCE, sink={"webhook": {"url": webhook.url}}).start()
+    assert "X-Amz-Function-Error" in worker.wait_for_state("SinkUnavailable")
+    webhook.respond = lambda *_: (200, {})
+    eventually("all records are delivered", lambda: keys_of(webhook.records) == keys)
+
+
+@pytest.mark.part("test")
+def test_bisection_finds_the_record_that_fails_and_an_outage_discards_nothing(node, tmp_path):
+    client, webhook, good = node.client(), Webhook(), {f"good-{n}" for n in range(40)}
+
+    def fail_on_bad(records, *_):
+        return 500 if any(key.startswith("bad") for key in keys_of(records)) else 200, {}
+
+    webhook.respond = fail_on_bad
+    put_keys(client, ["bad-first", *good, "bad-last"])
+    pipeline = Pipeline(tmp_path, [node.url], source=SOURCE, sink={"webhook": {"url": webhook.url, "maxAttempts": 2, "bisectBatchOnError": True}})
+    worker = pipeline.start()
+    eventually("the good records are delivered", lambda: keys_of(webhook.records) == good, 60)
+    eventually("the bad ones are dead letters", lambda: len(pipeline.dead_letters(client)) == 2, 60, every=0.2)
+
+    webhook.respond, later = lambda *_: (500, {}), {f"later-{n}" for n in range(10)}
+    put_keys(client, later)
+    worker.wait_for_state("SinkUnavailable")
+    webhook.respond = fail_on_bad
+    eventually("the records of the outage are delivered", lambda: keys_of(webhook.records) == good | later, 60)
+    assert keys_of(record for _, record in pipeline.dead_letters(client)) == {"bad-first", "bad-last"}
+
+    # A letter that still fails does not keep the other one from being redriven.
+    webhook.respond = lambda records, *_: (500 if "bad-first" in keys_of(records) else 200, {})
+    assert "redriven: 1; left in table" in pipeline.try_run("redrive")[2]
+
+
+def test_items_whose_json_is_huge_are_streamed_scanned_and_delivered(node, tmp_path):
+    client, webhook = RawClient(node.url, seconds=120), Webhook()
+    lists = [{"L": [{"N": f"{digit}e125"}] * 130_000} for digit in (9, 8)]
+    # Sets are denser than lists, so the two images of one change exceed 40 MiB.
+    sets = [{"L": [{"NS": [f"{n}e{power}" for n in range(1, 10) for power in range(top - 9, top)]}] * 2300} for top in (125, 124)]
+    writes = [("list", lists[0]), ("list", lists[1]), ("sets", sets[0]), ("sets", sets[1]), ("other", lists[0])]
+    for key, value in writes:
+        client.call("PutItem", TableName=TABLE, Item={"id": {"S": key}, "v": value})
+
+    def numbers(value):
+        return sorted(Decimal(text) for one in value["L"] for text in one.get("NS") or [one["N"]])
+
+    Pipeline(tmp_path, [node.url], source=SOURCE, sink={"webhook": {"url": webhook.url}}).start()
+    eventually("all changes are delivered", lambda: len({record["eventID"] for record in webhook.records}) == len(writes), 240, every=1)
+    last = {record["dynamodb"]["Keys"]["id"]["S"]: record["dynamodb"]["NewImage"]["v"] for record in webhook.records}
+    scanned, request = {}, {"TableName": TABLE}
+    while request:
+        page = RawClient(node.url, seconds=120).call("Scan", **request)
+        scanned |= {item["id"]["S"]: item["v"] for item in page["Items"]}
+        request = "LastEvaluatedKey" in page and request | {"ExclusiveStartKey": page["LastEvaluatedKey"]}
+    for key, value in dict(writes).items():
+        assert numbers(last[key]) == numbers(scanned[key]) == numbers(value)
+
+
+def test_a_filter_drops_only_what_it_can_judge(dev, tmp_path):
+    node, webhook = dev(), Webhook()
+    client, spec = node.client(), {"filter": "attribute_exists(fare)", "sink": {"webhook": {"url": webhook.url}}}
+    create_source(client, "keys", "KEYS_ONLY")
+    assert "has only keys" in Pipeline(tmp_path, [node.url], "keys", source={"table": "keys"}, **spec).start().wait_for_state("Misconfigured")
+    create_source(client, TABLE, "NEW_IMAGE")
+    for item in ({}, {"fare": {"N": "1"}}):
+        client.put_item(TableName=TABLE, Item={"id": {"S": "a"}} | item)
+    client.delete_item(TableName=TABLE, Key={"id": {"S": "a"}})
+    Pipeline(tmp_path, [node.url], source=SOURCE, **spec).start()
+    eventually("the deletion is delivered", lambda: [record["eventName"] for record in webhook.records] == ["MODIFY", "REMOVE"])
+
+
+def test_a_reset_keeps_the_unread_changes_of_an_earlier_stream(node, tmp_path):
+    client, webhook = node.client(), Webhook()
+    pipeline = Pipeline(tmp_path, [node.url], source=SOURCE, sink={"webhook": {"url": webhook.url}})
+    worker = pipeline.start()
+    worker.wait_for_state("Running")
+    assert worker.terminate() == 0
+    put_keys(client, ["unread"])
+    for stream in ({"StreamEnabled": False}, {"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"}):
+        client.update_table(TableName=TABLE, StreamSpecification=stream)
+        eventually("the table is active", lambda: client.describe_table(TableName=TABLE)["Table"]["TableStatus"] == "ACTIVE")
+    eventually("the reset is refused", lambda: "--discard-unread" in pipeline.try_run("reset", "--to", "oldest")[2], every=0.5)
+    pipeline.run("reset", "--to", "oldest", "--discard-unread")
 
 
 def test_start_pause_resume_and_reset(node, tmp_path):

@@ -121,7 +121,8 @@ class Webhook:
     """An endpoint that keeps the records that it accepts, in the order of their arrival.
 
     `respond(records, headers, body)` returns the status and the response. The records count as
-    accepted if the status is 200, up to the first one that the response reports as failed.
+    accepted if the status is 200, up to the first one that the response reports as failed. A
+    response with `errorType` gets the header with which Lambda reports an exception.
     """
 
     def __init__(self, address="127.0.0.1"):
@@ -137,10 +138,12 @@ class Webhook:
                 status, response = webhook.respond(records, self.headers, body)
                 failed = {failure["itemIdentifier"] for failure in response.get("batchItemFailures", ())}
                 count = next((n for n, record in enumerate(records) if record["dynamodb"]["SequenceNumber"] in failed), len(records))
-                webhook.records.extend(records[:count] if status == 200 else ())
+                webhook.records.extend(records[:count] if status == 200 and "errorType" not in response else ())
                 text = json.dumps(response).encode()
                 self.send_response(status)
                 self.send_header("Content-Length", str(len(text)))
+                if "errorType" in response:
+                    self.send_header("X-Amz-Function-Error", "Unhandled")
                 self.end_headers()
                 self.wfile.write(text)
 

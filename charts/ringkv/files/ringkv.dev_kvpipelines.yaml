@@ -2475,8 +2475,11 @@ spec:
                         description: 'Maximum number of records per request, from 1 to 1000. Default: 100.'
                         format: int32
                         type: integer
+                      bisectBatchOnError:
+                        description: 'Whether a batch is divided after status 500 or 502, an error of a Lambda function, or a request without a response, in order to find the record that causes it. That record becomes a dead letter only while the endpoint accepts others. Default: false.'
+                        type: boolean
                       maxAttempts:
-                        description: 'Number of times that `batchItemFailures` may report a record before it goes to the dead-letter table, from 1 to 10000. Default: no limit.'
+                        description: 'Number of times that a record may fail before it goes to the dead-letter table, from 1 to 10000. It counts the reports in `batchItemFailures` and, with `bisectBatchOnError`, the errors of the record alone. Default: no limit.'
                         format: int32
                         type: integer
                       secretName:

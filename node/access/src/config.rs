@@ -36,6 +36,10 @@ pub struct User {
     /// Table names, or prefixes that end in `*`. `None` means all tables.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<String>>,
+    /// The percentage of the cluster's shared resources that those tables may use. `None` means 25
+    /// if `tables` is set, and otherwise 100.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_percent: Option<u8>,
     /// The user's credentials. There are two during a rotation.
     pub keys: Vec<KeyPair>,
 }
@@ -48,6 +52,7 @@ impl User {
             account: account.to_owned(),
             role: Role::Admin,
             tables: None,
+            quota_percent: None,
             keys: vec![KeyPair {
                 id: id.to_owned(),
                 secret: secret.to_owned(),

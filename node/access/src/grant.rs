@@ -16,16 +16,24 @@ pub enum Role {
 }
 
 /// A role on a set of tables. A resource policy can restrict it further, but cannot extend it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub role: Role,
     tables: Option<Arc<[String]>>,
+    quota_percent: Option<u8>,
 }
+
+/// The quota of a grant that is limited to some tables, unless it has another one.
+const QUOTA_PERCENT_DEFAULT: u8 = 25;
 
 impl Grant {
     /// Returns the grant of a role on all tables.
     pub const fn unlimited(role: Role) -> Grant {
-        Grant { role, tables: None }
+        Grant {
+            role,
+            tables: None,
+            quota_percent: None,
+        }
     }
 
     /// Creates a grant. `tables` has the form of [`User::tables`](crate::config::User::tables).
@@ -33,12 +41,25 @@ impl Grant {
         Grant {
             role,
             tables: tables.map(Arc::from),
+            quota_percent: None,
         }
     }
 
-    /// Returns the `tables` with which the grant was created.
-    pub fn tables(&self) -> Option<&[String]> {
-        self.tables.as_deref()
+    /// Sets the quota. `None` selects the default.
+    pub fn with_quota(self, quota_percent: Option<u8>) -> Grant {
+        Grant {
+            quota_percent,
+            ..self
+        }
+    }
+
+    /// Returns the percentage of the cluster's shared resources that the grant's tables may use, or
+    /// `None` if they may use all.
+    pub fn quota_percent(&self) -> Option<u8> {
+        let default = self.is_limited().then_some(QUOTA_PERCENT_DEFAULT);
+        self.quota_percent
+            .or(default)
+            .filter(|percent| *percent < 100)
     }
 
     /// Whether the grant applies only to some tables.

@@ -76,7 +76,8 @@ impl Snapshot {
         }
         let mut keys = HashMap::new();
         for user in users {
-            let grant = Grant::new(user.role, user.tables.as_deref());
+            let grant =
+                Grant::new(user.role, user.tables.as_deref()).with_quota(user.quota_percent);
             for pair in &user.keys {
                 let texts = [&user.name, &user.account, &pair.id, &pair.secret];
                 if texts.iter().any(|text| text.is_empty()) {

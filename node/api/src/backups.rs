@@ -187,6 +187,8 @@ pub struct Transfer<Request> {
     pub errors: u64,
     /// The code and the message of a failure.
     pub failure: Option<(String, String)>,
+    /// The number of imported items that another one with the same key has replaced.
+    pub replaced_items: u64,
 }
 
 /// A place in S3.
@@ -197,7 +199,7 @@ pub struct S3Place {
     /// May be empty.
     #[prost(string, tag = "2")]
     pub prefix: String,
-    /// The account that owns the bucket. It is only reported.
+    /// The account that must own the bucket.
     #[prost(string, optional, tag = "3")]
     pub owner: Option<String>,
 }
@@ -220,6 +222,11 @@ pub struct ExportRequest {
     /// An incremental export includes the old images.
     #[prost(bool, tag = "6")]
     pub has_old_images: bool,
+    /// `AES256` or `KMS`. `None` leaves the encryption of the files to the bucket's settings.
+    #[prost(string, optional, tag = "7")]
+    pub encryption: Option<String>,
+    #[prost(string, optional, tag = "8")]
+    pub kms_key: Option<String>,
 }
 
 /// The compression of imported objects.

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use crate::backups::Backups;
 use crate::global_tables::GlobalTables;
 use crate::proxy::CacheReport;
+use crate::quotas::{Owner, Resource, Usage};
 use crate::tables::{NewTable, Table, TableChange};
 use crate::{
     Caller, Error, Get, GetResponse, Page, PageResponse, Rows, RowsResponse, TransactError,
@@ -44,6 +45,17 @@ pub trait Database: Send + Sync + 'static {
     /// Returns the account's deleted tables whose streams are still readable, from this node's
     /// metadata. `name` filters them by their former name.
     fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>>;
+
+    /// Returns how much of a resource the tables of `owner` use, from this node's metadata. Returns
+    /// `None` if the resource has no limit.
+    fn usage(&self, _owner: Owner<'_>, _resource: Resource) -> Option<Usage> {
+        None
+    }
+
+    /// Returns the number of replicas of a table that uses Raft, if the database has replicas.
+    fn replication_factor(&self) -> Option<u32> {
+        None
+    }
 
     /// Creates a table and waits a few seconds at most for it to become usable. Returns the table
     /// as it was first recorded, with the status `Creating`.

@@ -28,9 +28,9 @@ pub struct ForwardedCall {
     /// The client, as the forwarding region has authenticated it.
     #[prost(message, required, tag = "2")]
     pub caller: Caller,
-    /// Whether the client is an administrator of the table.
-    #[prost(bool, tag = "3")]
-    pub is_root: bool,
+    /// What the client's access key allows, in the front end's encoding.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub grant: Bytes,
     /// The request in JSON.
     #[prost(bytes = "bytes", tag = "4")]
     pub body: Bytes,

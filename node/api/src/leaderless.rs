@@ -112,6 +112,36 @@ impl Replication {
         self.r.max(self.w) >= self.n
     }
 
+    /// Whether a minority of the replicas can acknowledge a write.
+    pub fn accepts_minority_writes(self) -> bool {
+        self.w == 1 || self.w <= self.n / 2
+    }
+
+    /// Returns the ways in which a table with these settings holds up the whole cluster. `factor`
+    /// is the cluster's replication factor, if it is known.
+    pub fn obstacles_to_maintenance(self, factor: Option<u32>) -> Vec<&'static str> {
+        let obstacles = [
+            (
+                self.needs_all_replicas(),
+                "an R or a W that equals N blocks the restarts of nodes",
+            ),
+            (
+                self.accepts_minority_writes(),
+                "a W of 1, or of at most half of N, blocks the automatic replacement of nodes",
+            ),
+            (
+                self.sloppy_quorum,
+                "a sloppy quorum blocks the automatic replacement of nodes",
+            ),
+            (
+                factor.is_some_and(|factor| self.n > factor),
+                "an N above the cluster's replication factor blocks the removal of nodes",
+            ),
+        ];
+        let present = obstacles.into_iter().filter(|(is_present, _)| *is_present);
+        present.map(|(_, obstacle)| obstacle).collect()
+    }
+
     /// Whether every read reaches a replica that has stored each acknowledged write.
     pub fn overlaps(self) -> bool {
         !self.sloppy_quorum && self.r + self.w > self.n

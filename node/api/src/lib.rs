@@ -11,6 +11,7 @@
 //! - [`global_tables`]: the part of the database that involves other regions.
 //! - [`leaderless`]: the settings, quorums and causal contexts of leaderless tables.
 //! - [`proxy`]: what the front ends need in a proxy of the cache tier.
+//! - [`quotas`]: the shared resources of which a limited access key may use only a part.
 //! - [`counts`]: the item counts of a partition.
 //! - [`capacity`]: capacity units, and the limits on them.
 //! - [`ids`], [`time`]: identifiers and timestamps.
@@ -31,6 +32,7 @@ pub mod global_tables;
 pub mod ids;
 pub mod leaderless;
 pub mod proxy;
+pub mod quotas;
 pub mod regions;
 mod requests;
 pub mod table_settings;

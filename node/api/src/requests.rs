@@ -389,6 +389,10 @@ pub struct Page {
     /// Set only for a leaderless table.
     #[prost(message, optional, boxed, tag = "22")]
     pub quorum: Option<Box<QuorumOptions>>,
+    /// The number of tombstones that the earlier parts of the client's page have skipped. A
+    /// leaderless table reads that many more rows, so a small limit takes few rounds.
+    #[prost(uint32, tag = "23")]
+    pub tombstones: u32,
 }
 
 impl Page {

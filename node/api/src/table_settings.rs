@@ -4,6 +4,9 @@
 //! The API enforces the policies, and admission control enforces the on-demand limits. The other
 //! settings are only stored and reported.
 
+/// The maximum number of tags per table.
+pub const TAGS_MAX: usize = 50;
+
 /// The maximum size of a policy document, in bytes.
 pub const POLICY_BYTES_MAX: usize = 20 * 1024;
 const DAY_MS: u64 = 24 * 3600 * 1000;

@@ -101,6 +101,8 @@ pub(crate) async fn step(
         time: job.time,
         scan_end: job.scan_end,
         tables: std::mem::take(&mut job.tables),
+        first_invalid: std::mem::take(&mut job.first_invalid),
+        replaced_items: job.replaced_items,
         tasks,
     };
     host.command(BackupCommand::Advance(advance)).await?;
@@ -338,11 +340,16 @@ async fn end_load(host: &dyn Host, job: &mut Job, tasks: &[Task]) -> Result<Next
     let is_import = job.kind() == JobKind::Import;
     if is_import {
         host.finish_transfer(job, tasks).await?;
+        let mut errors = tasks.iter().map(|task| &task.progress.output);
+        let first = errors.find(|error| !error.is_empty());
+        job.first_invalid = first.map_or_else(String::new, |it| String::from_utf8_lossy(it).into());
     }
     for table in &job.tables {
         let (items, _) = Survey::end_load(host, table.target).await?.size();
         // The files of an import may have a key more than once.
-        if items != table.totals.items && !is_import {
+        if is_import {
+            job.replaced_items = table.totals.items.saturating_sub(items);
+        } else if items != table.totals.items {
             return Err(Error::Failed {
                 code: "ItemCountMismatch",
                 message: format!(

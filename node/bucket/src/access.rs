@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::client::{HttpClient, HttpConnector};
+use http::{HeaderMap, HeaderValue};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::{HttpClient, HttpConnector, ReqwestConnector};
 use object_store::{Certificate, ClientOptions, RetryConfig};
 
 /// A request is retried only briefly, so that callers notice an outage and can report it.
@@ -23,6 +24,25 @@ pub struct Access {
     pub key: Option<AccessKey>,
     /// CA certificates that are trusted in addition to those of the system.
     pub ca_pem: Option<String>,
+    pub demands: Demands,
+}
+
+/// What a client demands of a bucket. S3 rejects a request if it cannot meet a demand.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Demands {
+    /// The account that must own the bucket. It is checked whenever an object is read or written.
+    pub owner: Option<String>,
+    /// The server-side encryption of new objects. `None` leaves it to the bucket's settings.
+    pub encryption: Option<Encryption>,
+}
+
+/// A kind of server-side encryption.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    /// SSE-S3.
+    Aes256,
+    /// SSE-KMS with this key, or else with the account's default key.
+    Kms(Option<String>),
 }
 
 /// An access key of an S3 service.
@@ -34,13 +54,19 @@ pub struct AccessKey {
     pub session_token: Option<String>,
 }
 
-/// Makes object_store use the caller's HTTP client.
+/// Makes object_store use the caller's HTTP client, if there is one.
 #[derive(Debug)]
-struct Given(reqwest::Client);
+struct Connector(Option<reqwest::Client>);
 
-impl HttpConnector for Given {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(self.0.clone()))
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        if let Some(given) = &self.0 {
+            return Ok(HttpClient::new(given.clone()));
+        }
+        // object_store signs the default headers in requests for objects. Its HTTP client would add
+        // them unsigned to listings, which S3 rejects.
+        let options = options.clone().with_default_headers(HeaderMap::new());
+        ReqwestConnector::default().connect(&options)
     }
 }
 
@@ -56,6 +82,13 @@ impl Access {
         if !self.key.iter().all(is_header) {
             return Err("the access key id and the session token must be ASCII without spaces");
         }
+        let kms_key = match &self.demands.encryption {
+            Some(Encryption::Kms(key)) => key.as_ref(),
+            _ => None,
+        };
+        if !self.demands.owner.iter().chain(kms_key).all(is_word) {
+            return Err("the bucket's owner and the KMS key must be ASCII without spaces");
+        }
         let is_http = |text: &String| {
             (text.starts_with("http://") || text.starts_with("https://"))
                 && text.parse::<http::Uri>().is_ok()
@@ -67,11 +100,11 @@ impl Access {
         }
     }
 
-    pub(crate) fn connect(
+    pub(crate) fn builder(
         &self,
         bucket: &str,
         http: Option<reqwest::Client>,
-    ) -> object_store::Result<AmazonS3> {
+    ) -> object_store::Result<AmazonS3Builder> {
         // reqwest uses the process's default provider. This fails only if there already is one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = match &self.key {
@@ -101,21 +134,30 @@ impl Access {
                 options = options.with_root_certificate(certificate);
             }
         }
-        if let Some(http) = http {
-            builder = builder.with_http_connector(Given(http));
+        if let Some(Ok(owner)) = self.demands.owner.as_deref().map(HeaderValue::from_str) {
+            let mut headers = HeaderMap::new();
+            headers.insert("x-amz-expected-bucket-owner", owner);
+            options = options.with_default_headers(headers);
         }
+        let algorithm = "aws_server_side_encryption".parse()?;
+        builder = match &self.demands.encryption {
+            None => builder,
+            Some(Encryption::Aes256) => builder.with_config(algorithm, "AES256"),
+            Some(Encryption::Kms(None)) => builder.with_config(algorithm, "aws:kms"),
+            Some(Encryption::Kms(Some(key))) => builder.with_sse_kms_encryption(key),
+        };
         let retry = RetryConfig {
             max_retries: RETRIES_MAX,
             retry_timeout: RETRY_TIMEOUT,
             ..RetryConfig::default()
         };
-        builder
+        Ok(builder
+            .with_http_connector(Connector(http))
             .with_bucket_name(bucket)
             .with_client_options(options)
             .with_retry(retry)
             // Some S3-compatible servers lack DeleteObjects.
-            .with_disable_bulk_delete(true)
-            .build()
+            .with_disable_bulk_delete(true))
     }
 }
 

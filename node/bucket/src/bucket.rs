@@ -14,11 +14,12 @@ use object_store::{GetOptions, ObjectStore, ObjectStoreExt as _};
 
 use crate::directory::Directory;
 use crate::error::cause_of;
+use crate::s3::S3;
 use crate::{Access, BucketUrl, Error};
 
 #[derive(Clone)]
 enum Backend {
-    S3(Arc<dyn ObjectStore>),
+    S3(Arc<S3>),
     Directory(Directory),
 }
 
@@ -73,9 +74,8 @@ impl Bucket {
             cause,
         };
         access.check().map_err(|problem| failed(problem.into()))?;
-        let store = access
-            .connect(bucket, http)
-            .map_err(|e| failed(cause_of(&e)))?;
+        let store = access.builder(bucket, http).and_then(S3::new);
+        let store = store.map_err(|e| failed(cause_of(&e)))?;
         Ok(Bucket {
             url: url.to_string(),
             backend: Backend::S3(Arc::new(store)),
@@ -104,7 +104,7 @@ impl Bucket {
 
     async fn store(&self) -> Result<Arc<dyn ObjectStore>, Error> {
         match &self.backend {
-            Backend::S3(store) => Ok(store.clone()),
+            Backend::S3(s3) => Ok(s3.store.clone()),
             Backend::Directory(directory) => Ok(Arc::new(directory.open().await?)),
         }
     }
@@ -121,11 +121,15 @@ impl Bucket {
 
     /// Creates or replaces an object atomically.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        let (path, store) = (self.path(name)?, self.store().await?);
-        match store.put(&path, bytes.into()).await {
-            Ok(_) => Ok(()),
-            Err(error) => Err(Error::of("write", self.url_of(name), &error)),
-        }
+        let path = self.path(name)?;
+        let written = match &self.backend {
+            Backend::S3(s3) => s3.put(&path, bytes).await,
+            Backend::Directory(directory) => {
+                let store = directory.open().await?;
+                store.put(&path, bytes.into()).await.map(drop)
+            }
+        };
+        written.map_err(|error| Error::of("write", self.url_of(name), &error))
     }
 
     /// Reads a whole object.
@@ -187,7 +191,7 @@ impl Bucket {
             Backend::Directory(directory) => {
                 return directory.names(path.as_ref(), after, limit).await;
             }
-            Backend::S3(store) => store,
+            Backend::S3(s3) => &s3.store,
         };
         let objects = match after {
             "" => store.list(Some(&path)),

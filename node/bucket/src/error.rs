@@ -57,6 +57,8 @@ impl Error {
         match error {
             _ if error.to_string().contains("NoSuchBucket") => Error::NoBucket { url: object },
             PermissionDenied { .. } | Unauthenticated { .. } => Error::Denied { object, cause },
+            // S3 reports an unusable key with status 400, although no retry can help.
+            _ if error.to_string().contains("<Code>KMS.") => Error::Denied { object, cause },
             _ => Error::Failed {
                 action,
                 object,

@@ -14,8 +14,9 @@ mod bucket;
 mod directory;
 mod error;
 mod location;
+mod s3;
 
-pub use access::{Access, AccessKey};
+pub use access::{Access, AccessKey, Demands, Encryption};
 pub use bucket::{Bucket, Object};
 pub use error::Error;
 pub use location::BucketUrl;

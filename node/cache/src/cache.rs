@@ -11,11 +11,12 @@ use bytes::Bytes;
 use kv_api::Page;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::entries::Entry;
 use crate::feed::FeedUpdate;
 use crate::key::{Key, Kind, Value, collection_of};
 use crate::keyspace::{Keyspace, Partition};
 use crate::mutants::{Mutant, active};
-use crate::stripe::{Entry, Pending, Stripe};
+use crate::stripe::{Pending, Stripe};
 
 /// A stripe has at least this much memory, so that it holds the largest pages.
 const STRIPE_BYTES_MIN: usize = 32 << 20;
@@ -139,6 +140,9 @@ impl<W: Clone> Cache<W> {
         now_us: u64,
         share: impl FnOnce() -> W,
     ) -> Lookup<W> {
+        for partition in partitions {
+            partition.note_lookup(now_us);
+        }
         // Freshness is read first. A confirmation follows the evictions that it covers.
         if let Some(refusal) = self.check_freshness(keyspace, partitions, key.kind, now_us) {
             return refusal;
@@ -150,12 +154,11 @@ impl<W: Clone> Cache<W> {
         let invalid_before = invalid_before.map(|tick| tick.load(Ordering::Acquire));
         let invalid_before = invalid_before.max().unwrap_or(u64::MAX);
         let mut stripe = self.stripe(&key.bytes);
-        if let Some(entry) = stripe.entries.get(key) {
-            if entry.tick > invalid_before && now_us < entry.expires_us {
-                return Lookup::Hit(entry.value.clone());
-            }
-            stripe.remove(key);
+        let is_valid = |entry: &Entry| entry.tick > invalid_before && now_us < entry.expires_us;
+        if let Some(value) = stripe.entries.hit(key, is_valid) {
+            return Lookup::Hit(value);
         }
+        stripe.remove(key);
         let shared = stripe.pending_for(key).rev().find_map(|(tick, pending)| {
             let is_intact =
                 tick > invalid_before && !pending.is_cancelled && pending.announced.is_none();
@@ -268,7 +271,7 @@ impl<W: Clone> Cache<W> {
                 tick: reservation.tick,
                 expires_us: reservation.began_us.saturating_add(ttl_us),
             };
-            stripe.insert(reservation.key, entry);
+            stripe.insert(reservation.key, entry, reservation.began_us);
         }
     }
 
@@ -305,13 +308,13 @@ impl<W: Clone> Cache<W> {
         self.stripes.iter().map(flush).sum()
     }
 
-    /// Returns about `count` recently used keys, the most recent ones first.
+    /// Returns about `count` keys, beginning with those that would be evicted last.
     pub fn hot_keys(&self, count: usize) -> Vec<Key> {
         let share = count.div_ceil(self.stripes.len());
         let mut ranked: Vec<(usize, Key)> = Vec::new();
         for stripe in &self.stripes {
             let stripe = stripe.lock();
-            let keys = stripe.entries.iter().map(|(key, _)| key.clone());
+            let keys = stripe.entries.keys().cloned();
             ranked.extend(keys.take(share).enumerate());
         }
         ranked.sort_by_key(|(rank, _)| *rank);
@@ -417,8 +420,17 @@ mod tests {
         let usage = fixture.cache.usage();
         assert_eq!((usage.entries, usage.evictions), (4, 1));
         assert!(usage.bytes <= SETTINGS.bytes_max);
-        assert_eq!(fixture.cache.hot_keys(2), [5, 1].map(|n| Key::item(row(n))));
+        assert_eq!(fixture.cache.hot_keys(2), [1, 5].map(|n| Key::item(row(n))));
         assert!(fixture.read(1, 1) && !fixture.read(2, 1));
+    }
+
+    #[test]
+    fn reading_many_items_once_keeps_the_hot_ones() {
+        let fixture = Fixture::new();
+        for number in [1, 2, 1, 2].into_iter().chain(10..100) {
+            fixture.read(number, 1);
+        }
+        assert!(fixture.read(1, 1) && fixture.read(2, 1));
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub struct Partition {
     pub(crate) reset_tick: AtomicU64,
     /// The same for scans. Every change raises it.
     pub(crate) change_tick: AtomicU64,
+    /// No lookup has been later than this.
+    looked_up_until_us: AtomicU64,
 }
 
 impl Partition {
@@ -55,6 +57,19 @@ impl Partition {
             end,
             ..Partition::default()
         }
+    }
+
+    /// Records a lookup. It writes only once per second, because all threads share the value.
+    pub(crate) fn note_lookup(&self, now_us: u64) {
+        if self.looked_up_until_us.load(Ordering::Relaxed) < now_us {
+            let until_us = now_us + 1_000_000;
+            self.looked_up_until_us.store(until_us, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns a time that no lookup has been later than, and that is at most a second after one.
+    pub fn looked_up_until_us(&self) -> u64 {
+        self.looked_up_until_us.load(Ordering::Relaxed)
     }
 
     /// Returns the cursor for the next poll. It asks for a confirmation if the last one is older

@@ -12,7 +12,8 @@
 //! [`Settings::staleness_max_us`] earlier, and every write that has ended at the same cache.
 //!
 //! - `cache`: lookups, fills, writes and invalidation.
-//! - `stripe`: one locked part of the entries, with their eviction order and pending fills.
+//! - `stripe`: one locked part of the entries, with their pending fills.
+//! - `entries`: the order of eviction.
 //! - `key`: the keys and values of entries.
 //! - `keyspace`: the partitions of a table or an index, and how current they are.
 //! - [`feed`]: the messages that carry changes from a node to a proxy.
@@ -22,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod cache;
+mod entries;
 pub mod feed;
 mod key;
 mod keyspace;

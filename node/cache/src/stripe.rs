@@ -4,21 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use lru::LruCache;
 
+use crate::entries::{Entries, Entry, bytes_of};
 use crate::key::{Key, Kind, Value, collection_of};
 use crate::mutants::{Mutant, active};
-
-/// The memory of an entry beside its key and its value, in bytes: its list node, its slots in the
-/// hash table and in the query index, and the rounding of its allocations.
-const ENTRY_OVERHEAD_BYTES: usize = 320;
-
-pub(crate) struct Entry {
-    pub value: Value,
-    /// The tick at which the fill began.
-    pub tick: u64,
-    pub expires_us: u64,
-}
 
 /// A read or a write whose response may become an entry.
 pub(crate) struct Pending<W> {
@@ -31,7 +20,7 @@ pub(crate) struct Pending<W> {
 }
 
 pub(crate) struct Stripe<W> {
-    pub entries: LruCache<Key, Entry>,
+    pub entries: Entries,
     /// The keys of the cached queries.
     queries: BTreeSet<Key>,
     /// By key, and by the tick at which they began.
@@ -42,16 +31,10 @@ pub(crate) struct Stripe<W> {
     pub evictions: u64,
 }
 
-fn bytes_of(key: &Key, entry: &Entry) -> usize {
-    // Allocators round sizes up by as much as a quarter.
-    let content = key.bytes.len() + entry.value.bytes();
-    ENTRY_OVERHEAD_BYTES + content + content / 8
-}
-
 impl<W> Stripe<W> {
     pub fn new(bytes_max: usize) -> Self {
         Stripe {
-            entries: LruCache::unbounded(),
+            entries: Entries::new(bytes_max),
             queries: BTreeSet::new(),
             pending: BTreeMap::new(),
             bytes: 0,
@@ -60,29 +43,28 @@ impl<W> Stripe<W> {
         }
     }
 
-    /// Stores an entry, and evicts the least recently used ones until it fits.
-    pub fn insert(&mut self, key: Key, entry: Entry) {
+    /// Stores an entry, and evicts others until it fits.
+    pub fn insert(&mut self, key: Key, entry: Entry, now_us: u64) {
         self.remove(&key);
         let bytes = bytes_of(&key, &entry);
         if bytes > self.bytes_max {
             return;
         }
         while self.bytes + bytes > self.bytes_max
-            && let Some((oldest, _)) = self.entries.peek_lru()
+            && let Some(victim) = self.entries.victim(now_us).cloned()
         {
-            let oldest = oldest.clone();
-            self.remove(&oldest);
+            self.remove(&victim);
             self.evictions += 1;
         }
         self.bytes += bytes;
         if key.kind == Kind::Query {
             self.queries.insert(key.clone());
         }
-        self.entries.put(key, entry);
+        self.entries.insert(key, entry);
     }
 
     pub fn remove(&mut self, key: &Key) {
-        if let Some(entry) = self.entries.pop(key) {
+        if let Some(entry) = self.entries.remove(key) {
             self.bytes -= bytes_of(key, &entry);
             self.queries.remove(key);
         }
@@ -151,7 +133,7 @@ impl<W> Stripe<W> {
     /// Removes the entries and cancels the pending requests that `is_selected` accepts. Returns the
     /// number of entries.
     pub fn flush(&mut self, is_selected: impl Fn(&Key) -> bool) -> usize {
-        let keys = self.entries.iter().map(|(key, _)| key);
+        let keys = self.entries.keys();
         let keys: Vec<Key> = keys.filter(|key| is_selected(key)).cloned().collect();
         for key in &keys {
             self.remove(key);

@@ -1,6 +1,6 @@
 //! Decides what the [audit log](kv_access::audit) records about a request of the DynamoDB API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kv_access::Role;
 use kv_access::audit::{Log, Reason, Record, Request};
@@ -71,12 +71,21 @@ impl Drop for Entry<'_> {
         self.log.write(&Record {
             key: self.principal.key.as_deref(),
             claimed_key_id: Some(&self.principal.user),
-            resource: self.resources[0].as_deref(),
+            resource: (self.resources[0].as_deref())
+                .or_else(|| denied_table(self.denial.as_ref()?)),
             other_resource: self.resources[1].as_deref(),
             detail: self.denial.as_deref(),
             ..self.request.record(reason, self.outcome)
         });
     }
+}
+
+/// Returns the table that the message of a denial names. The message is all that a proxy or another
+/// region passes on.
+pub fn denied_table(message: &str) -> Option<&str> {
+    let (_, arn) = message.split_once(" on resource: ")?;
+    let (_, name) = arn.split_once(":table/")?;
+    name.split([' ', '/']).next()
 }
 
 /// Returns the message of another region's error response, if that is a denial.
@@ -97,6 +106,12 @@ fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2] {
         }
     }
     let body = repaired.as_deref().unwrap_or(body);
+    if matches!(
+        operation,
+        Operation::BatchWriteItem | Operation::TransactWriteItems
+    ) {
+        return [written_tables(operation, body), None];
+    }
     let first_of = |paths: &[&str]| paths.iter().find_map(|path| member(body, path));
     resource_members(operation).map(first_of)
 }
@@ -119,10 +134,25 @@ fn resource_members(operation: Operation) -> [&'static [&'static str]; 2] {
             &["TableCreationParameters.TableName"],
             &["S3BucketSource.S3Bucket"],
         ],
-        // These can name several tables.
-        Operation::BatchWriteItem | Operation::TransactWriteItems => [&[], &[]],
         _ => [&["TableName"], &[]],
     }
+}
+
+/// Returns the tables of a batch or a transaction, separated by commas.
+fn written_tables(operation: Operation, body: &[u8]) -> Option<String> {
+    type Members<'j> = BTreeMap<String, &'j RawValue>;
+    let mut members: Members<'_> = serde_json::from_slice(body).ok()?;
+    let tables: BTreeSet<String> = if operation == Operation::BatchWriteItem {
+        let tables = serde_json::from_str::<Members<'_>>(members.remove("RequestItems")?.get());
+        tables.ok()?.into_keys().collect()
+    } else {
+        let items =
+            serde_json::from_str::<Vec<Members<'_>>>(members.remove("TransactItems")?.get());
+        let actions = items.ok()?.into_iter().flat_map(Members::into_values);
+        let table = |action: &RawValue| member(action.get().as_bytes(), "TableName");
+        actions.filter_map(table).collect()
+    };
+    Some(Vec::from_iter(tables).join(","))
 }
 
 /// Returns the string at a path of members that are separated by dots. Of duplicate members, the
@@ -149,6 +179,20 @@ mod tests {
         let denied = denial_of(Error::AccessDenied("no".into()));
         assert_eq!(denied.as_deref(), Some("no"));
         assert_eq!(denial_of(Error::Serialization(Some("no"))), None);
+    }
+
+    #[test]
+    fn batches_and_transactions_name_all_their_tables() {
+        let batch = r#"{"RequestItems": {"b": [], "a": []}}"#;
+        let transaction = r#"{"TransactItems": [{"Put": {"TableName": "b"}},
+            {"Delete": {"TableName": "a"}}, {"Update": {"TableName": "b"}}]}"#;
+        for (operation, body) in [
+            (Operation::BatchWriteItem, batch),
+            (Operation::TransactWriteItems, transaction),
+        ] {
+            let [tables, _] = resources(operation, body.as_bytes());
+            assert_eq!(tables.as_deref(), Some("a,b"));
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //!
 //! - `http`, `cors`, `gzip`, `request_id`: HTTP framing, headers and compression.
 //! - `auth`, `clock`, `policy`: SigV4 signatures, their clock, and resource-based policies.
+//! - [`exponents`]: the short form of numbers in very large responses.
 //! - `audit`: what the audit log records about a request.
 //! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See [`Context::call`].
 //! - `input`, `values`, `keys`: decoding and validation of request bodies.
@@ -32,6 +33,7 @@ mod cors;
 mod describe;
 mod error;
 mod exceeded;
+pub mod exponents;
 mod expressions;
 mod gzip;
 mod http;
@@ -59,6 +61,7 @@ use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use audit::denied_table;
 pub use auth::{Principal, Verifier, account_of, check_transport};
 pub use capacity::Consumed;
 pub use clock::WallClock;

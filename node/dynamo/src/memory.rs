@@ -12,7 +12,7 @@ use memchr::memchr2;
 use super::error::Error;
 use super::input::Values;
 use super::operations::Operation;
-use super::output;
+use super::{exponents, output};
 
 /// The request's future, its headers and a small response, in bytes.
 pub const REQUEST_BYTES: usize = 24 << 10;
@@ -232,6 +232,11 @@ impl From<budget::Error> for Error {
 pub struct ItemWriter<'r> {
     memory: &'r Reservation,
     result: Result<(), Error>,
+    /// Where the first item begins.
+    start: Option<usize>,
+    /// The response has become too large for the plain form of its numbers.
+    is_shortening: bool,
+    is_json: bool,
 }
 
 impl<'r> ItemWriter<'r> {
@@ -239,6 +244,17 @@ impl<'r> ItemWriter<'r> {
         ItemWriter {
             memory,
             result: Ok(()),
+            start: None,
+            is_shortening: false,
+            is_json: true,
+        }
+    }
+
+    /// Returns a writer for a response that is not JSON.
+    pub fn binary(memory: &'r Reservation) -> Self {
+        ItemWriter {
+            is_json: false,
+            ..ItemWriter::new(memory)
         }
     }
 
@@ -281,14 +297,15 @@ impl<'r> ItemWriter<'r> {
     }
 
     fn try_write(
-        &self,
+        &mut self,
         room: usize,
         out: &mut Vec<u8>,
         write: impl FnOnce(&mut Vec<u8>) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        let memory = self.memory;
         let charge = |before: usize, after: usize| {
             let more = after.saturating_sub(before.max(RESPONSE_BYTES_FREE));
-            self.memory.try_grow(more)
+            memory.try_grow(more)
         };
         let needed = out.len() + room;
         if needed > out.capacity() {
@@ -296,8 +313,14 @@ impl<'r> ItemWriter<'r> {
             charge(out.capacity(), capacity)?;
             out.reserve_exact(capacity - out.len());
         }
-        let capacity = out.capacity();
+        let (capacity, before) = (out.capacity(), out.len());
+        let start = *self.start.get_or_insert(before);
         write(out)?;
+        if self.is_shortening || self.is_json && out.len() > RESPONSE_BYTES_MAX {
+            exponents::shorten_json(out, if self.is_shortening { before } else { start });
+            out.shrink_to(capacity);
+            self.is_shortening = true;
+        }
         if out.len() > RESPONSE_BYTES_MAX {
             return Err(Error::validation(
                 "The response would exceed 40 MiB of JSON. Read fewer items or attributes per \

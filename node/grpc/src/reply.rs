@@ -68,7 +68,7 @@ pub(super) fn batch_reads(
     mut sent: BTreeMap<String, Reads>,
     memory: &Reservation,
 ) -> Result<BatchResponse, Error> {
-    let (mut writer, mut out) = (ItemWriter::new(memory), Vec::new());
+    let (mut writer, mut out) = (ItemWriter::binary(memory), Vec::new());
     let mut ranges = vec![Vec::new(); tables.len()];
     for (table, ranges) in tables.iter_mut().zip(&mut ranges) {
         table.write_items(&mut out, |item, out| {
@@ -176,7 +176,7 @@ fn serialize_all<'i>(
     items: impl Iterator<Item = &'i Bytes>,
     memory: &Reservation,
 ) -> Result<Vec<Bytes>, Error> {
-    let (mut writer, mut out) = (ItemWriter::new(memory), Vec::new());
+    let (mut writer, mut out) = (ItemWriter::binary(memory), Vec::new());
     let ranges: Vec<_> = items
         .map(|item| append(&mut writer, item, &mut out))
         .collect();
@@ -185,12 +185,20 @@ fn serialize_all<'i>(
     Ok(ranges.into_iter().map(|range| out.slice(range)).collect())
 }
 
+/// From this size on, the further items of a response get short numbers. A page of valid items
+/// could otherwise exceed the limit on responses, and no scan would get past it.
+const PLAIN_BYTES_MAX: usize = 8 << 20;
+
 /// Appends an encoded item as an `Item` message, and returns its position in `out`. Only one item
 /// is decoded at a time.
 fn append(writer: &mut ItemWriter<'_>, encoded: &[u8], out: &mut Vec<u8>) -> Range<usize> {
     let start = out.len();
+    let form = match start < PLAIN_BYTES_MAX {
+        true => values::Numbers::Plain,
+        false => values::Numbers::Short,
+    };
     writer.write(encoded.len(), out, |out| {
-        values::put_members(decode(encoded)?.iter(), out);
+        values::put_members(decode(encoded)?.iter(), form, out);
         Ok(())
     });
     start..out.len()

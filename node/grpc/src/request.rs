@@ -132,9 +132,10 @@ pub(super) fn scan(request: ScanRequest) -> Result<Scan<'static>, CallError> {
 pub(super) fn batch_reads(request: BatchRequest) -> Result<BatchGetItem<'static>, CallError> {
     let mut tables = Vec::with_capacity(request.reads.len());
     for (table, reads) in request.reads {
+        let consistency = reads.consistency.or(request.consistency);
         let reads = KeysAndAttributes {
-            consistent_read: Some(Bool(level(reads.consistency.as_ref()) == Level::Strong)),
-            native: native(reads.consistency.as_ref(), Bytes::new())?,
+            consistent_read: Some(Bool(level(consistency.as_ref()) == Level::Strong)),
+            native: native(consistency.as_ref(), Bytes::new())?,
             keys: reads.keys.into_iter().map(item).collect(),
             projection_expression: text(reads.projection),
             expression_attribute_names: names(reads.names),

@@ -149,6 +149,11 @@ impl Call {
         };
         let _serving = shared.metrics.serving();
         let deadline = match self.timeout {
+            // A partition keeps the outcome of a write until its deadline, in memory that all
+            // tables share.
+            Some(timeout) if !self.operation.only_reads_items() => {
+                self.started + timeout.min(shared.deadline)
+            }
             Some(timeout) => self.started + timeout,
             None => Instant::now() + shared.deadline,
         };
@@ -178,10 +183,12 @@ impl Call {
             client: self.client.address,
             id: self.id.as_str(),
         };
+        let detail = error.to_string();
         self.shared.access.audit.write(&Record {
+            resource: kv_dynamo::denied_table(&detail),
             key: self.key.as_deref(),
             claimed_key_id: Some(&self.caller.principal),
-            detail: Some(&error.to_string()),
+            detail: Some(&detail),
             ..request.record(Reason::Denied, error.name())
         });
     }

@@ -1,6 +1,8 @@
 //! Converts attribute values between protobuf and the data model.
 
 use bytes::Bytes;
+use kv_dynamo::exponents;
+use kv_model::Number;
 use kv_model::json::Checked;
 use kv_model::value::{self, AttributeValue, DEPTH_MAX, Error as Invalid};
 use kv_proto::kv::value::Kind;
@@ -60,7 +62,7 @@ fn convert(value: Value, level: usize) -> Result<AttributeValue, Invalid> {
 /// Serializes an item as an `Item` message of `kv.proto`.
 pub fn serialize(item: &value::Item) -> Bytes {
     let mut out = Vec::new();
-    put_members(item.iter(), &mut out);
+    put_members(item.iter(), Numbers::Plain, &mut out);
     out.shrink_to_fit();
     out.into()
 }
@@ -68,28 +70,43 @@ pub fn serialize(item: &value::Item) -> Bytes {
 /// Appends the fields of an `Item` message.
 pub(super) fn put_members<'a>(
     members: impl Iterator<Item = (&'a String, &'a AttributeValue)>,
+    form: Numbers,
     out: &mut Vec<u8>,
 ) {
     for (name, value) in members {
         put_message(1, out, |entry| {
             encoding::string::encode(1, name, entry);
-            put_message(2, entry, |out| put_value(value, out));
+            put_message(2, entry, |out| put_value(value, form, out));
         });
     }
 }
 
+/// How numbers are written.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Numbers {
+    Plain,
+    /// With an exponent in place of many zeros.
+    Short,
+}
+
+fn put_number(field: u32, number: &Number, form: Numbers, out: &mut Vec<u8>) {
+    let plain = number.to_string();
+    let short = (form == Numbers::Short).then(|| exponents::shortened(&plain));
+    encoding::string::encode(field, &short.flatten().unwrap_or(plain), out);
+}
+
 /// Appends the field of a `Value` message.
-fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
+fn put_value(value: &AttributeValue, form: Numbers, out: &mut Vec<u8>) {
     match value {
         AttributeValue::S(text) => encoding::string::encode(1, text, out),
-        AttributeValue::N(number) => encoding::string::encode(2, &number.to_string(), out),
+        AttributeValue::N(number) => put_number(2, number, form, out),
         AttributeValue::B(bytes) => encoding::bytes::encode(3, bytes, out),
         AttributeValue::Bool(flag) => encoding::bool::encode(4, flag, out),
         AttributeValue::Null => encoding::bool::encode(5, &true, out),
-        AttributeValue::M(map) => put_message(6, out, |out| put_members(map.iter(), out)),
+        AttributeValue::M(map) => put_message(6, out, |out| put_members(map.iter(), form, out)),
         AttributeValue::L(list) => put_message(7, out, |out| {
             for value in list {
-                put_message(1, out, |out| put_value(value, out));
+                put_message(1, out, |out| put_value(value, form, out));
             }
         }),
         AttributeValue::Ss(texts) => put_message(8, out, |out| {
@@ -97,7 +114,7 @@ fn put_value(value: &AttributeValue, out: &mut Vec<u8>) {
         }),
         AttributeValue::Ns(numbers) => put_message(9, out, |out| {
             for number in numbers {
-                encoding::string::encode(1, &number.to_string(), out);
+                put_number(1, number, form, out);
             }
         }),
         AttributeValue::Bs(all) => {

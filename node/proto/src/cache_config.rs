@@ -88,7 +88,9 @@ impl CacheConfig {
             Some(prefix) => table.starts_with(prefix),
             None => table == cached.name,
         };
-        Some(self.tables.iter().find(matches)?.write_policy)
+        let specificity = |cached: &&CachedTable| (!cached.name.ends_with('*'), cached.name.len());
+        let entry = self.tables.iter().filter(matches).max_by_key(specificity);
+        Some(entry?.write_policy)
     }
 
     /// Returns the first invalid field and what it must be, if there is one.

@@ -44,6 +44,9 @@ pub struct Options {
     pub replicas: usize,
     /// The nodes of replicas that the ring does not place, but that count for their nodes.
     pub fixed: Vec<NodeId>,
+    /// The most replicas of these partitions that some nodes can hold. Other nodes exceed their
+    /// shares to keep them within it.
+    pub limits: Vec<(NodeId, u64)>,
     /// An excess of fewer bytes than this on a node is ignored.
     pub bytes_min: u64,
     /// The maximum number of steps, each of which takes up to a few milliseconds. The next call
@@ -52,12 +55,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// No fixed replicas, no minimum excess and no limit on the steps.
+    /// No fixed replicas, no minimum excess and no limits.
     #[must_use]
     pub fn new(replicas: usize) -> Self {
         Self {
             replicas,
             fixed: Vec::new(),
+            limits: Vec::new(),
             bytes_min: 0,
             steps_max: usize::MAX,
         }
@@ -114,6 +118,12 @@ pub fn plan<K: Clone + Ord>(
     });
     let fixed: Vec<usize> = options.fixed.iter().filter_map(index).collect();
     let mut search = Search::new(&layout, placed.collect(), &fixed, options.bytes_min);
+    for (node, limit) in &options.limits {
+        if let Some(node) = index(node) {
+            let own = fixed.iter().filter(|other| **other == node).count();
+            search.limit(node, limit + own as u64);
+        }
+    }
     let evens_replicas = search.run(options.steps_max);
     let positions = (order.iter().zip(search.arcs()).zip(0..))
         .filter(|((old, arc), _)| layout.arc(old.placement_token) != *arc)

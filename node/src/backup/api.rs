@@ -21,7 +21,7 @@ use kv_core::meta::backup::{
 use kv_core::meta::wire::{CreateTable, MetaRejection, TableName};
 use prost::Message;
 
-use super::{Service, export};
+use super::{Service, export, import};
 use crate::router::{create_table_of, table_of};
 
 /// How long a restore looks for missing objects before it creates its table.
@@ -164,7 +164,10 @@ fn transfer_of<R: Message + Default>(state: &MetaState, job: &Job) -> Option<Tra
         // As in DynamoDB, the import has failed, but its table stays with the valid items.
         JobState::Completed if totals.errors > 0 => Some((
             "ItemValidationError".to_owned(),
-            "Some of the items failed validation checks and were not imported. The nodes' logs name the first one in each object.".to_owned(),
+            format!(
+                "Some of the items failed validation checks and were not imported. The first is in {}. The nodes' logs name the first one in each object.",
+                job.first_invalid
+            ),
         )),
         _ => None,
     };
@@ -180,6 +183,7 @@ fn transfer_of<R: Message + Default>(state: &MetaState, job: &Job) -> Option<Tra
         items: totals.items,
         bytes: totals.bytes,
         errors: totals.errors,
+        replaced_items: job.replaced_items,
         failure,
     })
 }
@@ -422,11 +426,7 @@ impl Backups for Service {
         deadline: Instant,
     ) -> Result<Transfer<ImportRequest>, BackupError> {
         let import = async {
-            self.locations.transfer(
-                &target.account,
-                &request.place.bucket,
-                &request.place.prefix,
-            )?;
+            import::open(self, &target.account, &request)?;
             let mut start = plan::import(&self.new_id(), self.creation_of(target));
             start.job.tables[0].definition.uuid = start.targets[0].uuid.clone();
             start.job.parameters = request.encode_to_vec().into();

@@ -10,7 +10,7 @@ use futures::TryStreamExt as _;
 use kv_api::backups::ExportRequest;
 use kv_api::time::HlcTimestamp;
 use kv_archive::{Host as _, Reader, Reporter, Result, Version};
-use kv_bucket::Bucket;
+use kv_bucket::{Bucket, Demands, Encryption};
 use kv_core::meta::backup::{Job, Task};
 use kv_transfer::export::{self, Change, DataFile, Export, FileEntry, Period};
 
@@ -37,6 +37,8 @@ fn layout<'a>(job: &'a Job, request: &'a ExportRequest) -> Export<'a> {
             .map_or("", |table| &table.definition.uuid),
         bucket: &request.place.bucket,
         prefix: &request.place.prefix,
+        encryption: request.encryption.as_deref(),
+        kms_key: request.kms_key.as_deref(),
         started_ms: job.created_ms,
         time_ms: wall_ms(job.time),
         period: request.from_ms.map(|from_ms| Period {
@@ -50,10 +52,16 @@ fn layout<'a>(job: &'a Job, request: &'a ExportRequest) -> Export<'a> {
 /// Opens the bucket of an export.
 pub(super) fn open(service: &Service, account: &str, request: &ExportRequest) -> Result<Bucket> {
     let root = export::root_key(&request.place.prefix);
-    Ok(service
-        .locations
-        .transfer(account, &request.place.bucket, &root)?
-        .bucket)
+    let encryption = request.encryption.as_deref().map(|name| match name {
+        "KMS" => Encryption::Kms(request.kms_key.clone()),
+        _ => Encryption::Aes256,
+    });
+    let demands = Demands {
+        owner: request.place.owner.clone(),
+        encryption,
+    };
+    let (locations, bucket) = (&service.locations, &request.place.bucket);
+    Ok(locations.transfer(account, bucket, &root, demands)?.bucket)
 }
 
 fn file_key(export: &Export<'_>, job: &Job, task: &Task, number: u32) -> String {

@@ -12,10 +12,10 @@ use std::io::{self, Read};
 
 use bytes::{Buf as _, Bytes};
 use futures::{StreamExt as _, TryStreamExt as _};
-use kv_api::backups::{ImportCompression, ImportRequest};
+use kv_api::backups::{ImportCompression, ImportRequest, S3Place};
 use kv_api::tables::Table;
 use kv_archive::{Error, Host as _, Loader, Reporter, Result};
-use kv_bucket::{Bucket, Object};
+use kv_bucket::{Bucket, Demands, Object};
 use kv_core::meta::backup::{Job, TASKS_PER_TABLE_MAX, Task, Totals};
 use kv_model::encoding::item;
 use kv_model::index::first_violation;
@@ -24,6 +24,7 @@ use kv_transfer::import::{Compression, Format, Reader, Record, decompress};
 use sha2::{Digest as _, Sha256};
 
 use super::Service;
+use super::locations::Place;
 use super::transfer::{account_of, bucket_error, failed, request_of};
 use crate::router::table_of;
 
@@ -45,6 +46,20 @@ const DIGEST_BYTES: usize = 32;
 /// The maximum length of the message about an invalid record, in bytes.
 const MESSAGE_BYTES_MAX: usize = 400;
 
+/// Opens the bucket of an import.
+pub(super) fn open(service: &Service, account: &str, request: &ImportRequest) -> Result<Place> {
+    let S3Place {
+        bucket,
+        prefix,
+        owner,
+    } = &request.place;
+    let demands = Demands {
+        owner: owner.clone(),
+        encryption: None,
+    };
+    service.locations.transfer(account, bucket, prefix, demands)
+}
+
 /// Lists the objects to import whose names satisfy `is_wanted`, in order. Empty objects, which
 /// often stand for folders, are left out.
 async fn list(
@@ -54,9 +69,7 @@ async fn list(
     is_wanted: impl Fn(&[u8]) -> bool,
 ) -> Result<(Bucket, Vec<Object>)> {
     let prefix = &request.place.prefix;
-    let place = service
-        .locations
-        .transfer(account_of(job), &request.place.bucket, prefix)?;
+    let place = open(service, account_of(job), request)?;
     // The prefix may end within a name, so it can also match names outside the allowed folder.
     let parent = prefix.rsplit_once('/').map_or("", |(parent, _)| parent);
     let folder = std::cmp::max_by_key(parent, &place.folder, |folder| folder.len());
@@ -395,7 +408,7 @@ impl Parser {
                 continue;
             }
             (batch.records, batch.object_bytes) = (records, consumed.get());
-            self.add(record, &mut batch);
+            self.add(record, reader.line(), &mut batch);
             let Totals {
                 items,
                 bytes,
@@ -414,7 +427,7 @@ impl Parser {
     }
 
     /// Adds a record to the batch. As in DynamoDB, one that `PutItem` would reject is skipped.
-    fn add(&self, record: Record, batch: &mut Batch) {
+    fn add(&self, record: Record, line: u64, batch: &mut Batch) {
         let check = || -> std::result::Result<_, Box<dyn std::error::Error>> {
             let item = record?;
             let (size, key) = (check_item(&item)?, self.table.schema.extract_key(&item)?);
@@ -434,7 +447,7 @@ impl Parser {
             Err(error) => {
                 batch.totals.errors += 1;
                 batch.first_error.get_or_insert_with(|| {
-                    let message = format!("record {}: {error}", batch.records);
+                    let message = format!("line {line}: {error}");
                     kv_dynamo::shortened(&message, MESSAGE_BYTES_MAX).into_owned()
                 });
             }

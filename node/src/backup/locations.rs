@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_archive::{Error, Result};
-use kv_bucket::{Access, AccessKey, Bucket, BucketUrl};
+use kv_bucket::{Access, AccessKey, Bucket, BucketUrl, Demands};
 use kv_proto::admin::{Location, NodeBackupStatus};
 use kv_proto::backup_config::BackupConfig;
 use parking_lot::Mutex;
@@ -78,6 +78,7 @@ pub(super) fn access_of(location: &Location) -> Access {
             session_token: given(&key.session_token),
         }),
         ca_pem: given(&location.ca_pem),
+        demands: Demands::default(),
     }
 }
 
@@ -219,7 +220,13 @@ impl Locations {
     /// # Errors
     /// Fails permanently unless `transferUrls` allow the place. Without this check, any client
     /// could use the cluster's credentials, for example to read the backups.
-    pub(super) fn transfer(&self, account: &str, bucket: &str, prefix: &str) -> Result<Place> {
+    pub(super) fn transfer(
+        &self,
+        account: &str,
+        bucket: &str,
+        prefix: &str,
+        demands: Demands,
+    ) -> Result<Place> {
         let denied = |message| Error::Failed {
             code: "S3AccessDenied",
             message,
@@ -229,7 +236,14 @@ impl Locations {
         if url.bucket() != Some(bucket) {
             return Err(denied(format!("{bucket:?} is not the name of a bucket")));
         }
+        let has_demands = demands != Demands::default();
         if let Source::BuiltIn { buckets, .. } = &self.source {
+            if has_demands {
+                tracing::warn!(
+                    bucket,
+                    "a directory stands in for the bucket, so its owner is not checked and its objects are not encrypted"
+                );
+            }
             return Ok(Place {
                 bucket: Bucket::local(buckets.join(bucket), true),
                 folder: String::new(),
@@ -258,8 +272,19 @@ impl Locations {
                 "the cluster does not allow exports and imports at {url}: add it to spec.backup.transferUrls"
             ))
         })?;
+        let root = format!("s3://{bucket}");
+        let bucket = if has_demands {
+            let access = Access {
+                demands,
+                ..access_of(&config.location)
+            };
+            let opened = root.parse().and_then(|root| Bucket::open(&root, &access));
+            opened.map_err(|error| denied(error.to_string()))?
+        } else {
+            self.open(&root)?
+        };
         Ok(Place {
-            bucket: self.open(&format!("s3://{bucket}"))?,
+            bucket,
             folder: widest.path().to_owned(),
             excluded: backups.map(|backups| backups.path().to_owned()),
         })
@@ -323,11 +348,12 @@ mod tests {
     #[test]
     fn transfers_stay_inside_their_urls_and_outside_the_backups() {
         let (_, locations) = load(&tempfile::tempdir().unwrap());
-        let place = locations.transfer("1", "exchange", "rides/2026").unwrap();
+        let transfer = |bucket, prefix| locations.transfer("1", bucket, prefix, Demands::default());
+        let place = transfer("exchange", "rides/2026").unwrap();
         assert_eq!((&*place.folder, place.excluded), ("rides", None));
-        let place = locations.transfer("1", "shared", "").unwrap();
+        let place = transfer("shared", "").unwrap();
         assert_eq!(place.excluded.as_deref(), Some("backups"));
-        assert_eq!(locations.transfer("1", "teams", "1/x").unwrap().folder, "1");
+        assert_eq!(transfer("teams", "1/x").unwrap().folder, "1");
         for (bucket, prefix) in [
             ("exchange", ""),
             ("exchange", "rides-2"),
@@ -338,7 +364,7 @@ mod tests {
             ("teams", "12"),
             ("shared", "backups/x"),
         ] {
-            let error = locations.transfer("1", bucket, prefix).err();
+            let error = transfer(bucket, prefix).err();
             assert!(error.is_some_and(|e| e.is_permanent()), "{bucket} {prefix}");
         }
     }

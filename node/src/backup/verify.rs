@@ -77,8 +77,8 @@ impl AccessOptions {
         let access = Access {
             endpoint: self.endpoint.clone(),
             region: self.region.clone(),
-            key: None,
             ca_pem: self.ca_file.as_ref().map(read).transpose()?,
+            ..Access::default()
         };
         Bucket::open(url, &access).map_err(|error| error.to_string())
     }
@@ -198,13 +198,17 @@ async fn verify_all(options: Options, scratch: Bucket) -> Result<ExitStatus, (Ex
         }
         match catalog::windows(&*bucket, directory).await {
             Ok(windows) => {
-                for window in windows
-                    .iter()
-                    .filter(|w| w.latest > 0 || w.damage.is_some())
-                {
-                    let (table, archive) = (&window.definition.name, window.archive);
-                    let what =
-                        format!("recovery window {archive} of table {table} of cluster {cluster}");
+                for window in &windows {
+                    let table = match &*window.definition.name {
+                        "" => "an unknown table".to_owned(),
+                        name => format!("table {name}"),
+                    };
+                    let archive = window.archive;
+                    let what = format!("recovery window {archive} of {table} of cluster {cluster}");
+                    if window.latest == 0 && window.damage.is_none() {
+                        eprintln!("{what} has no complete scan, so it has no restorable time");
+                        continue;
+                    }
                     tally.print(
                         &what,
                         verify_window(bucket.clone(), scratch.clone(), window).await,

@@ -46,6 +46,8 @@ pub(super) struct Placement {
     pub has_failed: AtomicBool,
     /// When the proxy learned of the partition.
     pub known_since_us: u64,
+    /// When the partition was last found idle and was not polled, or 0.
+    pub idle_at_us: AtomicU64,
 }
 
 impl Placement {
@@ -159,7 +161,9 @@ impl Catalog {
             let unconfirmed_us = now_us.saturating_sub(placement.known_since_us);
             let ages = [&placement.partition.freshness, &*routes.keyspace.definition];
             let [partition, table] = ages.map(|f| f.age_us(now_us).unwrap_or(unconfirmed_us));
-            partition.max(table)
+            // An idle partition serves no hits, and is not expected to be current.
+            let polled_us = now_us.saturating_sub(placement.idle_at_us.load(Ordering::Relaxed));
+            partition.min(polled_us).max(table)
         };
         let routes = self.cached_routes();
         let ages = routes
@@ -412,6 +416,7 @@ fn place(group: &GroupRecord, before: &HashMap<u64, &Arc<Placement>>) -> Arc<Pla
         is_polling: AtomicBool::new(false),
         has_failed: AtomicBool::new(false),
         known_since_us: now_us(),
+        idle_at_us: AtomicU64::new(0),
     })
 }
 

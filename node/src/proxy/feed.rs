@@ -20,6 +20,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 const CURSORS_PER_POLL: usize = 512;
 /// In every so many rounds, the followers are asked to keep recording.
 const STANDBY_ROUNDS: usize = 20;
+/// A partition is polled for at least this long after its last lookup.
+const IDLE_US_MIN: u64 = 10_000_000;
 
 impl Proxy {
     /// Polls forever. A round does not wait for the previous one, but skips its partitions.
@@ -32,12 +34,31 @@ impl Proxy {
                 () = self.catalog.changed.notified() => true,
             };
             let routes = self.catalog.cached_routes();
-            let placements: Vec<_> = routes.iter().flat_map(|r| &r.placements).collect();
+            let placements = routes.iter().flat_map(|r| &r.placements);
+            let now_us = now_us();
+            let placements: Vec<_> = placements
+                .filter(|p| !self.note_if_idle(p, now_us))
+                .collect();
             self.poll_leaders(&placements, round);
             if has_changed || round % STANDBY_ROUNDS == 0 {
                 self.notify_followers(&placements);
             }
         }
+    }
+
+    /// Returns whether no client has read a partition for so long that its entries have expired.
+    /// The next lookup bypasses the cache, and makes the partition active again.
+    fn note_if_idle(&self, placement: &Placement, now_us: u64) -> bool {
+        let settings = self.cache.settings();
+        let idle_us = IDLE_US_MIN
+            .max(settings.item_ttl_us)
+            .max(settings.query_ttl_us);
+        let used_us = placement.partition.looked_up_until_us();
+        let is_idle = now_us.saturating_sub(used_us.max(placement.known_since_us)) > idle_us;
+        if is_idle {
+            placement.idle_at_us.store(now_us, Ordering::Relaxed);
+        }
+        is_idle
     }
 
     fn poll_leaders(self: &Arc<Self>, placements: &[&Arc<Placement>], round: usize) {

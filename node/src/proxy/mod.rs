@@ -41,7 +41,6 @@ use kv_access::Access;
 use kv_cache::{Cache, Settings};
 use kv_proto::cache_config::CacheConfig;
 use prometheus_client::registry::Registry;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use self::catalog::Catalog;
@@ -66,7 +65,7 @@ pub struct Proxy {
     pool: Arc<Pool>,
     catalog: Catalog,
     cache: Arc<Cache<reads::SharedFill>>,
-    fills: Arc<Semaphore>,
+    fills: Arc<slots::Slots>,
     write_back: Arc<WriteBack>,
     warming: Warming,
     metrics: Metrics,
@@ -114,7 +113,7 @@ impl Proxy {
                 query_ttl_us: config.query_ttl_ms.saturating_mul(1000),
                 staleness_max_us: config.max_staleness_ms.saturating_mul(1000),
             })),
-            fills: Arc::new(Semaphore::new(reads::FILLS_MAX)),
+            fills: slots::Slots::new(reads::FILLS_MAX),
             write_back: Arc::new(WriteBack::new(dirty_bytes, metrics.write_back.clone())),
             warming: Warming::default(),
             metrics,

@@ -16,8 +16,9 @@ use super::pool::unexpected_reply;
 use super::{Proxy, now_us};
 use crate::proxy_service::wire::{ProxyCall, ProxyCallKind, ProxyReplyKind};
 
-/// The most fills in flight, so that a cold cache cannot overload the cluster.
-pub(super) const FILLS_MAX: usize = 256;
+/// The most fills in flight, so that a cold cache cannot overload the cluster. One table gets at
+/// most half of them.
+pub(super) const FILLS_MAX: usize = 512;
 /// How long a fill waits for its turn, and then for the partition's leader.
 const FILL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A page with larger expressions is not cached, in bytes. A fill outlasts its client, whose memory
@@ -169,8 +170,8 @@ impl Proxy {
         read: &Read,
         until: Instant,
     ) -> Result<(), Error> {
-        let turn = timeout_at(until.into(), self.fills.clone().acquire_owned()).await;
-        let Ok(Ok(turn)) = turn else {
+        let turn = timeout_at(until.into(), self.fills.acquire(read.keyspace(), 1)).await;
+        let Ok(turn) = turn else {
             return Err(Error::Throttled(
                 "too many reads are missing the cache".into(),
             ));

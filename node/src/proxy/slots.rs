@@ -1,4 +1,5 @@
-//! Divides the calls that a proxy may have in flight to one node among the partitions.
+//! Divides the calls that a proxy may have in flight to one node among the partitions. The fills
+//! of the cache are divided among the tables in the same way.
 //!
 //! A partition may hold only as many slots as are still free (Choudhury and Hahne, "Dynamic Queue
 //! Length Thresholds for Shared-Memory Packet Switches", 1998). Partitions that do not respond

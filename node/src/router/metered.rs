@@ -18,6 +18,7 @@ use kv_api::capacity::{
 };
 use kv_api::global_tables::GlobalTables;
 use kv_api::proxy::CacheReport;
+use kv_api::quotas::{Owner, Resource, Usage};
 use kv_api::tables::{NewTable, Table, TableChange};
 use kv_api::{
     Action, Caller, Consistency, Database, Error, Get, GetResponse, Page, PageResponse,
@@ -474,6 +475,14 @@ impl Database for Metered {
         deadline: Instant,
     ) -> Result<Vec<String>, Error> {
         self.0.tables(account, after, limit, deadline).await
+    }
+
+    fn usage(&self, owner: Owner<'_>, resource: Resource) -> Option<Usage> {
+        self.0.usage(owner, resource)
+    }
+
+    fn replication_factor(&self) -> Option<u32> {
+        self.0.replication_factor()
     }
 
     fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {

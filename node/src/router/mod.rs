@@ -21,6 +21,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use kv_api::quotas::{Owner, Resource, Usage};
 use kv_core::admission::{MemoryKind, Throttle};
 use kv_core::api::{
     Caller, Consistency, Error, Get, GetResponse, Operation, Page, PageResponse, Response, Rows,
@@ -423,6 +424,14 @@ impl Database for Client {
             .take(limit)
             .map(str::to_owned)
             .collect())
+    }
+
+    fn usage(&self, owner: Owner<'_>, resource: Resource) -> Option<Usage> {
+        self.mailboxes.view.load().state.usage(owner, resource)
+    }
+
+    fn replication_factor(&self) -> Option<u32> {
+        Some(self.mailboxes.view.load().state.cluster.replication_factor)
     }
 
     fn deleted_tables(&self, account: &str, name: Option<&str>) -> Vec<Arc<Table>> {

@@ -106,6 +106,7 @@ pub fn update(caller: &Caller, name: &str, change: TableChange, at_ms: u64) -> U
     });
     UpdateTable {
         table: name_of(caller, name),
+        at_ms,
         billing,
         deletion_protection,
         index,

@@ -57,6 +57,9 @@ pub struct Export<'a> {
     pub time_ms: u64,
     /// Set for an incremental export.
     pub period: Option<Period>,
+    /// `AES256` or `KMS`, if the request has demanded it, and the KMS key.
+    pub encryption: Option<&'a str>,
+    pub kms_key: Option<&'a str>,
 }
 
 /// The line of a data file in `manifest-files.json`.
@@ -152,8 +155,8 @@ impl Export<'_> {
             "tableId": self.table_id,
             "s3Bucket": self.bucket,
             "s3Prefix": Some(self.prefix).filter(|prefix| !prefix.is_empty()),
-            "s3SseAlgorithm": "AES256",
-            "s3SseKmsKeyId": null,
+            "s3SseAlgorithm": self.encryption,
+            "s3SseKmsKeyId": self.kms_key,
             "manifestFilesS3Key": self.key(FILES),
             "billedSizeBytes": item_bytes,
             "itemCount": files.iter().map(|file| file.item_count).sum::<u64>(),
@@ -337,6 +340,8 @@ mod tests {
     #[test]
     fn manifests_name_their_files_and_end_with_the_summary() {
         let export = Export {
+            encryption: None,
+            kms_key: None,
             id: "01-ab",
             table_arn: "arn",
             table_id: "id",

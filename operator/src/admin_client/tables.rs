@@ -668,6 +668,7 @@ mod tests {
     #[test]
     fn creates_a_tagged_on_demand_table_by_default() {
         let mut declared = Declared {
+            rejected: Vec::new(),
             replication: None,
             name: "orders".into(),
             keys: TableKeys {

@@ -47,6 +47,11 @@ pub struct KvAccessKeySpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32), inner(length(max = 255)))]
     pub tables: Option<Vec<String>>,
+    /// Percentage of the cluster's tables, partition replicas, backups and other shared resources
+    /// that the key's tables may use, from 1 to 100. The key can then create no more. Default: 25
+    /// with `tables`, and otherwise 100.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_percent: Option<i32>,
     /// Account whose tables the key accesses: 12 digits. Default: 000000000000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 12))]

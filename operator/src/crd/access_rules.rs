@@ -123,6 +123,14 @@ pub const KEY: &[Rule<KvAccessKeySpec>] = &[
         "name.matches('^([a-zA-Z0-9_.-]{3,255}|[a-zA-Z0-9_.-]{1,254}[*])$'))"
     ),
     rule!(
+        "quotaPercent",
+        "must be from 1 to 100",
+        |spec| spec
+            .quota_percent
+            .is_none_or(|percent| (1..=100).contains(&percent)),
+        "!has(self.quotaPercent) || (self.quotaPercent >= 1 && self.quotaPercent <= 100)"
+    ),
+    rule!(
         "account",
         "must be 12 digits",
         |spec| spec.account.as_deref().is_none_or(is_account),

@@ -61,8 +61,9 @@ pub struct KvCacheSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 4))]
     pub max_staleness: Option<String>,
-    /// Tables to cache, at most 64. The first entry that matches a table applies. Requests for
-    /// other tables, and for leaderless tables, are only passed on. Default: none.
+    /// Tables to cache, at most 64. A table's own entry applies, or else the one with its longest
+    /// prefix. Requests for other tables, and for leaderless tables, are only passed on. Default:
+    /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
     pub tables: Option<Vec<CachedTable>>,

@@ -25,6 +25,8 @@ pub enum ConditionType {
     HotKey,
     /// Partitions need to split, but their nodes cannot hold more replicas.
     SplitsBlocked,
+    /// Tables report an encryption key that is not used. The condition is absent otherwise.
+    EncryptionIgnored,
     /// All peer regions are connected. Only a cluster with `spec.regions` has this condition.
     RegionsReady,
     /// Pods were created from an older template, and their next restart updates them. Kubernetes
@@ -52,7 +54,7 @@ pub enum ConditionType {
 
 impl ConditionType {
     /// The condition types of a `KvCluster`.
-    pub const OF_CLUSTERS: [Self; 14] = [
+    pub const OF_CLUSTERS: [Self; 15] = [
         Self::Ready,
         Self::Progressing,
         Self::Degraded,
@@ -63,6 +65,7 @@ impl ConditionType {
         Self::AccessReady,
         Self::HotKey,
         Self::SplitsBlocked,
+        Self::EncryptionIgnored,
         Self::RegionsReady,
         Self::RestartPending,
         Self::Paused,
@@ -270,6 +273,8 @@ reasons! {
     ReplicaLimitReached,
     /// SplitsBlocked: no split is blocked by the replica limit.
     NoBlockedSplits,
+    /// EncryptionIgnored: tables have a KMS key in their `SSESpecification`.
+    KmsKeyNotUsed,
     /// RegionsReady: every peer region is connected.
     AllRegionsUp,
     /// RegionsReady: a peer region has not responded yet.

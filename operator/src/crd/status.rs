@@ -60,8 +60,9 @@ pub struct KvClusterStatus {
     /// Conditions of the cluster: Ready, Progressing, Degraded, DataLost, DataInconsistent, HotKey,
     /// SplitsBlocked and, on Kubernetes, RestartPending. A cluster with `spec.regions` also has
     /// RegionsReady. One with `spec.backup` also has BackupReady and RecoveryGap. One with
-    /// authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused and
-    /// Hibernated are present only when they apply. A hibernated cluster has no Ready.
+    /// authentication or client TLS also has AccessReady. Reconciling, Stalled, Paused,
+    /// Hibernated and EncryptionIgnored are present only when they apply. A hibernated cluster has
+    /// no Ready.
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }

@@ -101,6 +101,8 @@ pub struct DeclaredKey {
     pub role: AccessRole,
     /// The names and prefixes of the tables that the key is limited to.
     pub tables: Option<Vec<String>>,
+    /// The part of the shared resources that those tables may use, if it is declared.
+    pub quota_percent: Option<u8>,
     /// The account, if it is not the default one.
     pub account: Option<String>,
     /// The name of the Secret that receives the key.
@@ -123,6 +125,7 @@ impl DeclaredKey {
             uid: object.uid().unwrap_or_default(),
             role: spec.role,
             tables: spec.tables,
+            quota_percent: spec.quota_percent.and_then(|it| u8::try_from(it).ok()),
             account: spec.account,
             secret_name: spec.secret_name.unwrap_or_else(|| object.name_any()),
             allows_use: object

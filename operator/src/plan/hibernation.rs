@@ -11,7 +11,7 @@
 //! Invariant: no other step is planned meanwhile. In particular, no stopped node is marked as
 //! failed, replaced or deleted.
 
-use super::{Hibernation, Plan, PlanInput, Step};
+use super::{Hibernation, Plan, PlanInput, Step, rotation};
 use crate::model::{Disk, NodeObject, Phase};
 
 /// Returns the plan of a cluster that hibernates, or `None` if its nodes must keep running.
@@ -43,8 +43,10 @@ pub(super) fn plan(input: &PlanInput<'_>) -> Option<Plan> {
         return None;
     }
     let running = inventory.nodes.values().filter(may_run);
+    let stops = running.map(|node| Step::Stop(node.id));
+    let rotation = rotation::rotate_while_stopped(input).filter(|_| left.is_empty());
     Some(Plan {
-        steps: running.map(|node| Step::Stop(node.id)).collect(),
+        steps: stops.chain(rotation.map(Step::RotationStep)).collect(),
         hibernation: Some(if left.is_empty() {
             Hibernation::Stopped
         } else {

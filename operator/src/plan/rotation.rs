@@ -115,6 +115,27 @@ pub(super) fn rotate(input: &PlanInput<'_>, plan: &mut Plan) {
     }
 }
 
+/// Plans the next step while all nodes are stopped. They get current certificates when they start.
+///
+/// The new CA takes over only once the old one has expired, which gives clients time to trust it.
+/// Peer regions learn of a CA only from running nodes, so their cluster rotates when it wakes.
+pub(super) fn rotate_while_stopped(input: &PlanInput<'_>) -> Option<RotationStep> {
+    let trust = input.inventory.trust.as_ref()?;
+    if input.cluster.regions.is_some() || input.cluster.is_paused {
+        return None;
+    }
+    let now = i64::try_from(input.now_ms / 1_000).unwrap_or(i64::MAX);
+    match &trust.next {
+        None => needs_new_ca(trust, &input.cluster.tls, now).then_some(RotationStep::TrustNext),
+        Some(_) if now < trust.current.expires => None,
+        Some(_) if !trust.is_issuing => Some(RotationStep::IssueByNext),
+        Some(next) if trust.operator_issuer != next.fingerprint => {
+            Some(RotationStep::RenewOperator)
+        }
+        Some(_) => Some(RotationStep::DropOld),
+    }
+}
+
 /// Returns the proxies of caches that the next stage of a rotation would lock out. One that is not
 /// running loads the current certificates when it starts.
 fn lagging_proxies(view: &ClusterView, trust: &Trust) -> Vec<String> {

@@ -73,10 +73,10 @@ pub fn expired(all: &[State], keep: usize) -> Vec<usize> {
     for (index, state) in all.iter().enumerate() {
         let is_expired = match state {
             State::Running => false,
-            State::Verified => newer_verified >= keep,
+            // A damaged backup may be repaired, and its other tables can still be restored.
+            State::Verified | State::Damaged => newer_verified >= keep,
             // The newest failure is kept, because its status has the cause.
             State::Failed => index > 0,
-            State::Damaged => newer_verified > 0,
         };
         if is_expired {
             expired.push(index);
@@ -144,8 +144,9 @@ mod tests {
             (vec![Damaged, Damaged, Verified, Verified], vec![]),
             (
                 vec![Verified, Damaged, Verified, Running, Verified],
-                vec![1, 4],
+                vec![4],
             ),
+            (vec![Verified, Verified, Damaged], vec![2]),
         ] {
             assert_eq!(expired(&all, 2), expected, "{all:?}");
         }

@@ -58,6 +58,8 @@ pub struct Declared {
     pub owner: String,
     /// The replication settings, if declared.
     pub replication: Option<TableReplication>,
+    /// The changes that the nodes have just rejected. They do not hold back the others.
+    pub rejected: Vec<Change>,
 }
 
 /// The status of a table in the DynamoDB API.
@@ -185,6 +187,7 @@ impl Declared {
             },
             owner: object.uid().unwrap_or_default(),
             replication: spec.replication,
+            rejected: Vec::new(),
         }
     }
 
@@ -228,7 +231,8 @@ impl Declared {
             return Step::Wait;
         }
         let settings = Comparison::new(&self.settings, &found.settings, &found.id);
-        let changes = self.differences(found, &settings);
+        let mut changes = self.differences(found, &settings);
+        changes.retain(|change| !self.rejected.contains(change));
         if let Some(change) = changes.iter().find(|change| accepts(found, change)) {
             return Step::Change(change.clone());
         }
@@ -240,8 +244,9 @@ impl Declared {
         match self.replica_step(found) {
             // A replica that is stuck keeps the table updating, so its removal cannot wait.
             Step::Change(Change::AddReplica(_)) if building.is_some() => Step::Wait,
-            change @ Step::Change(_) => change,
+            Step::Change(change) if !self.rejected.contains(&change) => Step::Change(change),
             _ if is_building || !changes.is_empty() => Step::Wait,
+            Step::Change(_) => Step::Done,
             other => settings.conflict().map_or(other, Step::IndexDiffers),
         }
     }
@@ -256,16 +261,11 @@ impl Declared {
             None => (settings.index_deletions(), settings.additions()),
             Some(_) => (Vec::new(), Vec::new()),
         };
-        // Recovery comes last, because a cluster without a backup location rejects it.
-        let (recovery, other): (Vec<Change>, Vec<Change>) = { self.difference(found).into_iter() }
-            .partition(|change| matches!(change, Change::Recovery(_)));
-        // Protection comes first, so that no rejected change leaves the table unprotected.
-        let (protection, other): (Vec<Change>, Vec<Change>) =
-            { other.into_iter() }.partition(|change| matches!(change, Change::Protection(_)));
+        let [protection, billing, expiry, replication, recovery] = self.basic_changes(found);
         let first = settings.access_changes().into_iter().chain(deletions);
         let later = settings.throughput_changes().into_iter().chain(additions);
         let changes = protection.into_iter().chain(first.map(Change::Setting));
-        let changes = changes.chain(other);
+        let changes = changes.chain(billing).chain(expiry).chain(replication);
         let changes = changes.chain(later.map(Change::Setting));
         changes.chain(recovery).collect()
     }
@@ -345,20 +345,14 @@ impl Declared {
         }
     }
 
-    /// Returns the change for the first declared setting that differs.
-    fn difference(&self, found: &ObservedTable) -> Option<Change> {
-        if let Some(wanted) = self.deletion_protection
-            && wanted != found.deletion_protection
-        {
-            return Some(Change::Protection(wanted));
-        }
-        if let Some(wanted) = self
-            .billing
-            .map(|billing| billing.applied_to(&found.billing))
-            && wanted != found.billing
-        {
-            return Some(Change::Billing(wanted));
-        }
+    /// Returns the changes of deletion protection, billing, TTL, replication and recovery.
+    fn basic_changes(&self, found: &ObservedTable) -> [Option<Change>; 5] {
+        let protection = { self.deletion_protection }
+            .filter(|wanted| *wanted != found.deletion_protection)
+            .map(Change::Protection);
+        let billing = { self.billing.map(|it| it.applied_to(&found.billing)) }
+            .filter(|wanted| *wanted != found.billing)
+            .map(Change::Billing);
         let expiry = match (&self.time_to_live, &found.time_to_live) {
             // TTL follows the table to all regions, whose specs differ during a rollout.
             _ if self.why_not_manage().is_some() => None,
@@ -375,7 +369,13 @@ impl Declared {
         let replication = { self.replication }
             .filter(|wanted| wanted.tags() != found.replication.tags())
             .map(|wanted| Change::Replication(found.arn.clone(), wanted));
-        expiry.or(replication).or(days.map(Change::Recovery))
+        [
+            protection,
+            billing,
+            expiry,
+            replication,
+            days.map(Change::Recovery),
+        ]
     }
 
     /// Returns the next step after the `KvTable` was deleted.
@@ -498,6 +498,7 @@ mod tests {
 
     fn declared() -> Declared {
         Declared {
+            rejected: Vec::new(),
             replication: None,
             name: "orders".into(),
             keys: TableKeys {
@@ -547,6 +548,24 @@ mod tests {
             (declared.recovery_days, found.recovery_days) = (wanted, days);
             assert_eq!(declared.step(Some(&found)), expected);
         }
+    }
+
+    #[test]
+    fn a_rejected_change_does_not_hold_back_the_later_ones() {
+        let mut wanted = Declared {
+            billing: Some(provisioned(5, 5)),
+            time_to_live: Some("expires".into()),
+            recovery_days: Some(7),
+            replicas: Some(vec!["west".into()]),
+            ..declared()
+        };
+        let existing = found(State::Active, None);
+        while let Step::Change(change) = wanted.step(Some(&existing)) {
+            assert!(!wanted.rejected.contains(&change), "{change}");
+            wanted.rejected.push(change);
+        }
+        assert_eq!(wanted.rejected.len(), 4, "{:?}", wanted.rejected);
+        assert_eq!(wanted.step(Some(&existing)), Step::Done);
     }
 
     #[test]

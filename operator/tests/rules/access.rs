@@ -76,6 +76,7 @@ fn key_rules_agree() {
     let valid = json!({"clusterName": "rides", "role": "ReadOnly"});
     let cases = [
         ("clusterName", json!(["r"]), json!(["", "Rides"])),
+        ("quotaPercent", json!([1, 100]), json!([0, 101])),
         ("account", json!(["123456789012"]), json!(["", "12345"])),
         (
             "tables",

@@ -163,10 +163,16 @@ pub struct Webhook {
     /// Maximum number of records per request, from 1 to 1000. Default: 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch_size: Option<i32>,
-    /// Number of times that `batchItemFailures` may report a record before it goes to the
-    /// dead-letter table, from 1 to 10000. Default: no limit.
+    /// Number of times that a record may fail before it goes to the dead-letter table, from 1 to
+    /// 10000. It counts the reports in `batchItemFailures` and, with `bisectBatchOnError`, the
+    /// errors of the record alone. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_attempts: Option<i32>,
+    /// Whether a batch is divided after status 500 or 502, an error of a Lambda function, or a
+    /// request without a response, in order to find the record that causes it. That record becomes
+    /// a dead letter only while the endpoint accepts others. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bisect_batch_on_error: Option<bool>,
 }
 
 /// A Kafka topic.

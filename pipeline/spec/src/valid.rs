@@ -19,6 +19,8 @@ pub struct Pipeline {
     pub name: String,
     pub input: Input,
     pub filter: Option<Condition>,
+    /// The JSON of the filter with its names and values, if there is a filter.
+    pub filter_text: Option<String>,
     pub output: Output,
     /// The Secret of the source or the sink.
     pub secret_name: Option<String>,
@@ -122,6 +124,9 @@ impl Pipeline {
             name: name.to_owned(),
             input,
             filter: filter(spec)?,
+            filter_text: spec.filter.as_ref().map(|filter| {
+                serde_json::json!([filter, spec.filter_names, spec.filter_values]).to_string()
+            }),
             output: output(spec).ok_or_else(|| violation("spec.sink", "is incomplete"))?,
             secret_name: spec.secret_name().map(str::to_owned),
             immutable: rules::IMMUTABLE.into_iter().filter_map(entry).collect(),

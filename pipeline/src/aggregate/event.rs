@@ -9,8 +9,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::partial::{Decimal, Partial};
 
-/// The limit of a partition key.
-const ID_BYTES_MAX: usize = 2048;
+/// The limit of a sort key. An index of the target table may have `id` as its sort key.
+const ID_BYTES_MAX: usize = 1024;
 /// The end of the year 9999. A time in milliseconds is beyond it.
 const SECONDS_MAX: u64 = 253_402_300_799;
 
@@ -196,7 +196,7 @@ mod tests {
             (json!({"at": -0.5}), "at must be a number of seconds"),
             (json!({"fare": "1"}), "fare must be a number"),
             (json!({"city": null}), "city must be a string"),
-            (json!({"city": "x".repeat(2048)}), "2048 bytes"),
+            (json!({"city": "x".repeat(1024)}), "1024 bytes"),
         ] {
             let found = group(change).unwrap_err();
             assert!(found.contains(reason), "{found}");

@@ -15,18 +15,24 @@ use super::marks::{self, Decision, Marks, Span};
 use super::partial::Partial;
 use super::target;
 use super::tier::{self, PAYLOAD, PAYLOAD_BYTES_MAX, Payload};
-use crate::client::items::{If, KEYS_MAX, Put, string};
+use crate::client::items::{If, KEYS_MAX, Put, Update, number, string};
 use crate::context::{Context, now_ms};
 use crate::dead_letters::{Letter, REASON};
 use crate::lease::Lease;
 use crate::plain_json;
 use crate::problems::Problem;
 use crate::record::{Record, Sequence};
+use crate::tables::EXPIRES_AT;
 
 /// The number of writes that one shard has in flight.
 const WRITES_MAX: usize = 32;
 /// Bounds the pause after a conflict, which doubles each time.
 const CONFLICT_PAUSE_MS_MAX: u64 = 64;
+/// How long an item of a tier outlives its last write. The records that its position protects
+/// against a replay expire after a day.
+const TIER_ITEM_SECONDS: u64 = 7 * 24 * 3600;
+/// How often a redrive tries its transaction.
+const REDRIVE_ATTEMPTS: usize = 50;
 
 /// An entry of a batch.
 type Entry = (Group, (Partial, Span));
@@ -117,6 +123,10 @@ impl Flush<'_> {
             );
             let replace = move |item: &mut Item| {
                 item.insert(PAYLOAD.into(), string(&json));
+                item.insert(
+                    EXPIRES_AT.into(),
+                    number(now_ms() / 1000 + TIER_ITEM_SECONDS),
+                );
                 Ok(())
             };
             writes.push(self.write(table, key, None, span, replace));
@@ -147,7 +157,8 @@ impl Flush<'_> {
                 Some(stored) => stored,
                 None => problems.retry(|| client.get(table, &key)).await,
             };
-            let mut item = stored.unwrap_or_else(|| key.clone());
+            let before = stored.unwrap_or_else(|| key.clone());
+            let mut item = before.clone();
             match self.prepare(&mut item, span, &change) {
                 Ok(Decision::Skip) => return None,
                 Ok(Decision::Replay(position)) => return Some(position),
@@ -157,9 +168,15 @@ impl Flush<'_> {
                     continue;
                 }
             }
-            let unchanged = marks::next_revision(&mut item);
+            let update = Update {
+                table,
+                key: &key,
+                condition: marks::next_revision(&mut item),
+                before: &before,
+                after: &item,
+            };
             // After an error, the next read shows whether the write was applied.
-            match client.put(table, &item, unchanged).await {
+            match client.update(update).await {
                 Ok(true) => return None,
                 Ok(false) => {
                     pause_ms = CONFLICT_PAUSE_MS_MAX.min(pause_ms * 2);
@@ -228,29 +245,38 @@ pub async fn redrive(
         };
     let (table, key, tombstone) = (&aggregation.table, target::key(&group), letter.tombstone());
     let owner = context.id.lock().clone();
+    let mut attempts = 0;
     while letter.is_stored(context).await? {
-        let mut item = context.client.get(table, &key).await?.unwrap_or_default();
-        target::add(aggregation, &owner, &group, &partial, &mut item)
-            .map_err(|error| unwritable(table, &key, &error))?;
-        let condition = marks::next_revision(&mut item);
+        let before = context.client.get(table, &key).await?.unwrap_or_default();
+        let mut item = before.clone();
+        if let Err(error) = target::add(aggregation, &owner, &group, &partial, &mut item) {
+            return Ok(Some(unwritable(table, &key, &error).message));
+        }
+        let count = Update {
+            table,
+            key: &key,
+            condition: marks::next_revision(&mut item),
+            before: &before,
+            after: &item,
+        };
         let remove = Put {
             table: &context.tables.dead_letters,
             item: &tombstone,
             condition: If::Has(REASON),
         };
-        if context
-            .client
-            .put_both(
-                Put {
-                    table,
-                    item: &item,
-                    condition,
-                },
-                remove,
-            )
-            .await?
-        {
-            break;
+        attempts += 1;
+        match context.client.write_both(count, remove).await {
+            Ok(true) => break,
+            Ok(false) if attempts < REDRIVE_ATTEMPTS => {}
+            Ok(false) => {
+                return Ok(Some(format!(
+                    "table {table} keeps cancelling the update of its item"
+                )));
+            }
+            Err(error) if error.is("ValidationException") => {
+                return Ok(Some(unwritable(table, &key, &error).message));
+            }
+            Err(error) => return Err(error.into()),
         }
         tokio::time::sleep(Duration::from_millis(CONFLICT_PAUSE_MS_MAX)).await;
     }

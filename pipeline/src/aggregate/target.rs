@@ -15,9 +15,6 @@ const EXACT: &str = "_exact";
 /// other shards, and would count them again.
 const OWNER: &str = "_pipeline";
 
-/// The limit of an index's sort key.
-const INDEX_KEY_BYTES_MAX: usize = 1024;
-
 /// Returns the key of a group's item.
 pub fn key(Group(id, window): &Group) -> Item {
     let mut key = item([("id", string(id))]);
@@ -43,10 +40,19 @@ pub fn add(
             ));
         }
         sum.merge(&stored, &aggregation.values);
+    } else if let Some(total) = aggregation
+        .values
+        .iter()
+        .find(|it| item.contains_key(&it.name))
+    {
+        return Err(serde_json::Error::custom(format!(
+            "it has the attribute {}, which no pipeline has written",
+            total.name
+        )));
     }
     for (name, part) in aggregation.group_by.iter().zip(group.parts()) {
         // An index on this attribute would reject the item, and one event would stop the shard.
-        if (1..=INDEX_KEY_BYTES_MAX).contains(&part.len()) {
+        if !part.is_empty() {
             item.insert(name.clone(), string(part));
         }
     }

@@ -1,7 +1,8 @@
 //! The items that carry totals to the next tier: those of the journal and of the tier tables.
 //!
 //! Only the stream of such a table matters. A tier overwrites one item per bucket and shard, and
-//! all items of a bucket share a partition key, so the next tier finds a group in one shard.
+//! all items of a bucket share a partition key, so the next tier finds a group in one shard. The
+//! items of a shard expire a week after its last write.
 
 use kv_model::Item;
 use serde::{Deserialize, Serialize};

@@ -95,27 +95,64 @@ pub struct Put<'a> {
     pub condition: If,
 }
 
-impl Put<'_> {
-    fn request(&self) -> Result<Value, Error> {
-        let n = |value: u64| json!({"N": value.to_string()});
-        let mut request = json!({"TableName": self.table});
-        request["Item"] = wire(self.item)?;
-        let (expression, names, values) = match self.condition {
-            If::Always => return Ok(request),
-            If::Lacks(name) => ("attribute_not_exists(#a)", json!({"#a": name}), None),
-            If::Has(name) => ("attribute_exists(#a)", json!({"#a": name}), None),
-            If::Equals(name, a) => ("#a = :a", json!({"#a": name}), Some(json!({":a": n(a)}))),
+/// A write of some attributes. It keeps the others, which clients may be changing.
+#[derive(Clone, Copy, Debug)]
+pub struct Update<'a> {
+    pub table: &'a str,
+    pub key: &'a Item,
+    /// The item as it was read, and as it should be. It must differ, and have lost no attribute.
+    pub before: &'a Item,
+    pub after: &'a Item,
+    pub condition: If,
+}
+
+impl If {
+    fn add_to(self, request: &mut Value) {
+        let (expression, operands): (_, &[_]) = match self {
+            If::Always => return,
+            If::Lacks(name) => ("attribute_not_exists(#a)", &[("a", name, None)]),
+            If::Has(name) => ("attribute_exists(#a)", &[("a", name, None)]),
+            If::Equals(name, a) => ("#a = :a", &[("a", name, Some(a))]),
             If::EqualsAndAtMost((first, a), (second, b)) => (
                 "#a = :a AND #b <= :b",
-                json!({"#a": first, "#b": second}),
-                Some(json!({":a": n(a), ":b": n(b)})),
+                &[("a", first, Some(a)), ("b", second, Some(b))],
             ),
         };
         request["ConditionExpression"] = expression.into();
-        request["ExpressionAttributeNames"] = names;
-        if let Some(values) = values {
-            request["ExpressionAttributeValues"] = values;
+        for (letter, name, value) in operands {
+            request["ExpressionAttributeNames"][format!("#{letter}")] = (*name).into();
+            if let Some(value) = value {
+                let value = json!({"N": value.to_string()});
+                request["ExpressionAttributeValues"][format!(":{letter}")] = value;
+            }
         }
+    }
+}
+
+impl Put<'_> {
+    fn request(&self) -> Result<Value, Error> {
+        let mut request = json!({"TableName": self.table});
+        request["Item"] = wire(self.item)?;
+        self.condition.add_to(&mut request);
+        Ok(request)
+    }
+}
+
+impl Update<'_> {
+    fn request(&self) -> Result<Value, Error> {
+        let mut request = json!({"TableName": self.table, "Key": wire(self.key)?});
+        let changed = self.after.iter().filter(|(name, value)| {
+            !self.key.contains_key(*name) && self.before.get(*name) != Some(value)
+        });
+        let (mut actions, mut values) = (Vec::new(), Item::new());
+        for (at, (name, value)) in changed.enumerate() {
+            actions.push(format!("#n{at} = :v{at}"));
+            request["ExpressionAttributeNames"][format!("#n{at}")] = name.as_str().into();
+            values.insert(format!(":v{at}"), value.clone());
+        }
+        request["UpdateExpression"] = format!("SET {}", actions.join(", ")).into();
+        request["ExpressionAttributeValues"] = wire(&values)?;
+        self.condition.add_to(&mut request);
         Ok(request)
     }
 }
@@ -147,10 +184,20 @@ impl Client {
             .await
     }
 
+    /// Changes an item. Returns `false` if the condition does not hold.
+    pub async fn update(&self, update: Update<'_>) -> Result<bool, Error> {
+        self.write(
+            "UpdateItem",
+            update.request()?,
+            "ConditionalCheckFailedException",
+        )
+        .await
+    }
+
     /// Writes both items or neither. Returns `false` if the transaction is cancelled.
-    pub async fn put_both(&self, first: Put<'_>, second: Put<'_>) -> Result<bool, Error> {
+    pub async fn write_both(&self, first: Update<'_>, second: Put<'_>) -> Result<bool, Error> {
         let items = [
-            json!({"Put": first.request()?}),
+            json!({"Update": first.request()?}),
             json!({"Put": second.request()?}),
         ];
         let request = json!({"TransactItems": items});

@@ -22,6 +22,7 @@ use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use crate::secret::{self, Secret};
 use crate::{plain_json, tls};
@@ -34,6 +35,16 @@ const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the access key and the CA are read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 const KEY_ENTRIES: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+
+/// The size of a response that a call expects.
+#[derive(Clone, Copy, PartialEq)]
+enum Size {
+    Any,
+    /// A larger response is not read.
+    AtMost(u64),
+    /// The call gets the full [`TIMEOUT`].
+    Large,
+}
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
@@ -73,6 +84,8 @@ pub enum Error {
     CaFile(#[source] std::io::Error),
     #[error(transparent)]
     Tls(#[from] tls::Error),
+    #[error("the response is larger than expected")]
+    TooLarge,
     #[error("cannot build a request")]
     Request(#[from] http::Error),
     #[error("cannot sign a request")]
@@ -151,6 +164,7 @@ pub struct Client {
     /// The index of the current endpoint, modulo their number.
     endpoint: AtomicUsize,
     timeout: Mutex<Duration>,
+    large_pages: Arc<Semaphore>,
     /// Counts write requests, including those that fail.
     writes: Counter,
 }
@@ -163,6 +177,7 @@ impl Client {
             options,
             endpoint: AtomicUsize::new(0),
             timeout: Mutex::new(SHORT_TIMEOUT),
+            large_pages: Arc::new(Semaphore::new(1)),
             writes,
         })
     }
@@ -182,18 +197,32 @@ impl Client {
         request: &Value,
     ) -> Result<T, Error> {
         Ok(serde_json::from_slice(
-            &self.send(operation, request).await?,
+            &self.send(operation, request, Size::Any).await?,
         )?)
     }
 
-    async fn send(&self, operation: &'static str, request: &Value) -> Result<Bytes, Error> {
+    async fn send(
+        &self,
+        operation: &'static str,
+        request: &Value,
+        size: Size,
+    ) -> Result<Bytes, Error> {
         let endpoints = &self.options.endpoints;
         let index = self.endpoint.load(Ordering::Relaxed);
         let request = self.sign(&endpoints[index % endpoints.len()], operation, request)?;
-        let (began, timeout) = (Instant::now(), *self.timeout.lock());
+        let timeout = if size == Size::Large {
+            TIMEOUT
+        } else {
+            *self.timeout.lock()
+        };
+        let began = Instant::now();
         let exchange = async {
             let response = request.timeout(timeout).send().await?;
-            Ok::<_, reqwest::Error>((response.status(), response.bytes().await?))
+            let (status, bytes) = (response.status(), response.content_length());
+            Ok::<_, reqwest::Error>(match size {
+                Size::AtMost(most) if bytes.is_some_and(|bytes| bytes > most) => (status, None),
+                _ => (status, Some(response.bytes().await?)),
+            })
         };
         let result = exchange.await;
         if !result
@@ -210,6 +239,7 @@ impl Client {
             *self.timeout.lock() = SHORT_TIMEOUT;
         }
         let (status, body) = result?;
+        let body = body.ok_or(Error::TooLarge)?;
         if status.is_success() {
             return Ok(body);
         }

@@ -3,8 +3,9 @@
 use kv_pipeline_spec::spec::Start;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Client, Error};
+use super::{Client, Error, Size};
 use crate::record::{Envelope, Record, Sequence};
 
 /// A stream with all its shards.
@@ -60,7 +61,12 @@ pub struct Page {
     pub progress: Progress,
     /// `None` at the end of a closed shard.
     pub next: Option<String>,
+    /// Held by a page above [`PAGE_BYTES`], so that only one of them is in memory.
+    _large: Option<OwnedSemaphorePermit>,
 }
+
+/// The size of an ordinary page, in bytes. A single record can be five times as large.
+const PAGE_BYTES: u64 = 8 << 20;
 
 impl Client {
     pub async fn describe_stream(&self, arn: &str) -> Result<Stream, Error> {
@@ -109,6 +115,28 @@ impl Client {
 
     /// Reads up to `limit` records of the stream `arn`.
     pub async fn records(&self, arn: &str, iterator: &str, limit: u32) -> Result<Page, Error> {
+        match self.small_records(arn, iterator, limit).await {
+            Err(Error::TooLarge) => {
+                let _large = self.large_pages.clone().acquire_owned().await.ok();
+                let page = self.page(arn, iterator, limit, Size::Large).await?;
+                Ok(Page { _large, ..page })
+            }
+            other => other,
+        }
+    }
+
+    /// Like [`Client::records`], but fails with [`Error::TooLarge`] above [`PAGE_BYTES`].
+    pub async fn small_records(
+        &self,
+        arn: &str,
+        iterator: &str,
+        limit: u32,
+    ) -> Result<Page, Error> {
+        self.page(arn, iterator, limit, Size::AtMost(PAGE_BYTES))
+            .await
+    }
+
+    async fn page(&self, arn: &str, iterator: &str, limit: u32, size: Size) -> Result<Page, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "PascalCase")]
         struct Response<'a> {
@@ -118,13 +146,14 @@ impl Client {
             ringkv_progress: Progress,
         }
         let request = json!({"ShardIterator": iterator, "Limit": limit, "RingkvProgress": true});
-        let body = self.send("GetRecords", &request).await?;
+        let body = self.send("GetRecords", &request, size).await?;
         let response: Response<'_> = serde_json::from_slice(&body)?;
         let records = response.records.into_iter().map(|one| one.into_record(arn));
         Ok(Page {
             records: records.collect::<Result<_, _>>()?,
             progress: response.ringkv_progress,
             next: response.next_shard_iterator,
+            _large: None,
         })
     }
 }

@@ -3,25 +3,37 @@
 //! A record is sent only together with or after all earlier records of its lane, so first
 //! deliveries are in order. An outage is retried without limit. Only content that the sink rejects
 //! becomes a dead letter, after bisection has narrowed the batch down to one record.
+//!
+//! Some errors can mean either. A record is then to blame if the sink has accepted other records
+//! between its failures. If none come by, the lane sends one ahead of its turn as a *probe*.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
 
 use futures::StreamExt as _;
 use kv_pipeline_spec::status::State;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use crate::context::Context;
+use crate::context::{Context, now_ms};
 use crate::dead_letters::Letter;
 use crate::lease::{Interruption, Lease};
 use crate::problems::{Problem, Problems, describe};
 use crate::reader::Reader;
-use crate::record::Record;
+use crate::record::{Record, Sequence};
 
 /// The number of lanes to which one shard sends at a time.
 const LANES_MAX: usize = 32;
-/// A sink that rejects this many records in a row is broken, and the records are not to blame.
+/// A sink that rejects this many records in a row is broken, unless it accepts a probe.
 const REJECTIONS_MAX: usize = 100;
+/// A page has at most this many batches, because the checkpoint moves only between pages.
+const BATCHES_PER_PAGE: usize = 10;
+/// A record that keeps failing becomes a dead letter at this age in any case, in ms. It would
+/// otherwise expire an hour later.
+const AGE_MS_MAX: u64 = 23 * 3600 * 1000;
+/// The search for a probe starts over after this many items.
+const SEARCHED_ITEMS_MAX: usize = 10_000;
 /// The memory for pages that wait for the sink without a permit.
 const WAITING_BYTES: usize = 48 << 20;
 
@@ -34,6 +46,9 @@ pub enum Failure {
     /// The sink will never accept this batch.
     #[error("{0}")]
     Rejected(String),
+    /// The sink has failed, because of a record or for another reason.
+    #[error("{0}")]
+    Failed(String),
     /// The sink has processed this number of records, and failed on the next one.
     #[error("the webhook reported a record in batchItemFailures")]
     Partial(usize),
@@ -60,7 +75,7 @@ pub struct Limits {
     pub records: usize,
     /// A single record may be larger.
     pub bytes: usize,
-    /// How often a record may cause [`Failure::Partial`].
+    /// How often a record may cause [`Failure::Partial`] or [`Failure::Failed`].
     pub attempts: usize,
 }
 
@@ -94,14 +109,36 @@ pub trait BatchSink: Sync {
     }
 }
 
+/// What the shards of a worker have learned about their sink.
+#[derive(Default)]
+pub struct Experience {
+    /// The number of records that the sink has rejected since it last accepted one.
+    rejections: AtomicUsize,
+    /// When the last request that the sink has accepted was sent.
+    accepted_at: Mutex<Option<Instant>>,
+}
+
+impl Experience {
+    fn note_accepted(&self, sent_at: Instant) {
+        self.rejections.store(0, Ordering::Relaxed);
+        let mut known = self.accepted_at.lock();
+        *known = Some(sent_at).max(*known);
+    }
+
+    fn has_accepted_since(&self, time: Instant) -> bool {
+        *self.accepted_at.lock() >= Some(time)
+    }
+}
+
 /// Delivers the records of a shard until it ends or `stop` is cancelled.
 pub async fn run(
     context: &Context,
-    sink: &impl BatchSink,
+    (sink, experience): (&impl BatchSink, &Experience),
     mut reader: Reader<'_>,
     lease: &mut Lease,
     stop: &CancellationToken,
 ) -> Result<(), Interruption> {
+    reader.limit_pages(sink.limits().records * BATCHES_PER_PAGE);
     while !lease.checkpoint.finished && !stop.is_cancelled() {
         let (page, permit) = reader.next().await?;
         let (mut records, filter) = (page.records, context.pipeline.filter.as_ref());
@@ -116,7 +153,7 @@ pub async fn run(
         let permit = permit.filter(|_| !fits);
         if let Some(first) = records.first() {
             lease.advance_time(first.time_ms);
-            deliver_page(context, sink, records).await;
+            deliver_page(context, (sink, experience), &reader, records).await;
         }
         drop(permit);
         lease.advance(page.progress.sequence_number, page.progress.time_millis);
@@ -126,7 +163,12 @@ pub async fn run(
     Ok(())
 }
 
-async fn deliver_page(context: &Context, sink: &impl BatchSink, records: Vec<Record>) {
+async fn deliver_page(
+    context: &Context,
+    (sink, experience): (&impl BatchSink, &Experience),
+    reader: &Reader<'_>,
+    records: Vec<Record>,
+) {
     let count = context.problems.retry(|| sink.lanes()).await;
     let mut lanes = BTreeMap::<usize, Vec<Record>>::new();
     for record in records {
@@ -135,80 +177,230 @@ async fn deliver_page(context: &Context, sink: &impl BatchSink, records: Vec<Rec
             .or_default()
             .push(record);
     }
-    let deliver_lane = |(lane, records): (usize, Vec<Record>)| async move {
-        let (problems, rejections) = (&context.problems, &context.rejections);
-        let store = move |letter: Letter| async move { letter.store(context).await };
-        let accepted = deliver(problems, rejections, sink, lane, &records, store).await;
+    let deliveries = lanes.into_iter().map(|(lane, records)| async move {
+        let delivery = Delivery {
+            problems: &context.problems,
+            experience,
+            sink,
+            lane,
+            store: |letter: Letter| async move {
+                let (id, reason) = (&letter.id, &letter.reason);
+                tracing::warn!(id, reason, "setting a record aside as a dead letter");
+                letter.store(context).await
+            },
+            peek: |after| async move {
+                let (mut later, end) = reader.peek(after).await?;
+                let filter = context.pipeline.filter.as_ref();
+                later.retain(|it| sink.lane_of(it, count) == lane && it.passes(filter));
+                Some((later, end))
+            },
+        };
+        let accepted = delivery.run(&records).await;
         context.metrics.delivered.inc_by(accepted as u64);
-    };
-    futures::stream::iter(lanes)
-        .for_each_concurrent(LANES_MAX, deliver_lane)
+    });
+    let deliveries: Vec<_> = deliveries.collect();
+    futures::stream::iter(deliveries)
+        .buffer_unordered(LANES_MAX)
+        .collect::<()>()
         .await;
 }
 
-/// Delivers records in order, and returns the number that the sink has accepted. `store` stores a
-/// dead letter, and returns whether it is new.
-async fn deliver<F: Future<Output = bool>>(
-    problems: &Problems,
-    rejections: &AtomicUsize,
-    sink: &impl BatchSink,
+/// The delivery of the records that a page has for one lane.
+struct Delivery<'a, S, Store, Peek> {
+    problems: &'a Problems,
+    experience: &'a Experience,
+    sink: &'a S,
     lane: usize,
-    mut rest: &[Record],
-    mut store: impl FnMut(Letter) -> F,
-) -> usize {
-    let limits = sink.limits();
-    let (mut delivered, mut backoff) = (rest.len(), problems.backoff());
-    let (mut size, mut attempts) = (limits.records, 0);
-    while !rest.is_empty() {
-        let count = fitting(&rest[..size.min(rest.len())], limits.bytes);
-        let done = match sink.send(lane, &rest[..count]).await {
-            Ok(()) => {
-                rejections.store(0, Ordering::Relaxed);
-                count
+    /// Stores a dead letter, and returns whether it is new.
+    store: Store,
+    /// Like [`Reader::peek`], but returns only the lane's records.
+    peek: Peek,
+}
+
+/// The state of the search for a probe beyond the current page.
+#[derive(Default)]
+struct Search {
+    /// The end of the last page that was searched, and the items that have records up to it.
+    after: Option<Sequence>,
+    items: BTreeSet<String>,
+    /// A probe from a later page that the sink has accepted.
+    good: Option<Record>,
+}
+
+/// The failures of the first undelivered record.
+#[derive(Default)]
+struct Failures {
+    /// When a batch with the record first failed, and how many of its records are left.
+    batch: Option<(Instant, usize)>,
+    /// How often the record has failed alone, and how often the sink has reported it.
+    alone: usize,
+    reported: usize,
+}
+
+impl<S, Store, Peek, Stored, Peeked> Delivery<'_, S, Store, Peek>
+where
+    S: BatchSink,
+    Store: Fn(Letter) -> Stored,
+    Peek: Fn(Option<Sequence>) -> Peeked,
+    Stored: Future<Output = bool>,
+    Peeked: Future<Output = Option<(Vec<Record>, Sequence)>>,
+{
+    /// Delivers records in order, and returns the number that the sink has accepted.
+    async fn run(&self, mut rest: &[Record]) -> usize {
+        let (limits, rejections) = (self.sink.limits(), &self.experience.rejections);
+        let (mut delivered, mut backoff) = (rest.len(), self.problems.backoff());
+        let (mut size, mut failures) = (limits.records, Failures::default());
+        let mut search = Search::default();
+        while !rest.is_empty() {
+            let count = fitting(&rest[..size.min(rest.len())], limits.bytes);
+            let works = |(at, _)| self.experience.has_accepted_since(at);
+            let accepts_others = failures.batch.is_some_and(works);
+            let outcome = self.send(&rest[..count]).await;
+            if let Err(Failure::Failed(_)) = outcome {
+                failures.batch.get_or_insert((Instant::now(), count));
             }
-            Err(Failure::Rejected(_)) if count > 1 => {
-                size = count / 2;
-                continue;
-            }
-            Err(Failure::Rejected(_)) if rejections.load(Ordering::Relaxed) >= REJECTIONS_MAX => {
-                let message = format!(
-                    "it has rejected {REJECTIONS_MAX} records in a row; see the dead letters"
-                );
-                backoff.wait(Failure::Unavailable(message).into()).await;
-                continue;
-            }
-            Err(Failure::Rejected(reason)) => {
-                // A restarted worker repeats its page, and must get further than before.
-                if store(Letter::of(&rest[0], reason)).await {
-                    rejections.fetch_add(1, Ordering::Relaxed);
+            let reason = match outcome {
+                Ok(()) => None,
+                Err(Failure::Rejected(_) | Failure::Failed(_)) if count > 1 => {
+                    size = count / 2;
+                    continue;
                 }
-                delivered -= 1;
-                1
-            }
-            Err(failure @ Failure::Partial(accepted)) => {
-                if accepted > 0 {
-                    (rest, attempts) = (&rest[accepted..], 0);
-                    backoff.reset();
+                Err(Failure::Rejected(_))
+                    if rejections.load(Ordering::Relaxed) >= REJECTIONS_MAX =>
+                {
+                    self.probe(rest, &mut search).await;
+                    if rejections.load(Ordering::Relaxed) >= REJECTIONS_MAX {
+                        let message = format!(
+                            "it has rejected {REJECTIONS_MAX} records in a row; see the dead letters"
+                        );
+                        backoff.wait(Failure::Unavailable(message).into()).await;
+                    }
+                    continue;
                 }
-                attempts += 1;
-                if attempts < limits.attempts {
+                Err(Failure::Rejected(reason)) => Some(reason),
+                Err(Failure::Failed(reason)) => {
+                    failures.alone += 1;
+                    let is_due = failures.alone >= limits.attempts;
+                    let is_old = now_ms().saturating_sub(rest[0].time_ms) > AGE_MS_MAX;
+                    if !(is_due
+                        && (accepts_others || is_old || self.passes(rest, &mut search).await))
+                    {
+                        let advice = match limits.attempts {
+                            usize::MAX => "set maxAttempts to get past a bad record",
+                            _ => "a record is set aside only while the sink accepts others",
+                        };
+                        backoff
+                            .wait(Failure::Failed(format!("{reason}; {advice}")).into())
+                            .await;
+                        continue;
+                    }
+                    Some(reason)
+                }
+                Err(failure @ Failure::Partial(accepted)) => {
+                    if accepted > 0 {
+                        (rest, failures) = (&rest[accepted..], Failures::default());
+                        backoff.reset();
+                    }
+                    failures.reported += 1;
+                    if failures.reported < limits.attempts {
+                        backoff.wait(failure.into()).await;
+                        continue;
+                    }
+                    // The sink works, so this does not count as a rejection.
+                    rejections.store(0, Ordering::Relaxed);
+                    Some(format!("{failure} {} times", failures.reported))
+                }
+                Err(failure @ Failure::Unavailable(_)) => {
+                    // After an outage, the earlier failures prove nothing.
+                    failures.batch = None;
                     backoff.wait(failure.into()).await;
                     continue;
                 }
-                let reason = format!("{failure} {attempts} times");
-                store(Letter::of(&rest[0], reason)).await;
+            };
+            let done = if reason.is_some() { 1 } else { count };
+            // The rest of a failed batch stays under suspicion until a culprit is found.
+            let batch = failures
+                .batch
+                .filter(|(_, left)| reason.is_none() && *left > done);
+            failures = Failures {
+                batch: batch.map(|(at, left)| (at, left - done)),
+                ..Failures::default()
+            };
+            if let Some(reason) = reason {
+                // A restarted worker repeats its page, and must get further than before.
+                let is_new = (self.store)(Letter::of(&rest[0], reason)).await;
+                rejections.fetch_add(is_new.into(), Ordering::Relaxed);
                 delivered -= 1;
-                1
             }
-            Err(failure @ Failure::Unavailable(_)) => {
-                backoff.wait(failure.into()).await;
-                continue;
-            }
-        };
-        (rest, size, attempts) = (&rest[done..], (size * 2).min(limits.records), 0);
-        backoff.reset();
+            (rest, size) = (&rest[done..], (size * 2).min(limits.records));
+            backoff.reset();
+        }
+        delivered
     }
-    delivered
+
+    async fn send(&self, records: &[Record]) -> Result<(), Failure> {
+        let sent_at = Instant::now();
+        self.sink.send(self.lane, records).await?;
+        self.experience.note_accepted(sent_at);
+        Ok(())
+    }
+
+    /// Probes the sink after the first of `rest` has failed. Returns whether a later change of the
+    /// same item has passed that record, which must then not be sent again.
+    async fn passes(&self, rest: &[Record], search: &mut Search) -> bool {
+        if self.probe(rest, search).await {
+            return false;
+        }
+        // Only this item has changes. Its next one follows the failure at once, so that an outage
+        // hardly ends in between.
+        let later = match rest.get(1) {
+            Some(next) => Some(next.clone()),
+            None => (self.peek)(None)
+                .await
+                .and_then(|(page, _)| page.into_iter().next()),
+        };
+        let Some(next) = later else { return false };
+        matches!(self.send(&rest[..1]).await, Err(Failure::Failed(_)))
+            && self.send(&[next]).await.is_ok()
+    }
+
+    /// Sends the first undelivered record of another item than that of `rest[0]`. That keeps the
+    /// order, and the record is sent again in its turn. Returns whether there may be such a record.
+    async fn probe(&self, rest: &[Record], search: &mut Search) -> bool {
+        let choose = |records: &[Record], items: &mut BTreeSet<String>| {
+            let firsts: Vec<_> = records
+                .iter()
+                .filter(|it| items.insert(it.keys.clone()))
+                .collect();
+            fastrand::choice(firsts).cloned()
+        };
+        let mut items = BTreeSet::from([rest[0].keys.clone()]);
+        let near = choose(rest, &mut items);
+        if let Some(near) = &near
+            && self.send(std::slice::from_ref(near)).await.is_ok()
+        {
+            return true;
+        }
+        // The rest of the page may be bad too.
+        let (mut far, mut has_more) = (search.good.take(), true);
+        if far.is_none() {
+            search.items.extend(items);
+            match (self.peek)(search.after).await {
+                Some((page, end)) if search.items.len() < SEARCHED_ITEMS_MAX => {
+                    (far, search.after) = (choose(&page, &mut search.items), Some(end));
+                }
+                _ => {
+                    has_more = search.items.len() > 1;
+                    *search = Search::default();
+                }
+            }
+        }
+        if let Some(far) = far {
+            let is_accepted = self.send(std::slice::from_ref(&far)).await.is_ok();
+            search.good = is_accepted.then_some(far);
+        }
+        has_more
+    }
 }
 
 /// Returns how many of the first records fit into `bytes`, but at least 1.
@@ -223,8 +415,6 @@ fn fitting(records: &[Record], bytes: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use parking_lot::Mutex;
-
     use super::*;
     use crate::record::fixture;
 
@@ -253,22 +443,102 @@ mod tests {
         }
     }
 
-    /// Delivers the records 0 to 19. Returns those that were accepted, and the dead letters.
+    /// Delivers a page that `later` follows in pages of one record.
+    /// Returns the accepted records, and the dead letters.
+    async fn deliver(
+        experience: &Experience,
+        (page, later): (&[Record], &[Record]),
+        decide: impl FnMut(&[u128]) -> Result<(), Failure> + Send,
+    ) -> (Vec<u128>, Vec<String>) {
+        let (sink, letters) = (
+            Scripted(Mutex::new((decide, Vec::new()))),
+            Mutex::new(Vec::new()),
+        );
+        let delivery = Delivery {
+            problems: &Problems::default(),
+            experience,
+            sink: &sink,
+            lane: 0,
+            store: |letter: Letter| {
+                letters.lock().push(letter.id);
+                std::future::ready(true)
+            },
+            peek: |after: Option<Sequence>| {
+                let next = later.iter().find(|record| Some(record.sequence) > after);
+                std::future::ready(next.map(|record| (vec![record.clone()], record.sequence)))
+            },
+        };
+        let count = delivery.run(page).await;
+        assert_eq!(count + letters.lock().len(), page.len());
+        (sink.0.into_inner().1, letters.into_inner())
+    }
+
+    /// Delivers the records 0 to 19 of one item.
     async fn outcome(
         decide: impl FnMut(&[u128]) -> Result<(), Failure> + Send,
     ) -> (Vec<u128>, Vec<String>) {
-        let records: Vec<Record> = (0..20).map(|n| fixture(n, "a", "")).collect();
-        let sink = Scripted(Mutex::new((decide, Vec::new())));
-        let (problems, rejections) = (Problems::default(), AtomicUsize::new(0));
-        let mut letters = Vec::new();
-        let store = |letter: Letter| {
-            letters.push(letter.id);
-            std::future::ready(true)
+        let records: Vec<Record> = (0..20).map(|n| fresh(n, "a")).collect();
+        deliver(&Experience::default(), (&records, &[]), decide).await
+    }
+
+    fn fails_on(bad: u128) -> impl FnMut(&[u128]) -> Result<(), Failure> {
+        move |batch| match batch.contains(&bad) {
+            true => Err(Failure::Failed("500".into())),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns a record that is far from expiring.
+    fn fresh(sequence: u128, item: &str) -> Record {
+        Record {
+            time_ms: now_ms(),
+            ..fixture(sequence, item, "")
+        }
+    }
+
+    #[tokio::test]
+    async fn a_probe_from_a_later_page_convicts_a_record_and_keeps_the_order() {
+        let later = [fresh(2, "a"), fresh(3, "b"), fresh(4, "b")];
+        let pages = (&[fresh(1, "a")][..], &later[..]);
+        let (accepted, letters) = deliver(&Experience::default(), pages, fails_on(1)).await;
+        assert_eq!((accepted, letters), (vec![3], vec!["e1".to_owned()]));
+    }
+
+    #[tokio::test]
+    async fn a_bad_change_of_the_only_item_is_found_in_any_position() {
+        for bad in [0, 5, 19] {
+            let (mut accepted, letters) = outcome(fails_on(bad)).await;
+            accepted.dedup();
+            assert_eq!(accepted, (0..20).filter(|n| *n != bad).collect::<Vec<_>>());
+            assert_eq!(letters, [format!("e{bad}")]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failing_record_is_set_aside_before_it_expires() {
+        let old = Record {
+            time_ms: now_ms() - AGE_MS_MAX - 1000,
+            ..fresh(1, "a")
         };
-        let count = deliver(&problems, &rejections, &sink, 0, &records, store).await;
-        let accepted = sink.0.into_inner().1;
-        assert_eq!(count, accepted.len());
-        (accepted, letters)
+        let (_, letters) = deliver(&Experience::default(), (&[old], &[]), fails_on(1)).await;
+        assert_eq!(letters, ["e1"]);
+    }
+
+    #[tokio::test]
+    async fn errors_of_all_records_cause_no_dead_letters() {
+        let records: Vec<Record> = (0..20).map(|n| fresh(n, &n.to_string())).collect();
+        for last_failure in 7..10 {
+            let mut calls = 0;
+            let decide = |_: &[u128]| {
+                calls += 1;
+                match (2..=last_failure).contains(&calls) {
+                    true => Err(Failure::Failed("500".into())),
+                    false => Ok(()),
+                }
+            };
+            let (_, letters) = deliver(&Experience::default(), (&records, &[]), decide).await;
+            assert!(letters.is_empty(), "{letters:?}");
+        }
     }
 
     #[tokio::test]
@@ -294,12 +564,25 @@ mod tests {
                 _ => Err(Failure::Rejected("no".into())),
             }
         };
-        let sink = Scripted(Mutex::new((decide, Vec::new())));
-        let rejections = AtomicUsize::new(REJECTIONS_MAX - 1);
-        let store = |_: Letter| std::future::ready(true);
-        let count = deliver(&Problems::default(), &rejections, &sink, 0, &records, store).await;
-        assert_eq!((count, sink.0.into_inner().1), (1, vec![2]));
-        assert_eq!(rejections.into_inner(), 0);
+        let experience = Experience {
+            rejections: AtomicUsize::new(REJECTIONS_MAX - 1),
+            ..Experience::default()
+        };
+        let (accepted, letters) = deliver(&experience, (&records, &[]), decide).await;
+        assert_eq!((accepted, letters.len()), (vec![2], 1));
+        assert_eq!(experience.rejections.into_inner(), 0);
+    }
+
+    #[tokio::test]
+    async fn many_rejections_in_a_row_do_not_stop_a_sink_that_works() {
+        let item = |n| if n < 250 { "large" } else { "small" };
+        let records: Vec<Record> = (0..=250).map(|n| fixture(n, item(n), "")).collect();
+        let decide = |batch: &[u128]| match batch {
+            [250] => Ok(()),
+            _ => Err(Failure::Rejected("too large".into())),
+        };
+        let (_, letters) = deliver(&Experience::default(), (&records, &[]), decide).await;
+        assert_eq!(letters.len(), 250);
     }
 
     #[tokio::test]

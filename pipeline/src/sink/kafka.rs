@@ -68,7 +68,13 @@ impl Kafka {
                 Some(chain) => Some((chain, required("tls.key")?)),
                 None => None,
             };
-            let config = tls::config(optional("ca.crt")?.as_deref(), identity);
+            let ca = optional("ca.crt")?;
+            let is_used = identity.is_some() || ca.is_some() || self.spec.sasl.is_some();
+            if self.secret.is_set() && !is_used {
+                let message = "the Secret has neither tls.crt nor ca.crt";
+                return Err(Failure::Unavailable(message.into()));
+            }
+            let config = tls::config(ca.as_deref(), identity);
             builder = builder.tls_config(Arc::new(config.map_err(Failure::unavailable)?));
         }
         if let Some(mechanism) = self.spec.sasl {

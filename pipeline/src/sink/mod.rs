@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use batches::Failure;
 
-use self::batches::BatchSink as _;
+use self::batches::{BatchSink as _, Experience};
 use crate::context::Context;
 use crate::lease::{Interruption, Lease};
 use crate::reader::Reader;
@@ -24,8 +24,8 @@ use crate::record::Record;
 
 /// The sink of a pipeline that does not aggregate. All shards of a worker share it.
 pub enum Sink {
-    Webhook(webhook::Webhook),
-    Kafka(kafka::Kafka),
+    Webhook(webhook::Webhook, Experience),
+    Kafka(kafka::Kafka, Experience),
     Objects(objects::Objects),
 }
 
@@ -34,8 +34,12 @@ impl Sink {
     pub fn of(context: &Context) -> Option<Sink> {
         let secret = context.secret.clone();
         Some(match context.pipeline.output.clone() {
-            Output::Webhook(spec) => Sink::Webhook(webhook::Webhook::new(spec, secret)),
-            Output::Kafka(spec) => Sink::Kafka(kafka::Kafka::new(spec, secret)),
+            Output::Webhook(spec) => {
+                Sink::Webhook(webhook::Webhook::new(spec, secret), Experience::default())
+            }
+            Output::Kafka(spec) => {
+                Sink::Kafka(kafka::Kafka::new(spec, secret), Experience::default())
+            }
             Output::Objects(spec, interval) => {
                 Sink::Objects(objects::Objects::new(spec, interval, secret))
             }
@@ -52,8 +56,12 @@ impl Sink {
         stop: &CancellationToken,
     ) -> Result<(), Interruption> {
         match self {
-            Sink::Webhook(sink) => batches::run(context, sink, reader, lease, stop).await,
-            Sink::Kafka(sink) => batches::run(context, sink, reader, lease, stop).await,
+            Sink::Webhook(sink, seen) => {
+                batches::run(context, (sink, seen), reader, lease, stop).await
+            }
+            Sink::Kafka(sink, seen) => {
+                batches::run(context, (sink, seen), reader, lease, stop).await
+            }
             Sink::Objects(sink) => sink.run(context, reader, lease, stop).await,
         }
     }
@@ -61,8 +69,8 @@ impl Sink {
     /// Makes one attempt to deliver a record from the dead-letter table.
     pub async fn send(&self, context: &Context, record: &Record) -> Result<(), Failure> {
         match self {
-            Sink::Webhook(sink) => sink.send_one(record).await,
-            Sink::Kafka(sink) => sink.send_one(record).await,
+            Sink::Webhook(sink, _) => sink.send_one(record).await,
+            Sink::Kafka(sink, _) => sink.send_one(record).await,
             Sink::Objects(sink) => sink.send_one(context, record).await,
         }
     }

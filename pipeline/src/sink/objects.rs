@@ -12,6 +12,8 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use kv_bucket::{Access, AccessKey, Bucket, BucketUrl};
 use kv_pipeline_spec::spec::ObjectStore;
+use kv_pipeline_spec::valid::Pipeline;
+use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -71,7 +73,10 @@ impl Draft {
     }
 
     /// Returns the name and the content. The names of a shard's objects sort in their order.
-    fn finish(self, table: &str, shard: &str) -> (String, Bytes) {
+    /// They include a hash of the filter, so that no object replaces one with other records.
+    fn finish(self, pipeline: &Pipeline, table: &str, shard: &str) -> (String, Bytes) {
+        let hash = |text| format!("-{}", hex::encode(&Sha256::digest(text)[..4]));
+        let filter = pipeline.filter_text.as_ref().map(hash).unwrap_or_default();
         let time = jiff::Timestamp::from_millisecond(self.first_ms as i64).unwrap_or_default();
         let (day, first, last) = (time.strftime("%Y-%m-%d"), self.first.0, self.last.0);
         let content = self
@@ -79,7 +84,7 @@ impl Draft {
             .finish()
             .expect("writing to a vector cannot fail");
         (
-            format!("{table}/date={day}/{shard}-{first:039}-{last:039}.jsonl.gz"),
+            format!("{table}/date={day}/{shard}-{first:039}-{last:039}{filter}.jsonl.gz"),
             content.into(),
         )
     }
@@ -116,11 +121,17 @@ impl Objects {
             }),
             None => None,
         };
+        let ca_pem = self.secret.optional("ca.crt")?;
+        // A misspelled entry must not select the workload identity.
+        if self.secret.is_set() && key.is_none() && ca_pem.is_none() {
+            self.secret.required("AWS_ACCESS_KEY_ID")?;
+        }
         Ok(Access {
             endpoint: self.spec.endpoint.clone(),
             region: self.spec.region.clone(),
             key,
-            ca_pem: self.secret.optional("ca.crt")?,
+            ca_pem,
+            ..Access::default()
         })
     }
 
@@ -152,7 +163,8 @@ impl Objects {
     pub async fn send_one(&self, context: &Context, record: &Record) -> Result<(), Failure> {
         let mut draft = Draft::new(record);
         draft.push(record);
-        let (name, content) = draft.finish(&context.tables.inputs[0], &record.id);
+        let (name, content) =
+            draft.finish(&context.pipeline, &context.tables.inputs[0], &record.id);
         self.put(&name, content).await
     }
 
@@ -167,7 +179,11 @@ impl Objects {
             let (last, records) = (draft.last, draft.records);
             lease.checkpoint.pending = Some(last);
             lease.save().await?;
-            let (name, content) = draft.finish(&context.tables.inputs[0], &lease.checkpoint.id);
+            let (name, content) = draft.finish(
+                &context.pipeline,
+                &context.tables.inputs[0],
+                &lease.checkpoint.id,
+            );
             context
                 .problems
                 .retry(|| self.put(&name, content.clone()))

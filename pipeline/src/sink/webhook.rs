@@ -14,6 +14,7 @@ use sha2::Sha256;
 use super::batches::{BatchSink, Failure, Limits};
 use super::connection::Connection;
 use crate::context::now_ms;
+use crate::problems::describe;
 use crate::record::Record;
 use crate::secret::Secret;
 use crate::tls;
@@ -24,6 +25,8 @@ const BATCH_BYTES: usize = 900 << 10;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The part of a response that a dead letter quotes.
 const REASON_BYTES_MAX: usize = 500;
+/// The member in which a response names the records that have failed.
+const FAILURES: &str = "batchItemFailures";
 const BATCH_SIZE_DEFAULT: i32 = 100;
 
 /// A webhook sink.
@@ -77,19 +80,42 @@ impl Webhook {
         if let Some(signer) = &session.signer {
             request = request.header("webhook-signature", signature(signer, &id, seconds, &body));
         }
-        // The URL may contain a token.
-        let failed = |error: reqwest::Error| Failure::unavailable(error.without_url());
+        let failed = |error: reqwest::Error| {
+            // A handler that throws may hang, or close its connection.
+            let has_arrived = !error.is_connect();
+            // The URL may contain a token.
+            let message = describe(&error.without_url());
+            match has_arrived {
+                true => Failure::Failed(message),
+                false => Failure::Unavailable(message),
+            }
+        };
         let mut response = request.body(body).send().await.map_err(failed)?;
-        let mut text = Vec::new();
+        // Lambda's Invoke API responds with status 200 even if the function has failed.
+        if response.headers().contains_key("x-amz-function-error") {
+            let message = "the webhook responded with X-Amz-Function-Error";
+            return Err(Failure::Failed(message.into()));
+        }
+        let (status, mut text, mut is_cut) = (response.status(), Vec::new(), false);
         while let Some(chunk) = response.chunk().await.map_err(failed)? {
             text.extend_from_slice(&chunk);
-            if text.len() > RESPONSE_BYTES_MAX {
-                return Err(Failure::Unavailable(
-                    "the webhook's response exceeds 1 MiB".into(),
-                ));
+            is_cut |= text.len() > RESPONSE_BYTES_MAX;
+            if is_cut && !status.is_success() {
+                break;
+            }
+            // The body of a success matters only if it reports failures.
+            if is_cut
+                && text
+                    .windows(FAILURES.len())
+                    .any(|it| it == FAILURES.as_bytes())
+            {
+                let message = format!("a response with {FAILURES} must not exceed 1 MiB");
+                return Err(Failure::Failed(message));
+            } else if is_cut {
+                text.drain(..text.len() - FAILURES.len());
             }
         }
-        interpret(response.status(), &text, records)
+        interpret(status, &text, records)
     }
 }
 
@@ -108,10 +134,17 @@ impl BatchSink for Webhook {
     async fn send(&self, _: usize, records: &[Record]) -> Result<(), Failure> {
         let session = self.connection.get(self.open()).await?;
         let outcome = self.post(&session, records).await;
-        if let Err(Failure::Unavailable(_)) = outcome {
+        if let Err(Failure::Unavailable(_) | Failure::Failed(_)) = outcome {
             self.connection.discard(&session).await;
         }
-        outcome
+        match outcome {
+            Err(Failure::Failed(message)) if self.spec.bisect_batch_on_error != Some(true) => {
+                Err(Failure::Unavailable(format!(
+                    "{message}; if a record causes that, set bisectBatchOnError and maxAttempts"
+                )))
+            }
+            outcome => outcome,
+        }
     }
 }
 
@@ -143,6 +176,8 @@ fn interpret(status: StatusCode, body: &[u8], records: &[Record]) -> Result<(), 
                 "{message}: {}",
                 String::from_utf8_lossy(&body[..body.len().min(REASON_BYTES_MAX)])
             )),
+            // A gateway reports the exception of a handler as 502.
+            500 | 502 => Failure::Failed(message),
             _ => Failure::Unavailable(message),
         });
     }
@@ -154,7 +189,7 @@ fn interpret(status: StatusCode, body: &[u8], records: &[Record]) -> Result<(), 
             .position(|record| record.sequence.0 == sequence)
     };
     // `None` sorts first, so one invalid entry fails the whole batch, as in Lambda.
-    let first = match &response["batchItemFailures"] {
+    let first = match &response[FAILURES] {
         Value::Null => None,
         Value::Array(failures) => failures.iter().map(index_of).min(),
         _ => Some(None),
@@ -184,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_413_and_422_blame_the_records() {
+    fn the_status_decides_whether_the_records_are_to_blame() {
         let records = [7, 8, 9].map(|sequence| fixture(sequence, "a", ""));
         for (status, body, expected) in [
             (200, "thanks", "Ok"),
@@ -204,7 +239,8 @@ mod tests {
             (302, "", "Err(Unavailable"),
             (400, "", "Err(Unavailable"),
             (401, "", "Err(Unavailable"),
-            (500, "", "Err(Unavailable"),
+            (500, "", "Err(Failed"),
+            (503, "", "Err(Unavailable"),
             (413, "", "Err(Rejected"),
             (422, "", "Err(Rejected"),
         ] {

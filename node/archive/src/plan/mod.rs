@@ -8,6 +8,8 @@
 
 mod windows;
 
+use std::collections::BTreeSet;
+
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
     BackupCommand, Job, JobKind, JobState, JobTable, StartJob, SuspectArchive,
@@ -25,6 +27,9 @@ use crate::{Error, Host, Result, Snapshot, catalog};
 const PARTITION_BYTES: u64 = 2 << 30;
 /// The maximum number of partitions with which a restored table starts. Splits add more.
 const PARTITIONS_MAX: u64 = 1024;
+
+/// The number of skipped tables that a job names.
+const SKIPPED_MAX: usize = 100;
 
 /// A table that a job saves or reads. An empty list of these selects all tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +65,22 @@ impl Selection {
     }
 }
 
+/// Returns the value of [`Job::skipped`]: the `known` tables that are not `included`.
+fn skipped_tables<'a>(
+    known: impl Iterator<Item = &'a Table>,
+    included: impl Iterator<Item = &'a Table>,
+) -> Vec<String> {
+    let name = |table: &Table| format!("{}/{}", table.account, table.name);
+    let included: BTreeSet<String> = included.map(name).collect();
+    let known: BTreeSet<String> = known.map(name).collect();
+    let mut skipped: Vec<String> = known.difference(&included).cloned().collect();
+    if skipped.len() > SKIPPED_MAX {
+        let more = skipped.split_off(SKIPPED_MAX).len();
+        skipped.push(format!("{more} more"));
+    }
+    skipped
+}
+
 fn new_job(kind: JobKind, uid: &str, source: Job) -> StartJob {
     let job = Job {
         uid: uid.to_owned(),
@@ -83,10 +104,18 @@ pub fn backup(host: &dyn Host, uid: &str, tables: &[Selection]) -> Result<StartJ
         let found = view.state.table_named(&table.account, &table.name);
         found.ok_or_else(|| Error::TableNotFound(table.name.clone()))
     };
+    // A table that is being restored, or is joining a global table, lacks items.
+    let is_expected = |table: &&Table| {
+        tables.is_empty()
+            && table.account != TRANSACTIONS_ACCOUNT
+            && !matches!(table.state(), TableState::Deleting | TableState::Deleted)
+    };
+    let expected = view.state.tables.values().filter(is_expected);
     let tables: Vec<&Table> = match tables {
         [] => view.state.tables.values().filter(is_complete).collect(),
         tables => tables.iter().map(named).collect::<Result<_>>()?,
     };
+    let skipped = skipped_tables(expected, tables.iter().copied());
     let tables = tables.into_iter().map(|table| JobTable {
         definition: table.saved_definition(),
         ..Default::default()
@@ -94,6 +123,7 @@ pub fn backup(host: &dyn Host, uid: &str, tables: &[Selection]) -> Result<StartJ
     let source = Job {
         location,
         tables: tables.collect(),
+        skipped,
         ..Default::default()
     };
     Ok(new_job(JobKind::Backup, uid, source))
@@ -229,6 +259,11 @@ async fn of_backup(
         tables: backup.tables,
         time: backup.time,
         source_uid: uid.to_owned(),
+        skipped: if tables.is_empty() {
+            backup.skipped
+        } else {
+            Vec::new()
+        },
         ..Default::default()
     })
 }
@@ -345,7 +380,13 @@ pub async fn export(
                 .max(*pending_ms.end());
             job.time = HlcTimestamp::from_wall(ms + 1).0 - 1;
         }
-        None => {}
+        None => {
+            return Err(Error::InvalidTime(format!(
+                "the recovery window of table {} ends at {}, so an export would lack the later writes: export that time, or retry when a new window has begun",
+                table.name,
+                windows::date(job.time)
+            )));
+        }
     }
     if earlier_ms.is_some() {
         let earlier = windows::at(host, None, tables, earlier_ms).await?;

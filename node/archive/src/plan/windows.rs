@@ -4,7 +4,7 @@
 //! and created again. A restore of all tables fails rather than leave out a table that existed at
 //! the time and was meant to be protected.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kv_core::meta::backup::{
     ArchiveState, BackupCommand, Job, JobTable, SuspectArchive, Totals, without_holes,
@@ -12,7 +12,7 @@ use kv_core::meta::backup::{
 use kv_core::meta::records::{TRANSACTIONS_ACCOUNT, Table};
 use kv_core::time::HlcTimestamp;
 
-use super::{Origin, Selection};
+use super::{Origin, Selection, skipped_tables};
 use crate::archives::listed_state;
 use crate::catalog::{self, Window};
 use crate::task::POLL;
@@ -20,8 +20,12 @@ use crate::{Error, Host, Result};
 
 /// How often a request looks for the beginning of a window that was just opened.
 const BEGIN_POLLS: u32 = 50;
-/// The number of skipped tables that a job names.
-const SKIPPED_MAX: usize = 100;
+/// Healthy windows end up to two archiving intervals and this many ms apart.
+const SKEW_MS: u64 = 10_000;
+/// The number of tables whose loss an error names.
+const LOSSES_MAX: usize = 20;
+/// How many backups of another cluster are read to learn of its tables without a window.
+const BACKUPS_READ_MAX: usize = 100;
 
 fn wall_ms(timestamp: u64) -> u64 {
     HlcTimestamp(timestamp).wall_ms()
@@ -84,17 +88,21 @@ pub(super) async fn at(
     if let Some(ms) = time_ms.filter(|_| origin.is_none()) {
         verify_holes_at(host, &windows, ms).await;
     }
-    let (time, chosen) = choose(&windows, tables, time_ms)?;
+    let (time, chosen) = choose(&windows, tables, time_ms, host.settings().interval_ms)?;
     let view = host.view();
     let live = view.state.tables.values().filter(|table| {
         origin.is_none() && !table.is_deleted() && table.account != TRANSACTIONS_ACCOUNT
     });
-    let known = windows.iter().map(|window| &window.definition).chain(live);
-    let name = |table: &Table| format!("{}/{}", table.account, table.name);
-    let mut skipped: BTreeSet<String> = known.filter(|_| tables.is_empty()).map(name).collect();
-    for window in &chosen {
-        skipped.remove(&name(&window.definition));
-    }
+    let backed_up = match origin.filter(|_| tables.is_empty()) {
+        Some(origin) => last_backed_up(host, origin).await?,
+        None => Vec::new(),
+    };
+    let known = windows.iter().map(|window| &window.definition);
+    let known = known
+        .chain(live)
+        .chain(&backed_up)
+        .filter(|_| tables.is_empty());
+    let skipped = skipped_tables(known, chosen.iter().map(|window| &window.definition));
     let tables = chosen.into_iter().map(|window| JobTable {
         definition: window.definition.clone(),
         archive: if origin.is_some() { 0 } else { window.archive },
@@ -109,9 +117,25 @@ pub(super) async fn at(
         location,
         tables: tables.collect(),
         time,
-        skipped: skipped.into_iter().take(SKIPPED_MAX).collect(),
+        skipped,
         ..Default::default()
     })
+}
+
+/// Returns the tables in the newest of another cluster's backups. The bucket has no other record of
+/// the tables without point-in-time recovery.
+async fn last_backed_up(host: &dyn Host, origin: &Origin) -> Result<Vec<Table>> {
+    let bucket = host.bucket(&origin.location)?;
+    let mut newest = Job::default();
+    let ids = catalog::backup_ids(&*bucket, &origin.timeline).await?;
+    for id in ids.iter().rev().take(BACKUPS_READ_MAX) {
+        match catalog::backup(&*bucket, &origin.timeline, id).await {
+            Ok(backup) if !backup.from_client && backup.time > newest.time => newest = backup,
+            Err(error) if !error.is_permanent() => return Err(error),
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(newest.tables.into_iter().map(|it| it.definition).collect())
 }
 
 /// Asks for a new verification of the holes at a time, because their objects may be back.
@@ -198,6 +222,7 @@ fn choose<'a>(
     windows: &'a [Window],
     tables: &[Selection],
     time_ms: Option<u64>,
+    interval_ms: u64,
 ) -> Result<(u64, Vec<&'a Window>)> {
     let mut by_name: BTreeMap<(&str, &str), Vec<&Window>> = BTreeMap::new();
     for window in windows {
@@ -225,7 +250,7 @@ fn choose<'a>(
     }
     let time = match time_ms {
         Some(ms) => end_of_millisecond(&named, ms),
-        None => latest(&named, is_all)?,
+        None => latest(&named, is_all, interval_ms)?,
     };
     let mut chosen = Vec::new();
     for windows in named {
@@ -269,8 +294,12 @@ fn end_of_millisecond(named: &[&[&Window]], ms: u64) -> u64 {
 }
 
 /// Returns the earliest of the tables' latest times. Of all tables, only protected ones count.
-fn latest(named: &[&[&Window]], is_all: bool) -> Result<u64> {
-    let mut time = u64::MAX;
+///
+/// # Errors
+/// [`Error::InvalidTime`], also if one table would take the others back by more than their windows
+/// normally differ. The user must then name a time.
+fn latest(named: &[&[&Window]], is_all: bool, interval_ms: u64) -> Result<u64> {
+    let mut ends = Vec::new();
     for windows in named {
         let Some(last) = windows.last().filter(|last| last.is_current() || !is_all) else {
             continue;
@@ -283,7 +312,11 @@ fn latest(named: &[&[&Window]], is_all: bool) -> Result<u64> {
             .max()
             .filter(|latest| *latest > 0)
         {
-            Some(latest) => time = time.min(latest),
+            Some(time) => ends.push(End {
+                time,
+                table: &last.definition.name,
+                is_advancing: last.state == ArchiveState::Open && last.latest == time,
+            }),
             None => {
                 return Err(Error::InvalidTime(format!(
                     "table {} has no restorable time, because its first scan is not complete: retry later, or name the other tables",
@@ -292,14 +325,53 @@ fn latest(named: &[&[&Window]], is_all: bool) -> Result<u64> {
             }
         }
     }
-    Ok(time)
+    ends.sort_by_key(|end| end.time);
+    let Some(first) = ends.first() else {
+        return Ok(u64::MAX);
+    };
+    let loss_ms = |end: &End<'_>| wall_ms(end.time) - wall_ms(first.time);
+    let loses = |end: &End<'_>| match end.is_advancing && !first.is_advancing {
+        true => loss_ms(end) > 0,
+        false => loss_ms(end) > 2 * interval_ms + SKEW_MS,
+    };
+    if !ends.iter().any(loses) {
+        return Ok(first.time);
+    }
+    let losers: Vec<&End<'_>> = ends.iter().rev().filter(|end| loss_ms(end) > 0).collect();
+    let losses = losers.iter().take(LOSSES_MAX).map(|end| {
+        let loss = jiff::SignedDuration::from_secs(loss_ms(end).div_ceil(1000) as i64);
+        format!("{} would lose {loss:#}", end.table)
+    });
+    let mut losses: Vec<String> = losses.collect();
+    if losers.len() > LOSSES_MAX {
+        losses.push(format!(
+            "{} more would lose less",
+            losers.len() - LOSSES_MAX
+        ));
+    }
+    let (table, time) = (first.table, date(first.time));
+    Err(Error::InvalidTime(format!(
+        "table {table} can be restored only up to {time}: name that time to take all tables back to it, or restore {table} separately. Of their latest writes, {}",
+        losses.join(", ")
+    )))
+}
+
+/// The latest time to which a table can be restored.
+struct End<'a> {
+    time: u64,
+    table: &'a str,
+    /// The window is open, and has no hole at its end.
+    is_advancing: bool,
+}
+
+pub(super) fn date(timestamp: u64) -> String {
+    match jiff::Timestamp::from_millisecond(wall_ms(timestamp) as i64) {
+        Ok(date) => date.to_string(),
+        Err(_) => "the distant future".to_owned(),
+    }
 }
 
 fn outside(windows: &[&Window], time: u64) -> Error {
-    let date = |timestamp: u64| match jiff::Timestamp::from_millisecond(wall_ms(timestamp) as i64) {
-        Ok(date) => date.to_string(),
-        Err(_) => "the distant future".to_owned(),
-    };
     let usable = windows.iter().flat_map(|window| window.periods());
     let periods = usable.map(|(first, last)| format!("from {} to {}", date(first), date(last)));
     let periods = match periods.collect::<Vec<_>>().join(", or ") {
@@ -353,7 +425,7 @@ mod tests {
             ..Default::default()
         };
         let tables: Vec<Selection> = names.iter().map(select).collect();
-        let (time, chosen) = choose(&windows, &tables, time_ms).ok()?;
+        let (time, chosen) = choose(&windows, &tables, time_ms, 1000).ok()?;
         let directories: Vec<&str> = chosen.iter().map(|w| w.directory.as_str()).collect();
         Some((wall_ms(time), directories.join(" ")))
     }
@@ -365,8 +437,10 @@ mod tests {
         for ms in [0, 9, 31, 49, 101, u64::MAX] {
             assert_eq!(chosen(&["gap"], Some(ms)), None, "{ms}");
         }
+        // The latest common time would take `gap` back, so it must be named.
+        assert_eq!(chosen(&["gap", "deleted"], None), None);
         assert_eq!(
-            chosen(&["gap", "deleted"], None),
+            chosen(&["gap", "deleted"], Some(60)),
             Some((60, "gap50 deleted10".into()))
         );
         assert_eq!(chosen(&["unknown"], None), None);
@@ -378,7 +452,7 @@ mod tests {
             continued: 40 << 16,
             ..window("t", ArchiveState::Interrupted, [1, 10, 30])
         }];
-        let time_ms = |asked| Some(wall_ms(choose(&windows, &[], asked).ok()?.0));
+        let time_ms = |asked| Some(wall_ms(choose(&windows, &[], asked, 1000).ok()?.0));
         assert_eq!(
             [None, Some(35), Some(40), Some(41)].map(time_ms),
             [Some(30), Some(35), Some(40), None]
@@ -395,7 +469,7 @@ mod tests {
             let (last, error) = (u64::MAX, String::new());
             window.holes = vec![kv_core::meta::backup::Hole { first, last, error }];
         }
-        let time_ms = |asked| Some(wall_ms(choose(&windows, &[], asked).ok()?.0));
+        let time_ms = |asked| Some(wall_ms(choose(&windows, &[], asked, 1000).ok()?.0));
         assert_eq!(
             [Some(49), Some(55), None, Some(85)].map(time_ms),
             [Some(49), None, Some(79), None]

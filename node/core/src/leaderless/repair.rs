@@ -158,11 +158,13 @@ impl Round {
             // They also stand in for one that is overdue, unless it may hold the only copies.
             // A node that has never registered has no rows, and is never reported down.
             let table = state.leaderless(group.table);
-            let has_copies = table.is_some_and(|it| !it.accepts_minority_writes());
             sources.retain(|id| {
-                let is_dispensable = has_copies && group.target_replica_on(*id).is_none();
+                let is_dispensable = |node| {
+                    table.is_some_and(|it| !it.may_have_only_copies_on(node))
+                        && group.target_replica_on(*id).is_none()
+                };
                 let node = env.cx.view.node(*id).filter(|node| node.incarnation > 0);
-                node.is_some_and(|node| !(node.is_lost() || node.overdue && is_dispensable))
+                node.is_some_and(|node| !(node.is_lost() || node.overdue && is_dispensable(node)))
             });
             if let Some(leaving) = sources
                 .iter()

@@ -34,13 +34,35 @@ pub struct LeaderlessTable {
     /// Whether the table has ever had a sloppy quorum.
     #[prost(bool, tag = "4")]
     pub may_have_hints: bool,
+    /// When W was last raised, in ms since the Unix epoch, and the lowest W before that. Writes
+    /// with that W may not have reached more replicas yet. Both are 0 if W was never raised.
+    #[prost(uint64, tag = "5")]
+    pub raised_ms: u64,
+    #[prost(uint32, tag = "6")]
+    pub earlier_w: u32,
 }
 
+/// How long the replicas get to exchange the writes that were made with an earlier W, in ms. That
+/// is 60 rounds of anti-entropy.
+const EXCHANGE_MS: u64 = 600_000;
+
 impl LeaderlessTable {
-    /// Whether a minority of the replicas may hold the only copies of acknowledged writes.
-    pub fn accepts_minority_writes(&self) -> bool {
-        let Replication { n, w, .. } = self.replication;
-        w == 1 || w <= n / 2 || self.may_have_hints
+    /// Returns the lowest W of the writes that a node may still hold if it has been out of touch
+    /// with the others since `since_ms`.
+    fn lowest_w_at(&self, since_ms: u64) -> u32 {
+        match self.earlier_w > 0 && since_ms < self.raised_ms + EXCHANGE_MS {
+            true => self.earlier_w.min(self.replication.w),
+            false => self.replication.w,
+        }
+    }
+
+    /// Whether a node that is down may hold the only copies of acknowledged writes.
+    pub fn may_have_only_copies_on(&self, node: &Node) -> bool {
+        let weakest = Replication {
+            w: self.lowest_w_at(node.down_since_ms),
+            ..self.replication
+        };
+        weakest.accepts_minority_writes() || self.may_have_hints
     }
 }
 
@@ -99,12 +121,25 @@ impl MetaState {
     /// Returns a table for which a node that is cut off may still be acknowledging writes. Only an
     /// administrator may mark such a node failed.
     pub fn table_with_only_copies(&self, node: u64) -> Option<&Table> {
+        let record = self.nodes.get(&node)?;
         let group = self.groups.values().find(|group| {
             let table = self.leaderless(group.table);
-            table.is_some_and(LeaderlessTable::accepts_minority_writes)
+            table.is_some_and(|table| table.may_have_only_copies_on(record))
                 && group.members.iter().any(|member| member.node == node)
         })?;
         self.tables.get(&group.table)
+    }
+
+    /// Returns the number of replicas that include a holder of every acknowledged write.
+    pub fn complete_read_quorum(&self, table: &LeaderlessTable, now_ms: u64) -> u32 {
+        let nodes = self.nodes.values();
+        let down = nodes.filter(|node| node.state() == NodeState::Down && !node.is_lost());
+        let holders = match table.replication.sloppy_quorum {
+            true => 1,
+            false if table.earlier_w == 0 => table.replication.w,
+            false => table.lowest_w_at(down.map(|node| node.down_since_ms).fold(now_ms, u64::min)),
+        };
+        table.replication.n - holders + 1
     }
 
     /// Whether a node is draining and has yet to confirm that it holds no hints.
@@ -171,8 +206,8 @@ pub(super) fn for_new_table(
     Ok(Some(Box::new(LeaderlessTable {
         replication,
         context_key: new.context_key.clone(),
-        repairs: 0,
         may_have_hints: replication.sloppy_quorum,
+        ..LeaderlessTable::default()
     })))
 }
 
@@ -192,6 +227,16 @@ pub(super) fn on_update(table: &mut Table, change: &UpdateTable) -> Result<()> {
             let has_index = change.index.as_ref().is_some_and(|it| it.create.is_some());
             let has_stream = change.stream.as_ref().is_some_and(|it| it.begin.is_some());
             check_features(name, has_index, has_stream)?;
+            // Without a sloppy quorum, a write is on W replicas. With one, it may be on only one.
+            let holders = |it: Replication| if it.sloppy_quorum { 1 } else { it.w };
+            let before = holders(leaderless.replication);
+            if holders(wanted) > before {
+                leaderless.earlier_w = match leaderless.earlier_w {
+                    0 => before,
+                    earlier => earlier.min(before),
+                };
+                leaderless.raised_ms = change.at_ms;
+            }
             leaderless.replication = wanted;
             leaderless.may_have_hints |= wanted.sloppy_quorum;
             Ok(())
@@ -243,6 +288,33 @@ mod tests {
     use crate::meta::fixtures::apply;
     use crate::meta::wire::{Change, NodeChange, NodeEvent};
     use crate::scheduler::fixtures::cluster;
+
+    #[test]
+    fn raising_w_keeps_protecting_the_writes_of_a_node_that_is_down() {
+        let mut state = cluster(3);
+        let table = LeaderlessTable {
+            replication: Replication {
+                n: 3,
+                r: 2,
+                w: 2,
+                sloppy_quorum: false,
+            },
+            raised_ms: 1000,
+            earlier_w: 1,
+            ..LeaderlessTable::default()
+        };
+        let later_ms = 1000 + EXCHANGE_MS;
+        assert_eq!(state.complete_read_quorum(&table, 2000), 3);
+        assert_eq!(state.complete_read_quorum(&table, later_ms), 2);
+        for (down_since_ms, is_protected) in [(500, true), (later_ms, false)] {
+            let node = state.nodes.get_mut(&1).unwrap();
+            node.set_state(NodeState::Down);
+            node.down_since_ms = down_since_ms;
+            assert_eq!(table.may_have_only_copies_on(node), is_protected);
+            let replicas = state.complete_read_quorum(&table, 2 * later_ms);
+            assert_eq!(replicas == 3, is_protected);
+        }
+    }
 
     #[test]
     fn a_node_is_removed_only_after_it_has_delivered_the_hints_of_its_last_drain() {

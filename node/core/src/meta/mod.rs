@@ -12,6 +12,7 @@
 //! - `discard` gives up the partitions that have lost their majority.
 //! - [`adoption`] turns a copy into a cluster of its own.
 //! - [`capacity`] limits the number of replicas per node.
+//! - `quotas` measures what some tables use of the resources that all tables share.
 //! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
 //! - [`view`] is the immutable snapshot that routing uses.
@@ -28,6 +29,7 @@ pub(crate) mod fixtures;
 pub mod indexes;
 mod keyspaces;
 pub mod leaderless;
+mod quotas;
 pub mod records;
 pub mod regions;
 pub mod scrub;

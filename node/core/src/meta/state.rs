@@ -24,6 +24,7 @@ use super::wire::{
     Change, CreateTable, MetaRejection, MetaRequest, NewBilling, Outcome, Register, Row, TableName,
     UpdateTable,
 };
+use crate::api::table_settings::TAGS_MAX;
 use crate::ids::RequestId;
 use crate::ids::{GroupId, NodeId};
 use crate::tables::{TableSettings, TableSettingsChange};
@@ -568,7 +569,9 @@ impl Edit<'_> {
                 format!("Table already exists: {}", table.name),
             );
         }
-        if self.state.table_count() >= TABLES_MAX {
+        // Transactions on existing tables must keep working at the limits.
+        let is_limited = new.table.account != super::records::TRANSACTIONS_ACCOUNT;
+        if is_limited && self.state.table_count() >= TABLES_MAX {
             return reject(
                 MetaRejection::Limit,
                 "Subscriber limit exceeded: the cluster has reached the maximum number of tables",
@@ -598,8 +601,7 @@ impl Edit<'_> {
         let replicas = leaderless.as_ref().map(|table| table.replication.n);
         self.create_keyspace(&mut cluster, id, partitions, replicas)?;
         let indexes = self.new_indexes(&mut cluster, &new.indexes)?;
-        // Transactions on existing tables must keep working at the limit.
-        if new.table.account != super::records::TRANSACTIONS_ACCOUNT {
+        if is_limited {
             self.state
                 .check_new_partitions(self.state.cluster.next_group)?;
         }
@@ -732,12 +734,19 @@ impl Edit<'_> {
 /// Applies a settings change. On a policy revision mismatch, the rejection carries the current
 /// revision.
 fn apply_settings(settings: &mut TableSettings, change: &TableSettingsChange) -> Result<()> {
+    let tags_before = settings.tags.len();
     settings.apply(change).map_err(|mismatch| Outcome {
         rejection: MetaRejection::Stale as i32,
         message: mismatch.to_string(),
         value: mismatch.current,
         ..Default::default()
-    })
+    })?;
+    // Concurrent requests can all pass the front end's check.
+    if tags_before > 0 && settings.tags.len() > TAGS_MAX.max(tags_before) {
+        let message = format!("a table can have at most {TAGS_MAX} tags");
+        return reject(MetaRejection::Invalid, message);
+    }
+    Ok(())
 }
 
 /// Returns the inclusive start of a table's row keys.

@@ -212,6 +212,9 @@ pub struct UpdateTable {
     pub ttl: Option<TtlSettings>,
     #[prost(message, optional, tag = "40")]
     pub settings: Option<TableSettingsChange>,
+    /// The time of the request, in ms since the Unix epoch.
+    #[prost(uint64, tag = "41")]
+    pub at_ms: u64,
 }
 
 /// Replaces or removes the auto scaling of a table.

@@ -245,6 +245,7 @@ impl Balancer {
         let mut options = Options {
             replicas: state.cluster.replication_factor as usize,
             fixed: metadata_voters(state).into_iter().map(NodeId).collect(),
+            limits: replica_limits(state, parts),
             bytes_min: SplitSize::of(state).bytes_max.min(10 << 30) / IGNORED_EXCESS_DIVISOR,
             steps_max: STEPS_MAX,
         };
@@ -284,6 +285,21 @@ impl Balancer {
         }
         true
     }
+}
+
+/// How many replicas each node can take in one of `parts` plans.
+fn replica_limits(state: &MetaState, parts: usize) -> Vec<(NodeId, u64)> {
+    let limited = state.nodes.values().filter(|node| node.replicas_max > 0);
+    let mut limits: BTreeMap<u64, u32> = limited.map(|it| (it.id, it.replicas_max)).collect();
+    let factor = state.cluster.replication_factor as usize;
+    let is_unplanned = |group: &&GroupRecord| state.replication_factor_of(group) != factor;
+    for node in state.groups.values().filter(is_unplanned).flat_map(holders) {
+        limits
+            .entry(node)
+            .and_modify(|it| *it = it.saturating_sub(1));
+    }
+    let share = |(node, limit)| (NodeId(node), u64::from(limit) / parts as u64);
+    limits.into_iter().map(share).collect()
 }
 
 /// The nodes that have, or are about to get, a replica of the metadata.
@@ -527,6 +543,19 @@ mod tests {
                 }
             }
             overloaded_nodes
+        }
+    }
+
+    #[test]
+    fn a_small_node_stays_within_its_replica_limit() {
+        for seed in 1..=5 {
+            let mut world = World::new(6, 120, 8, seed);
+            world.state.nodes.get_mut(&6).unwrap().replicas_max = 20;
+            world.run(HOUR, 0);
+            let groups = world.state.groups.values().filter(|group| group.table > 0);
+            let on_it = groups.filter(|group| holders(group).contains(&6)).count();
+            assert!((15..=20).contains(&on_it), "seed {seed}: {on_it}");
+            assert_eq!(world.run(HOUR, 0), 0, "seed {seed}");
         }
     }
 

@@ -62,6 +62,10 @@ impl Execute for BatchWriteItem<'_> {
     type Output = Vec<BatchWriteOutput>;
     const INPUT: &'static Structure = &BATCH_WRITE_ITEM;
 
+    fn written_table(&self) -> Option<&str> {
+        Some(&self.request_items.0.first()?.0)
+    }
+
     async fn execute(mut self, context: &Context<'_>) -> Result<Vec<BatchWriteOutput>, Error> {
         write_all(context, &mut self).await
     }

@@ -186,17 +186,19 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     reject_unsupported(&request)?;
     context.check_own(&request.table_name)?;
     context.check_table(&request.table_name, context.operation.name())?;
+    context.check_maintenance(&request.table_name, &[], &settings.tag)?;
     let new = NewTable {
         account: context.caller.account.clone(),
         name: table_name_of(&request.table_name).to_owned(),
         schema,
         billing,
         deletion_protection: request.deletion_protection_enabled.unwrap_or_default().0,
-        partitions: partitions(request.warm_throughput.as_ref()),
+        partitions: partitions(request.warm_throughput.as_ref(), billing),
         indexes,
         stream,
         settings,
     };
+    let _turn = context.check_quotas_for(&new, &[]).await?;
     let table = context
         .database
         .create_table(&context.caller, new, context.deadline)
@@ -418,7 +420,7 @@ pub(super) fn settings_change(
 }
 
 /// Returns the number of partitions that the warm throughput needs. 0 lets the cluster decide.
-fn partitions(warm: Option<&Warm>) -> u32 {
+fn partitions(warm: Option<&Warm>, billing: Billing) -> u32 {
     let Some(warm) = warm else { return 0 };
     let units = |units: Option<Int>| {
         units
@@ -427,5 +429,15 @@ fn partitions(warm: Option<&Warm>) -> u32 {
     };
     let read = units(warm.read_units_per_second).div_ceil(PARTITION_READ_UNITS);
     let write = units(warm.write_units_per_second).div_ceil(PARTITION_WRITE_UNITS);
-    u32::try_from(read.max(write).min(PARTITIONS_MAX)).unwrap_or(0)
+    let provisioned = match billing {
+        Billing::PayPerRequest => 0,
+        Billing::Provisioned { .. } => {
+            let units = crate::describe::effective_warm(billing, None);
+            let read = units.read_units.div_ceil(PARTITION_READ_UNITS);
+            read.max(units.write_units.div_ceil(PARTITION_WRITE_UNITS))
+        }
+    };
+    // Warm throughput must not give a table fewer partitions than it would otherwise get.
+    let warm = Some(read.max(write)).filter(|warm| *warm > provisioned);
+    u32::try_from(warm.unwrap_or(0).min(PARTITIONS_MAX)).unwrap_or(0)
 }

@@ -1,5 +1,6 @@
 //! `DeleteTable`.
 
+use kv_api::quotas::Resource;
 use kv_api::regions::ReplicaStatus;
 use kv_api::tables::{Index, Table, TableStatus};
 
@@ -44,6 +45,9 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
             "Resource cannot be deleted as it is currently protected against deletion. Disable deletion protection first.",
         ));
     }
+    // A further one would displace the stream of another deleted table.
+    let resource = (!table.streams.is_empty()).then_some(Resource::DeletedStreams);
+    let _turn = context.check_quotas(resource.as_slice()).await?;
     let deleting = context
         .database
         .delete_table(

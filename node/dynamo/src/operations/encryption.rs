@@ -47,16 +47,16 @@ impl Encryption<'_> {
         };
         Err(Error::invalid(message))
     }
+}
 
-    /// Logs a warning that a customer managed key has no effect.
-    fn warn(&self, table: &str) {
-        if let Some(key) = self.key.as_deref() {
-            tracing::warn!(
-                table,
-                key,
-                "the table's KMS key is reported but not used; only volume encryption protects its data at rest"
-            );
-        }
+/// Logs a warning that a key has no effect.
+fn warn(table: &str, key: Option<&str>) {
+    if let Some(key) = key {
+        tracing::warn!(
+            table,
+            key,
+            "the table's KMS key is reported but not used; only volume encryption protects its data at rest"
+        );
     }
 }
 
@@ -97,7 +97,7 @@ pub fn for_new_table(
         return Ok(None);
     };
     let key = requested.key(context.region, &context.caller.account)?;
-    requested.warn(table);
+    warn(table, key.as_deref());
     Ok(key.map(|key| EncryptionChange { key: Some(key) }))
 }
 
@@ -121,7 +121,7 @@ pub fn for_existing_table(
             "Table is already encrypted with given KMSMasterKeyId. Use KMSMasterKeyId parameter if you want to change Master Key",
         )),
         _ => {
-            requested.warn(&table.name);
+            warn(&table.name, key.as_deref());
             Ok(Some(EncryptionChange { key }))
         }
     }

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::StatusCode;
-use kv_access::{Grant, Role};
 use kv_api::global_tables::{ForwardedCall, ForwardedResponse};
 use kv_api::tables::Table;
 use kv_api::{self as api, Database, RequestClass};
@@ -125,7 +124,7 @@ pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
     {
         return Ok(false);
     }
-    context.check_role()?;
+    context.check_role(None)?;
     let table = table_of(context, body).await?;
     let Some(table) = table.filter(|table| global.has_been_global(table)) else {
         return Ok(false);
@@ -140,7 +139,7 @@ pub async fn forward(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> R
     let call = ForwardedCall {
         operation: context.operation.name().to_owned(),
         caller: context.caller.clone(),
-        is_root: context.permissions.is_admin(),
+        grant: context.permissions.encode()?,
         body: Bytes::copy_from_slice(body),
         history: Bytes::new(),
     };
@@ -206,16 +205,11 @@ async fn run(
     let operation = operation.ok_or(Error::UnknownOperation)?;
     let region = database.global_tables().regions().own;
     call.caller.class = RequestClass::Foreground.into();
-    // Every operation that may be forwarded needs one of these two roles.
-    let role = match call.is_root {
-        true => Role::Admin,
-        false => Role::ReadOnly,
-    };
     let context = Context {
         database,
         operation,
         caller: call.caller,
-        permissions: &Permissions::new(Grant::unlimited(role)),
+        permissions: &Permissions::decode(&call.grant)?,
         region: &region,
         endpoint: None,
         deadline,

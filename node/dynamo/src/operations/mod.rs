@@ -45,6 +45,7 @@ mod policies;
 mod put_item;
 mod query;
 mod quorum;
+mod quotas;
 mod relay;
 mod scan;
 mod search_vectors;
@@ -287,7 +288,7 @@ impl Operation {
         body: &'a [u8],
         out: &'a mut Vec<u8>,
     ) -> BoxFuture<'a, Result<(), Error>> {
-        if let Err(error) = context.check_role() {
+        if let Err(error) = context.check_role(None) {
             return ready(Err(error)).boxed();
         }
         if !self.describes_tables() {
@@ -383,6 +384,11 @@ pub trait Execute: Serialize + Send + Sync + Sized {
     /// The input schema of the operation.
     const INPUT: &'static Structure;
 
+    /// Returns the first table that the request writes to, which a denial names.
+    fn written_table(&self) -> Option<&str> {
+        None
+    }
+
     /// Runs a request that satisfies [`Execute::INPUT`] and whose memory is reserved.
     async fn execute(self, context: &Context<'_>) -> Result<Self::Output, Error>;
 }
@@ -420,7 +426,7 @@ impl Context<'_> {
     /// # Errors
     /// The error to return to the client.
     pub async fn call<R: Execute>(&self, request: R) -> Result<R::Output, Error> {
-        self.check_role()?;
+        self.check_role(request.written_table())?;
         let inspection = input::inspect(R::INPUT, &request);
         // The caller's estimate also covers the unused capacity of the request's buffers.
         let bytes = inspection.bytes.max(self.memory.bytes());

@@ -128,6 +128,7 @@ pub async fn read_page(
             index: number.into(),
             fetch: page_request.fetch,
             quorum: page_request.quorum.clone(),
+            tombstones: u32::try_from(whole.tombstones).unwrap_or(u32::MAX),
         };
         let page = match context.page(page).await {
             // The earlier parts have been charged, and could use up the capacity of every retry.

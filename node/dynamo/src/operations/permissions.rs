@@ -7,11 +7,13 @@
 //! | The key covers the table. | Before every lookup, so that a denial reveals no table. |
 //! | The key covers a new table. | In `CreateTable` and in restores. |
 //! | A listing shows only covered tables. | In each `List` operation. |
+//! | The key stays within its quotas, and blocks no maintenance. | See `quotas`. |
 //!
 //! Resource policies are evaluated afterwards, and can only restrict a key further.
 
 use std::sync::OnceLock;
 
+use bytes::Bytes;
 use kv_access::{Grant, Role};
 
 use super::{Context, Operation};
@@ -33,6 +35,19 @@ impl Permissions {
             grant,
             partial_denial: OnceLock::new(),
         }
+    }
+
+    /// Encodes the grant, for the node that runs the request in place of this process.
+    pub(super) fn encode(&self) -> Result<Bytes, Error> {
+        let json = serde_json::to_vec(&self.grant);
+        Ok(json.map_err(|e| Error::Internal(e.to_string()))?.into())
+    }
+
+    pub(super) fn decode(encoded: &[u8]) -> Result<Self, Error> {
+        let unknown = |_| Error::Unavailable("the node does not know the role of the key".into());
+        serde_json::from_slice(encoded)
+            .map(Self::new)
+            .map_err(unknown)
     }
 
     pub(super) fn grant(&self) -> &Grant {
@@ -140,11 +155,11 @@ impl Operation {
 }
 
 impl Context<'_> {
-    /// Checks that the key may request the operation at all.
-    pub(super) fn check_role(&self) -> Result<(), Error> {
+    /// Checks that the key may request the operation at all. A denial names `table`.
+    pub(super) fn check_role(&self, table: Option<&str>) -> Result<(), Error> {
         let (grant, action) = (&self.permissions.grant, self.operation.name());
         if grant.role < self.operation.role() {
-            return Err(self.denied_by_role(action, None));
+            return Err(self.denied_by_role(action, table));
         }
         // An import can read the export of any table.
         if self.operation == Operation::ImportTable && grant.is_limited() {
@@ -178,7 +193,7 @@ impl Context<'_> {
     }
 
     /// Returns a denial that begins like those of DynamoDB.
-    fn denied(&self, action: &str, table: Option<&str>, why: &str) -> Error {
+    pub(super) fn denied(&self, action: &str, table: Option<&str>, why: &str) -> Error {
         let account = digits_of(&self.caller.account);
         let resource = table.map_or_else(String::new, |table| {
             let owner = self.other_account(table).unwrap_or(account);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kv_api as api;
+use kv_api::quotas;
 use kv_api::tables::{PolicyChange, Stream, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
@@ -127,6 +128,9 @@ pub async fn put(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     let document = Document::parse(sent, kind)?;
     context.catch_up().await?;
     let found = resource.find(context, &request.resource_arn).await?;
+    let _turn = context
+        .check_quotas(&[quotas::Resource::DefinitionBytes])
+        .await?;
     let confirmed = request
         .confirm_remove_self_resource_access
         .unwrap_or_default()

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::StatusCode;
-use kv_access::{Grant, Role};
+use kv_access::Role;
 use kv_api::proxy::{Proxy, RelayedCall, RelayedResponse};
 use kv_api::{Database, RequestClass};
 use kv_frontend::Reservation;
@@ -47,14 +47,12 @@ pub(crate) async fn relay(
     body: &[u8],
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
-    let grant = context.permissions.grant();
-    let grant = serde_json::to_vec(&(grant.role, grant.tables()));
     // The call and its encoding each hold a copy of the body.
     context.memory.try_grow(2 * body.len())?;
     let call = RelayedCall {
         operation: context.operation.name().to_owned(),
         caller: context.caller.clone(),
-        grant: grant.map_err(|e| Error::Internal(e.to_string()))?.into(),
+        grant: context.permissions.encode()?,
         region: context.region.to_owned(),
         endpoint: context.endpoint.map(str::to_owned),
         body: Bytes::copy_from_slice(body),
@@ -109,14 +107,12 @@ async fn run(
     // Items must take the path on which the proxy invalidates its own cache.
     let operation = Operation::of_name(call.operation.as_bytes());
     let operation = operation.filter(|operation| !operation.runs_in_proxy());
-    let (role, tables): (Role, Option<Vec<String>>) = serde_json::from_slice(&call.grant)
-        .map_err(|_| Error::Unavailable("the node does not know the role of the key".into()))?;
     call.caller.class = RequestClass::Foreground.into();
     let context = Context {
         database,
         operation: operation.ok_or(Error::UnknownOperation)?,
         caller: call.caller,
-        permissions: &Permissions::new(Grant::new(role, tables.as_deref())),
+        permissions: &Permissions::decode(&call.grant)?,
         region: &call.region,
         endpoint: call.endpoint.as_deref(),
         deadline,

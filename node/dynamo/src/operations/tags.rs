@@ -5,6 +5,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use kv_api::leaderless;
+use kv_api::quotas::Resource;
+use kv_api::table_settings::TAGS_MAX;
 use kv_api::tables::{self, Table, TableChange, TableSettingsChange};
 use serde::Deserialize;
 
@@ -13,8 +15,6 @@ use crate::error::Error;
 use crate::input::{RESOURCE_ARN, Text, of_generated, table_name_of};
 use crate::output;
 
-/// The maximum number of tags per table.
-const TAGS_MAX: usize = 50;
 /// The minimum length of a table name, in bytes.
 const NAME_LEN_MIN: usize = 3;
 /// The allowed lengths of a tag key, in characters.
@@ -138,6 +138,10 @@ pub async fn tag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     if after.len() > TAGS_MAX {
         return Err(Error::validation(TOO_MANY));
     }
+    // The replication settings are few and short, and must stay changeable.
+    let grows = tag.iter().any(|tag| !leaderless::TAGS.contains(&&*tag.key));
+    let resource = grows.then_some(Resource::DefinitionBytes);
+    let _turn = context.check_quotas(resource.as_slice()).await?;
     let change = TableSettingsChange {
         tag,
         ..Default::default()
@@ -159,6 +163,7 @@ pub async fn untag(context: &Context<'_>, body: &[u8]) -> Result<(), Error> {
     for key in &request.tag_keys {
         check_key(Some(&**key))?;
     }
+    context.catch_up().await?;
     let table = table(context, &request.resource_arn).await?;
     let change = TableSettingsChange {
         untag: request.tag_keys.iter().map(|key| key.to_string()).collect(),
@@ -225,6 +230,10 @@ async fn apply(
     table: &Table,
     settings: TableSettingsChange,
 ) -> Result<(), Error> {
+    let mut after = table.settings.clone();
+    if after.apply(&settings).is_ok() {
+        context.check_maintenance(&table.name, &table.settings.tags, &after.tags)?;
+    }
     let change = TableChange {
         settings: Some(settings),
         ..Default::default()

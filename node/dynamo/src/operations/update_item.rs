@@ -77,6 +77,10 @@ impl Execute for UpdateItem<'_> {
     type Output = WriteOutput;
     const INPUT: &'static Structure = &UPDATE_ITEM;
 
+    fn written_table(&self) -> Option<&str> {
+        Some(&self.table_name)
+    }
+
     async fn execute(mut self, context: &Context<'_>) -> Result<WriteOutput, Error> {
         let surface = Surface::of(context);
         let parsed =

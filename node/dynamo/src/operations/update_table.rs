@@ -1,5 +1,6 @@
 //! `UpdateTable`.
 
+use kv_api::quotas::Resource;
 use kv_api::tables::{
     Billing, Index, IndexChange, OnDemandThroughput as OnDemandUnits, StreamView, Table,
     TableChange, TableSettingsChange, TableStatus,
@@ -88,6 +89,13 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         return update.run(context, out).await;
     }
     check_together(&request)?;
+    let adds_index = updates.iter().any(|update| update.create.is_some())
+        || vectors.iter().any(|update| update.create.is_some());
+    let resources: &[Resource] = match adds_index {
+        true => &[Resource::Replicas, Resource::DefinitionBytes],
+        false => &[],
+    };
+    let _turn = context.check_quotas(resources).await?;
     context.catch_up().await?;
     let table = context.table(&request.table_name).await?;
     let others = updates

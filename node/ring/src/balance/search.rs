@@ -56,6 +56,9 @@ impl Placed {
     }
 }
 
+/// Outweighs what a step can cost the other nodes: one replica above the range of each.
+const OVER_LIMIT_WEIGHT: f64 = 8.0;
+
 /// What a node holds and what it should hold.
 #[derive(Clone, Copy, Default)]
 struct Node {
@@ -63,15 +66,20 @@ struct Node {
     replicas_min: f64,
     replicas_max: f64,
     replicas_share: f64,
+    replicas_limit: Option<f64>,
     bytes: f64,
     bytes_max: f64,
     bytes_target: f64,
 }
 
 impl Node {
-    /// The number of replicas by which the node misses its range.
+    /// The number of replicas by which the node misses its range. Those above its limit weigh more.
     fn misplaced(&self) -> f64 {
-        (self.replicas - self.replicas_max).max(0.0) + (self.replicas_min - self.replicas).max(0.0)
+        let above = |bound: f64| (self.replicas - bound).max(0.0);
+        let below = (self.replicas_min - self.replicas).max(0.0);
+        above(self.replicas_max)
+            + below
+            + OVER_LIMIT_WEIGHT * self.replicas_limit.map_or(0.0, above)
     }
 
     /// The bytes above its target, as a fraction of the target.
@@ -179,6 +187,19 @@ impl<'a> Search<'a> {
             on_node,
             arcs_of,
             gain_min: (GAIN_MIN * bytes / count).max(1.0),
+        }
+    }
+
+    /// Keeps a node at or below this number of replicas, even if its share is larger.
+    pub(super) fn limit(&mut self, node: usize, replicas: u64) {
+        let (node, limit) = (&mut self.nodes[node], to_f64(replicas));
+        node.replicas_limit = Some(limit);
+        for bound in [
+            &mut node.replicas_min,
+            &mut node.replicas_max,
+            &mut node.replicas_share,
+        ] {
+            *bound = bound.min(limit);
         }
     }
 

@@ -76,6 +76,7 @@ pub fn stored_backup(cluster_id: &str, job: &Job) -> Backup {
         bytes: job.tables.iter().map(|table| table.totals.bytes).sum(),
         progress: None,
         error: error.to_owned(),
+        skipped_tables: job.skipped.clone(),
     }
 }
 
@@ -163,8 +164,13 @@ pub fn transfer(state: &MetaState, job: &Job, now_ms: u64) -> Transfer {
     let is_counted = job.tasks > 0 || job.phase() > Phase::Loading;
     let error = match outcome {
         TransferState::Completed if totals.errors > 0 => {
-            format!("invalid records were skipped ({})", totals.errors)
+            let (errors, first) = (totals.errors, &job.first_invalid);
+            format!("invalid records were skipped ({errors}), the first in {first}")
         }
+        TransferState::Completed if job.replaced_items > 0 => format!(
+            "items were replaced by others with the same key ({})",
+            job.replaced_items
+        ),
         _ => job.error.clone(),
     };
     Transfer {

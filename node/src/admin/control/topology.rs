@@ -259,6 +259,14 @@ pub fn add_group_status(
         reply.has_all_reports = scheduler_status.health.has_all_reports;
         reply.blocked_splits = scheduler_status.blocked_splits.partitions;
     }
+    let has_key = |table: &&kv_core::meta::records::Table| {
+        let settings = table.settings.as_ref();
+        !table.is_deleted() && settings.is_some_and(|settings| settings.encryption.is_some())
+    };
+    let with_keys = state.tables.values().filter(has_key);
+    let examples = with_keys.clone().take(5).map(|table| table.name.clone());
+    reply.unused_key_examples = examples.collect();
+    reply.tables_with_unused_keys = with_keys.count() as u64;
 }
 
 pub fn progress(view: &View, scheduler_status: &SchedulerStatus) -> GetProgressResponse {

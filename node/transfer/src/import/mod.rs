@@ -1,18 +1,19 @@
 //! Reads the items of an imported object. The object is untrusted, and the memory that reading it
 //! takes is bounded whatever its size.
 //!
-//! - `lines`: DynamoDB JSON, with one `{"Item": ...}` per line.
-//! - `csv`: comma-separated values.
+//! - `json`: DynamoDB JSON.
+//! - `csv`: comma-separated values. `quotes` finds the quoting errors that its library tolerates.
 
 mod csv;
-mod lines;
+mod json;
+mod quotes;
 
 use std::io::{self, BufRead, BufReader, Read};
 
 use kv_model::Item;
 use kv_model::schema::KeyAttribute;
 
-/// The maximum length of a line of DynamoDB JSON, or of a CSV row, in bytes. An item of 400 KiB
+/// The maximum length of an item in DynamoDB JSON, or of a CSV row, in bytes. An item of 400 KiB
 /// fits unless it consists mostly of empty values or of numbers with large exponents.
 pub const RECORD_BYTES_MAX: usize = 3 << 20;
 /// zstd may keep a window of up to 32 MiB, which covers all levels up to `--ultra -20`.
@@ -47,11 +48,15 @@ pub enum Format {
 pub enum Invalid {
     #[error("the record has more than {RECORD_BYTES_MAX} bytes")]
     TooLong,
-    #[error("the line is not a JSON object with the member \"Item\" (at column {0})")]
-    Syntax(usize),
+    #[error("the record is not a JSON object with the member \"Item\": {0}")]
+    Syntax(&'static str),
+    #[error("a quoted column continues after its closing quote")]
+    Quote,
+    #[error("a quoted column has swallowed {0} lines that look like rows; check its quotes")]
+    SwallowedRows(usize),
     #[error(transparent)]
     Value(#[from] kv_model::json::Error),
-    #[error("the row has {found} columns, but the header has {expected}")]
+    #[error("the header has {expected} columns, but the row has {found}")]
     Columns { found: usize, expected: usize },
     #[error("the column {name} is not {expected}")]
     Column {
@@ -64,7 +69,7 @@ pub enum Invalid {
 pub type Record = Result<Item, Invalid>;
 
 enum Parser {
-    Lines(lines::Parser),
+    Json(json::Parser),
     Csv(Box<csv::Parser>),
 }
 
@@ -105,7 +110,7 @@ impl<R: Read> Reader<R> {
             input.consume(BYTE_ORDER_MARK.len());
         }
         let parser = match format {
-            Format::DynamoDbJson => Parser::Lines(lines::Parser::default()),
+            Format::DynamoDbJson => Parser::Json(json::Parser::default()),
             Format::Csv {
                 delimiter,
                 header,
@@ -118,11 +123,20 @@ impl<R: Read> Reader<R> {
     /// Returns the next record, or `None` at the end of the object.
     ///
     /// # Errors
-    /// Fails if the input fails, if it cannot be decompressed, or if a CSV header is invalid.
+    /// Fails if the input fails, if it cannot be decompressed, if a CSV header is invalid, or if
+    /// a quote is not closed. The rows after such a quote cannot be told apart.
     pub fn next_record(&mut self) -> io::Result<Option<Record>> {
         match &mut self.parser {
-            Parser::Lines(parser) => parser.next(&mut self.input),
+            Parser::Json(parser) => parser.next(&mut self.input),
             Parser::Csv(parser) => parser.next(&mut self.input),
+        }
+    }
+
+    /// Returns the number of the line on which the last record begins. The first line is 1.
+    pub fn line(&self) -> u64 {
+        match &self.parser {
+            Parser::Json(parser) => parser.first_line,
+            Parser::Csv(parser) => parser.first_line,
         }
     }
 }
@@ -177,6 +191,66 @@ mod tests {
         assert_eq!(records[2], Invalid::TooLong.to_string());
     }
 
+    fn json(input: &str) -> Vec<String> {
+        read(input.as_bytes(), Compression::None, Format::DynamoDbJson).unwrap()
+    }
+
+    #[test]
+    fn items_may_span_lines_or_share_them() {
+        let indented = "{\n  \"Item\": {\r\n    \"pk\":\n    {\"S\": \"a\"}\n  }\n}";
+        let input = format!("{indented}\n\n{indented}{indented} {LINE}{LINE}\n{LINE}");
+        assert_eq!(json(&input), [ITEM; 6]);
+        assert_eq!(
+            json(&format!("[\n{indented},\n{LINE}]\n\u{feff}{LINE}")),
+            [ITEM; 3]
+        );
+        let cut = json(&format!(
+            "{{\n  \"Item\": {{}},\n{indented}\n{{\"a\":\n {LINE}"
+        ));
+        assert_eq!((cut.len(), &*cut[1], &*cut[3]), (4, ITEM, ITEM));
+        let list = json("{\"Item\": {\"l\": {\"NS\":\n [\"1\"\n ,\"2\"\n ]}}}");
+        assert_eq!(list, [r#"{"l":{"NS":["1","2"]}}"#]);
+        let braces = json("{\"Item\":\n{\"pk\": {\"S\": \"}}}\\\"}\\\\\"}}\n}");
+        assert_eq!(braces, [r#"{"pk":{"S":"}}}\"}\\"}}"#]);
+    }
+
+    #[test]
+    fn an_item_that_is_cut_short_is_one_error() {
+        for length in 1..LINE.len() {
+            let records = json(&format!("{}\n{LINE}\n{LINE}", &LINE[..length]));
+            assert!(records[0] != ITEM && records[1..] == [ITEM; 2], "{length}");
+        }
+        let endless = format!(
+            "{{\"Item\":\n{}{LINE}",
+            "[1,\n".repeat(RECORD_BYTES_MAX / 2)
+        );
+        assert_eq!(json(&endless), [&Invalid::TooLong.to_string(), ITEM]);
+    }
+
+    #[test]
+    fn an_unclosed_quote_fails_the_object_and_names_its_line() {
+        let long = "5,e\n".repeat(RECORD_BYTES_MAX);
+        for rest in ["", "4,d\n", "4,\"d\"\n5,e\n", &long] {
+            let input = format!("n,s\n1,\"a\nb\"\n\n3,\"c\n{rest}");
+            let error = csv(&input, b',', &[]).unwrap_err().to_string();
+            assert!(error.starts_with("line 5: "), "{error}");
+        }
+        for input in ["n,s\n1,\"a", "n,s\r1,\"a\r2,\"b\"\r", "n,\"s\n1,a\"\n"] {
+            assert!(csv(input, b',', &[]).is_err(), "{input:?}");
+        }
+        let paired = format!("n,s\n1,\"a\n{}3,5\"\n", "2,b\n".repeat(9));
+        let expected = Invalid::SwallowedRows(9).to_string();
+        assert_eq!(csv(&paired, b',', &[]).unwrap(), [expected]);
+    }
+
+    #[test]
+    fn text_after_a_closing_quote_invalidates_only_its_row() {
+        let records = csv("n,s\n1,\"a\"b\n2,5\" disk\n3,\"c\"", b',', &[]).unwrap();
+        assert_eq!(records[0], Invalid::Quote.to_string());
+        assert_eq!(records[1], r#"{"n":{"N":"2"},"s":{"S":"5\" disk"}}"#);
+        assert_eq!(records[2], r#"{"n":{"N":"3"},"s":{"S":"c"}}"#);
+    }
+
     #[test]
     fn concatenated_frames_are_read_and_a_truncated_one_fails() {
         let line = format!("{LINE}\n");
@@ -214,7 +288,7 @@ mod tests {
         let records = csv(&input, b';', &["n", "s"]).unwrap();
         assert_eq!(records.len(), 5);
         assert_eq!(records[0], "the column n is not a number");
-        assert_eq!(records[1], "the row has 1 columns, but the header has 2");
+        assert_eq!(records[1], "the header has 2 columns, but the row has 1");
         assert_eq!(records[4], r#"{"n":{"N":"3"},"s":{"S":"z"}}"#);
     }
 

@@ -41,6 +41,9 @@ pub enum Command {
         /// changes.
         #[arg(long)]
         to: Edge,
+        /// Also reset if the table's earlier stream has changes that were not delivered.
+        #[arg(long)]
+        discard_unread: bool,
     },
     /// Process the dead letters again, and remove those that succeed.
     Redrive {
@@ -66,10 +69,17 @@ impl Command {
             Self::Reset {
                 name,
                 to: Edge::Oldest,
+                discard_unread: false,
             } => (name, "reset --to=oldest"),
             Self::Reset {
                 name,
+                to: Edge::Oldest,
+                discard_unread: true,
+            } => (name, "reset --to=oldest --discard-unread"),
+            Self::Reset {
+                name,
                 to: Edge::Latest,
+                ..
             } => (name, "reset --to=latest"),
             Self::Redrive { name } => (name, "redrive"),
         }

@@ -176,7 +176,11 @@ fn record(status: &mut KvBackupStatus, backup: &Backup) -> Report {
         }
         // A backup stays usable while it is verified again.
         BackupState::Verifying | BackupState::Available => {
-            let message = format!("backup {} is complete and verified", backup.id);
+            let mut message = format!("backup {} is complete and verified", backup.id);
+            if !backup.skipped_tables.is_empty() {
+                message += "; it leaves out tables that were still being filled: ";
+                message += &backup.skipped_tables.join(", ");
+            }
             Health::Ready.because(Reason::BackupVerified, message)
         }
         BackupState::Failed => Health::Stalled.because(Reason::BackupFailed, backup.error.clone()),

@@ -21,7 +21,9 @@ use super::on_demand::is_of_another_cluster;
 use super::report::{Health, Report};
 use crate::controller::finalizer;
 use crate::crd::KvCluster;
-use crate::crd::backup::{self, KvBackup, KvBackupSchedule, KvBackupScheduleStatus, KvBackupSpec};
+use crate::crd::backup::{
+    self, BackupDeletionPolicy, KvBackup, KvBackupSchedule, KvBackupScheduleStatus, KvBackupSpec,
+};
 use crate::crd::condition::{ConditionType, Reason, find, holds};
 use crate::crd::rules::broken;
 use crate::metrics::Metrics;
@@ -106,7 +108,10 @@ impl Reconciled for KvBackupSchedule {
         if id_of(&cluster).is_some() {
             let keep = self.spec.keep.and_then(|keep| usize::try_from(keep).ok());
             for index in schedule::expired(&states, keep.unwrap_or(schedule::KEEP_DEFAULT)) {
-                expire(context, &backups[index], progress).await?;
+                // The schedule leaves the policy unset, so a user has asked to keep this backup.
+                if backups[index].spec.deletion_policy != Some(BackupDeletionPolicy::Retain) {
+                    expire(context, &backups[index], progress).await?;
+                }
             }
         }
         Ok(outcome(&backups))

@@ -39,6 +39,7 @@ fn event(before: &[Condition], condition: &Condition) -> Option<Event> {
         "DataInconsistent",
         "HotKey",
         "SplitsBlocked",
+        "EncryptionIgnored",
         "RecoveryGap",
     ]
     .contains(&condition.type_.as_str());

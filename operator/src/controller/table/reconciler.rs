@@ -429,7 +429,7 @@ async fn converge(
         region: target.region.clone(),
         ..Declared::of(object)
     };
-    let mut attempts = 0;
+    let (mut attempts, mut rejections) = (0, Vec::new());
     loop {
         let written = policy
             .clone()
@@ -465,9 +465,9 @@ async fn converge(
                     }
                     Ok(_) => changes.push(change.to_string()),
                     Err(error) if error.is_rejection() => {
-                        let why = format!("cannot set {change}: {error}");
-                        let seen = Seen::Table(found, Some(Difference::Setting(why)));
-                        return Ok(Some((seen, BACKOFF_MAX)));
+                        rejections.push(format!("cannot set {change}: {error}"));
+                        declared.rejected.push(change);
+                        attempts -= 1;
                     }
                     Err(error) => return Err(error),
                 }
@@ -478,21 +478,29 @@ async fn converge(
             ) => {
                 // `DescribeTable` does not show auto scaling, so the nodes compare it themselves.
                 let scaling = declared.billing.map(|b| b.auto_scaling.unwrap_or_default());
+                let is_billing = |change: &Change| matches!(change, Change::Billing(_));
                 if let Some(scaling) = scaling
+                    && !declared.rejected.iter().any(is_billing)
                     && tables.scale(&declared.name, scaling).await?
                 {
                     changes.push(scaling.to_string());
                 }
-                return Ok(Some(settled(step, found)));
+                return Ok(Some(settled(step, found, &rejections)));
             }
-            (step, Some(found)) => return Ok(Some(settled(step, found))),
+            (step, Some(found)) => return Ok(Some(settled(step, found, &rejections))),
             (_, None) => return Ok(Some((Seen::Absent, BUSY))),
         }
     }
 }
 
-fn settled(step: Step, found: ObservedTable) -> (Seen, Duration) {
+fn settled(step: Step, found: ObservedTable, rejections: &[String]) -> (Seen, Duration) {
     match step {
+        _ if !rejections.is_empty() => {
+            let has_more = matches!(step, Step::Change(_) | Step::Wait);
+            let difference = Difference::Setting(rejections.join("; "));
+            let interval = if has_more { BUILDING } else { BACKOFF_MAX };
+            (Seen::Table(found, Some(difference)), interval)
+        }
         Step::Drifted(why) => (Seen::Table(found, Some(Difference::Keys(why))), STEADY),
         Step::ReplicasDiffer(why) => (Seen::Table(found, Some(Difference::Replicas(why))), STEADY),
         Step::IndexDiffers(why) => (Seen::Table(found, Some(Difference::Setting(why))), STEADY),

@@ -386,6 +386,7 @@ impl Ledger {
                     AccessRole::Admin => Role::Admin,
                 },
                 tables: key.tables.clone(),
+                quota_percent: key.quota_percent,
                 keys: self.entry(key)?.pairs.all().cloned().collect(),
             })
         });

@@ -173,6 +173,7 @@ fn updates(
     let splits_blocked = progress::splits_blocked(inputs.observed.view());
     let mut updates = vec![ready, progressing, degraded, lost, integrity];
     updates.extend([hot_key, splits_blocked]);
+    updates.extend(progress::encryption_ignored(inputs.observed.view()));
     updates.extend(regions.map(|report| report.ready.clone()));
     updates.extend(backup);
     updates.extend(access);

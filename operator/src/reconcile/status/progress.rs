@@ -225,6 +225,25 @@ pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
     ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
 }
 
+/// Warns of tables whose description claims an encryption that does not happen.
+#[must_use]
+pub fn encryption_ignored(view: &ClusterView) -> Option<ConditionUpdate> {
+    let cluster = view.cluster.as_ref();
+    let cluster = cluster.filter(|cluster| cluster.tables_with_unused_keys > 0)?;
+    let message = format!(
+        "DescribeTable reports a KMS key for some tables, but ringkv does not encrypt them. \
+         Encrypt the volumes instead. Number of tables: {}. Examples: {}.",
+        cluster.tables_with_unused_keys,
+        cluster.unused_key_examples.join(", ")
+    );
+    let condition = ConditionType::EncryptionIgnored;
+    Some(ConditionUpdate::yes(
+        condition,
+        Reason::KmsKeyNotUsed,
+        message,
+    ))
+}
+
 /// Reports whether the replica limit keeps partitions from splitting.
 #[must_use]
 pub fn splits_blocked(view: &ClusterView) -> ConditionUpdate {

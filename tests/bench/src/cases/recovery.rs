@@ -10,7 +10,8 @@ use super::foreground::{Foreground, LOAD_PERCENT};
 use super::local::Local;
 use crate::Setup;
 use crate::clients::bulk::put_all;
-use crate::clients::http::{Requests, TABLE, create_table};
+use crate::clients::http::{Http, Requests, TABLE, create_table};
+use crate::load::fill;
 use crate::report::Report;
 
 const P99_RATIO_MAX: f64 = 2.0;
@@ -47,6 +48,12 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let keys = items.min(KEYS_MAX);
     let puts = Requests::puts(keys, ITEM_BYTES);
     let gets = Requests::strong_gets(keys, ITEM_BYTES);
+    // The gets expect the values of the puts.
+    fill(
+        Http::connect(&servers, setup.connections, &puts).await?,
+        keys,
+    )
+    .await?;
     let load = Foreground::start(setup, report, &cluster.nodes()?, keys, &puts, &gets).await?;
     sleep(SETTLE).await;
     let (began, ended) = timed(&cluster, &["verify"]).await?;

@@ -110,7 +110,8 @@ impl QuorumGateway {
         let settings = table.and_then(|table| table.leaderless.as_ref());
         let (table, settings) =
             { table.zip(settings) }.ok_or(Error::TableNotFound(String::new()))?;
-        let plan = Plan::of(table, settings.replication, operation)?;
+        let complete_r = cx.view.state.complete_read_quorum(settings, cx.now.wall_ms);
+        let plan = Plan::of(table, settings.replication, complete_r, operation)?;
         let admission = &cx.config.admission;
         admission.admit_to_gateway(self.pending.len())?;
         let memory = match operation {

@@ -23,9 +23,11 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// `complete_r` is the number of replicas that include a holder of every acknowledged write.
     pub fn of(
         table: &Table,
         mut quorum: Replication,
+        complete_r: u32,
         operation: &Operation,
     ) -> Result<Plan, Error> {
         let name = &table.name;
@@ -50,10 +52,9 @@ impl Plan {
                 quorum.sloppy_quorum = false;
                 (None, Consistency::Eventual)
             }
-            // A backup reads enough replicas to find every write that was made with the table's W.
+            // A backup must find every acknowledged write.
             Operation::Rows(rows) if rows.source() == RowSource::Data => {
-                let replicas = if quorum.sloppy_quorum { 1 } else { quorum.w };
-                quorum.r = quorum.n - replicas + 1;
+                quorum.r = complete_r;
                 (None, Consistency::Eventual)
             }
             // These replicas include one of each majority to which a loader has written.
@@ -86,6 +87,11 @@ impl Plan {
             // Any two majorities overlap, so no consistent read goes back behind an earlier one.
             quorum.r = quorum.r.max(quorum.n / 2 + 1);
         }
+        // An update writes back what it has read. Based on an outdated version, it would undo
+        // acknowledged writes for good.
+        if is_update(operation) {
+            quorum.r = quorum.r.max(complete_r);
+        }
         quorum.sloppy_quorum |= active(Mutant::HintCountsInStrictQuorum);
         let context = options.map(|it| &it.context).filter(|it| !it.is_empty());
         let context = context.map(|it| CausalContext::decode(&it[..])).transpose();
@@ -107,6 +113,10 @@ impl Plan {
             false => 0,
         }
     }
+}
+
+pub(super) fn is_update(operation: &Operation) -> bool {
+    matches!(operation, Operation::Write(write) if matches!(write.action, Some(Action::Update(_))))
 }
 
 fn override_quorums(
@@ -190,7 +200,7 @@ mod tests {
                 w,
                 sloppy_quorum: false,
             };
-            let plan = Plan::of(&Table::default(), quorum, &get).unwrap();
+            let plan = Plan::of(&Table::default(), quorum, n - w + 1, &get).unwrap();
             let (reads, holders) = (plan.quorum.r, plan.write_back_quorum());
             assert!(holders + reads > n && holders <= reads, "{quorum:?}");
             assert!(reads <= r.max(w), "restarts keep only R and W replicas");

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::Shared;
-use super::plan::Plan;
+use super::plan::{Plan, is_update};
 use super::results::{self, Merged};
 use crate::admission::backlog::Permit;
 use crate::admission::{Charge, MemoryKind, Throttle};
@@ -39,7 +39,7 @@ const BACK_OFF_US: u64 = 5_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
 /// The size of a page that one replica returns, in bytes.
 const PAGE_BYTES: u64 = 512 << 10;
-/// A page with a limit reads this many more rows, which may be tombstones.
+/// A page with a limit reads at least this many more rows, which may be tombstones.
 const EXTRA_ROWS: u32 = 8;
 /// Responses up to this size, in bytes, are limited only by their number.
 const UNCHARGED_BYTES_MAX: usize = 4 << 10;
@@ -204,7 +204,7 @@ impl Pending {
             Operation::Page(page) => {
                 let rows = match page.limit {
                     0 => 0,
-                    limit => limit.saturating_add(EXTRA_ROWS),
+                    limit => limit.saturating_add(EXTRA_ROWS.max(page.tombstones)),
                 };
                 scan(&page.start, &page.end, page.reverse, rows, page.max_bytes)
             }
@@ -341,10 +341,13 @@ impl Pending {
     fn check(&mut self, cx: &mut Context, shared: &mut Shared) -> Progress {
         match self.phase {
             Phase::Read(_) => {
-                // A sloppy write replaces what the reachable replicas have.
+                // A sloppy put or delete replaces what the reachable replicas have.
                 let is_suspect = |node: &NodeId| shared.liveness.is_suspect(cx, *node);
                 let is_hopeless = self.retries > 0 || self.awaited.iter().all(is_suspect);
-                let makes_do = self.uses_hints() && is_hopeless && self.has_quorum(1, 0);
+                let makes_do = self.uses_hints()
+                    && !is_update(&self.operation)
+                    && is_hopeless
+                    && self.has_quorum(1, 0);
                 match makes_do || self.has_quorum(self.plan.quorum.r, 0) {
                     true => self.end_read(cx, shared),
                     false => Progress::Waiting,
@@ -633,6 +636,10 @@ impl Pending {
     fn timeout_error(&mut self) -> Error {
         let (got, quorum) = (self.done.len(), self.plan.quorum);
         match (&self.phase, self.throttled.take()) {
+            (Phase::Read(_), _) if is_update(&self.operation) => Error::Unavailable(format!(
+                "{got} of the {} replicas that an update must read responded in time; a put reads fewer if R is lower",
+                quorum.r
+            )),
             (Phase::Read(_), _) => Error::Unavailable(format!(
                 "{got} of the {} replicas that the read needs responded in time",
                 quorum.r

@@ -132,6 +132,11 @@ pub struct AdvanceJob {
     /// The tasks of the new phase. The phase `Archiving` keeps those of the scan instead.
     #[prost(message, repeated, tag = "7")]
     pub tasks: Vec<Task>,
+    /// With `replaced_items`, the new values of the job's fields.
+    #[prost(string, tag = "8")]
+    pub first_invalid: String,
+    #[prost(uint64, tag = "9")]
+    pub replaced_items: u64,
 }
 
 /// Records the progress of a task. Rejected with `Stale` unless `reports` is the task's count.

@@ -27,6 +27,8 @@ pub const TASKS_MAX: usize = 20_000;
 pub const TASKS_PER_TABLE_MAX: usize = 256;
 /// The number of running jobs that users have started, from which backups are rejected.
 const RUNNING_MAX: usize = 100;
+/// The same number for the backups of clients, which are the first to be rejected.
+pub const CLIENT_BACKUPS_RUNNING_MAX: usize = RUNNING_MAX / 2;
 /// The number of ended jobs that are kept, apart from completed backups.
 const ENDED_MAX: usize = 1000;
 /// The size of all job records from which backups are rejected, in bytes. Every node holds them.
@@ -213,6 +215,8 @@ impl Edit<'_> {
         (job.phase, job.phase_began_ms) = (advance.to, at_ms);
         (job.time, job.scan_end) = (advance.time, advance.scan_end);
         job.tables = advance.tables.clone();
+        job.first_invalid = shortened(&advance.first_invalid);
+        job.replaced_items = advance.replaced_items;
         job.error.clear();
         for table in &job.tables {
             if job.scans() {

@@ -23,7 +23,7 @@ mod timeline;
 mod verification;
 
 pub use self::commands::*;
-pub use self::jobs::{TASKS_MAX, TASKS_PER_TABLE_MAX};
+pub use self::jobs::{CLIENT_BACKUPS_RUNNING_MAX, TASKS_MAX, TASKS_PER_TABLE_MAX};
 pub use self::records::*;
 pub use self::status::{JobProgress, RecoveryWindow};
 pub use self::timeline::*;

@@ -247,12 +247,20 @@ pub struct Job {
     /// A client of the DynamoDB API has requested the job, and not an administrator.
     #[prost(bool, tag = "24")]
     pub from_client: bool,
-    /// For a restore of all tables: up to 100 known tables that it leaves out, as `account/name`.
+    /// For a backup or a restore of all tables: up to 100 known tables that it leaves out, as
+    /// `account/name`, and then the number of the others.
     #[prost(string, repeated, tag = "25")]
     pub skipped: Vec<String>,
     /// When a completed backup was last read again, or 0 if it has not been.
     #[prost(uint64, tag = "26")]
     pub verified_ms: u64,
+    /// For an import that has loaded its items: the object, the line and the error of its first
+    /// invalid record, or an empty string.
+    #[prost(string, tag = "27")]
+    pub first_invalid: String,
+    /// For such an import: the number of items that a later one with the same key has replaced.
+    #[prost(uint64, tag = "28")]
+    pub replaced_items: u64,
 }
 
 /// One table of a job.

@@ -76,6 +76,7 @@ fn advance(state: &mut MetaState, id: u64, phases: &[Phase], time_ms: u64) {
             scan_end: time_ms << 16,
             tables: job.tables.clone(),
             tasks: vec![Task::default()],
+            ..Default::default()
         };
         accept(state, BackupCommand::Advance(advance));
     }

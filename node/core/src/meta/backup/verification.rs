@@ -192,8 +192,8 @@ impl Edit<'_> {
     /// Applies what a job that has just completed or failed has learned about its source.
     pub(super) fn learn_from(&mut self, job: &Job, at_ms: u64) {
         let backup = self.state.job_named(JobKind::Backup, &job.source_uid);
-        // The backups of other clusters may have the same IDs.
-        let is_source = |backup: &&Job| backup.time == job.time;
+        // The backups of other clusters may have the same IDs, and a mirror has other objects.
+        let is_source = |backup: &&Job| backup.time == job.time && backup.location == job.location;
         if let Some(id) = backup.filter(is_source).map(|backup| backup.id)
             && (job.kind() == JobKind::Verify || job.has_found_damage())
         {

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use kv_api::backups::{ExportRequest, S3Place, Status, Transfer};
 use kv_api::leaderless::Unsupported;
+use kv_api::quotas::Resource;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -21,6 +22,9 @@ use crate::output::{self, Object};
 /// The shortest and the longest period of an incremental export.
 const EXPORT_SECONDS_MIN: f64 = 900.0;
 const EXPORT_SECONDS_MAX: f64 = 86_400.0;
+
+/// S3 limits a key to 1,024 bytes, of which the export's own folders and names need the rest.
+const PREFIX_BYTES_MAX: usize = 900;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -40,8 +44,8 @@ struct Export<'a> {
     prefix: Option<Text<'a>>,
     #[serde(borrow, rename = "S3SseAlgorithm")]
     encryption: Option<Text<'a>>,
-    #[serde(rename = "S3SseKmsKeyId")]
-    encryption_key: Option<IgnoredAny>,
+    #[serde(borrow, rename = "S3SseKmsKeyId")]
+    encryption_key: Option<Text<'a>>,
     #[serde(borrow)]
     export_type: Option<Text<'a>>,
     incremental_export_specification: Option<Incremental>,
@@ -107,6 +111,16 @@ impl Export<'_> {
                 export_from_time: None,
                 ..
             }) => "ExportFromTime must be provided in IncrementalExportSpecification",
+            Some(_) if self.export_time.is_some() => {
+                "An incremental export ends at ExportToTime, so ExportTime must not be provided"
+            }
+            _ if self
+                .prefix
+                .as_ref()
+                .is_some_and(|it| it.len() > PREFIX_BYTES_MAX) =>
+            {
+                "S3Prefix must not exceed 900 bytes, so that the keys of the files are valid"
+            }
             _ if self.encryption_key.is_some() && !is_kms => {
                 "KMS Key Id is not supported for this encryption type"
             }
@@ -163,10 +177,6 @@ impl Export<'_> {
                 "ExportFormat ION",
                 self.export_format.as_deref() == Some("ION"),
             ),
-            (
-                "S3SseAlgorithm KMS",
-                self.encryption.as_deref() == Some("KMS"),
-            ),
             ("FilterSpecification", self.filter_specification.is_some()),
         ];
         if let Some((name, _)) = given.iter().find(|(_, is_given)| *is_given) {
@@ -185,6 +195,8 @@ impl Export<'_> {
             time_ms: time.map(milliseconds),
             from_ms: period.and_then(|period| period.export_from_time.map(milliseconds)),
             has_old_images: period.is_some_and(|p| p.export_view_type != Some(View::NewImage)),
+            encryption: self.encryption.map(|name| name.to_string()),
+            kms_key: self.encryption_key.map(|key| key.to_string()),
         })
     }
 }
@@ -240,6 +252,7 @@ pub async fn start(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Res
                     format!("The export time is before the earliest restorable time, {earliest}Z");
                 return Err(Error::Named("InvalidExportTimeException", message));
             }
+            let _turn = context.check_quotas(&[Resource::Jobs]).await?;
             let started = backups.export(&table, request, context.deadline).await;
             started.map_err(|error| convert_error(context, error))?
         }
@@ -303,7 +316,12 @@ fn write_description(context: &Context<'_>, export: &Transfer<ExportRequest>, ou
         if let Some(token) = &request.client_token {
             o.string("ClientToken", token);
         }
-        o.string("S3SseAlgorithm", "AES256");
+        if let Some(algorithm) = &request.encryption {
+            o.string("S3SseAlgorithm", algorithm);
+        }
+        if let Some(key) = &request.kms_key {
+            o.string("S3SseKmsKeyId", key);
+        }
         o.string("ExportFormat", "DYNAMODB_JSON");
         match request.from_ms {
             None => o.float("ExportTime", seconds(export.time_ms)),

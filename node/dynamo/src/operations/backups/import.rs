@@ -303,7 +303,8 @@ fn write_description(context: &Context<'_>, import: &Transfer<ImportRequest>, ou
         o.number("ErrorCount", import.errors);
         o.number("ProcessedSizeBytes", import.bytes);
         o.number("ProcessedItemCount", import.items + import.errors);
-        o.number("ImportedItemCount", import.items);
+        let imported = import.items.saturating_sub(import.replaced_items);
+        o.number("ImportedItemCount", imported);
     };
     output::object(out, |o| o.object("ImportTableDescription", members));
 }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use kv_api::backups::{Backup, Backups, Creator, Status};
+use kv_api::quotas::Resource;
 use kv_api::tables::{Billing, Index, Table};
 use serde::Deserialize;
 
@@ -35,6 +36,9 @@ pub async fn create(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
     context.catch_up().await?;
     let table = find_active_table(context, &request.table_name).await?;
     let backups = with_location(context)?;
+    let _turn = context
+        .check_quotas(&[Resource::Jobs, Resource::BackupBytes])
+        .await?;
     let created = backups.create_backup(&table, &request.backup_name, context.deadline);
     let backup = created.await.map_err(|e| convert_error(context, e))?;
     output::object(out, |o| {

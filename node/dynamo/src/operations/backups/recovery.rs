@@ -3,6 +3,7 @@
 
 use kv_api::backups::Recovery;
 use kv_api::leaderless::Unsupported;
+use kv_api::quotas::Resource;
 use kv_api::tables::Table;
 use serde::Deserialize;
 
@@ -62,6 +63,9 @@ pub async fn update(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Re
         _ => Some(with_location(context)?),
     };
     if let Some(backups) = backups {
+        let opens_window = days > 0 && backups.recovery(table.id).is_none();
+        let resource = opens_window.then_some(Resource::BackupBytes);
+        let _turn = context.check_quotas(resource.as_slice()).await?;
         let set = backups.set_recovery(&table, days, context.deadline).await;
         set.map_err(|error| convert_error(context, error))?;
     }

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use kv_api::backups::{Backups, RestoreSource, Status};
+use kv_api::quotas::Resource;
 use kv_api::tables::{
     Billing, EncryptionChange, NewTable, Table, TableSettingsChange, TableStatus,
 };
@@ -115,6 +116,8 @@ async fn start(
     out: &mut Vec<u8>,
 ) -> Result<(), Error> {
     let target = parse::<Target<'_>>(context, body)?.table(context, table)?;
+    context.check_maintenance(&target.name, &[], &target.settings.tag)?;
+    let _turn = context.check_quotas_for(&target, &[Resource::Jobs]).await?;
     let started = backups.restore(table, source, target, context.deadline);
     let table = started.await.map_err(|e| convert_error(context, e))?;
     let view = describe::View {

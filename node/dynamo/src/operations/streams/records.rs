@@ -24,6 +24,8 @@ use crate::output;
 /// The limits of one response: the number of records, and the bytes of log that are scanned.
 const LIMIT: u32 = 1000;
 const BYTES_MAX: u64 = 1 << 20;
+/// A response ends once its JSON has this size. JSON can be 60 times as large as the log.
+const JSON_BYTES_MAX: usize = 4 << 20;
 /// The age from which an iterator can be older than a rollback. Checking it takes another read.
 const CHECKED_AGE_MS: u64 = 1000;
 
@@ -109,9 +111,12 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
     if may_lack || read.rows.first().is_some_and(|row| row.key < from) {
         read = read_from(from).await?;
     }
-    let mut read_until_ms = 0;
-    let mut changes: Vec<(Bytes, ChangeRecord)> = Vec::new();
-    let mut is_finished = read.last.is_none() && ended.is_some();
+    let (mut after, mut seen) = (iterator.after.clone(), iterator.seen.clone());
+    let (mut is_caught_up, mut read_until_ms) = (read.last.is_none(), 0);
+    let mut is_finished = is_caught_up && ended.is_some();
+    let mut records = ItemWriter::new(context.memory);
+    let mut separator = None;
+    out.extend_from_slice(br#"{"Records":["#);
     for row in &read.rows {
         let at = row.key.slice(POSITION_AT..);
         if ended.as_ref().is_some_and(|ended| at > *ended) {
@@ -119,23 +124,24 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
             is_finished = true;
             break;
         }
-        let Ok(change) = ChangeRecord::decode(row.value.clone()) else {
-            continue;
-        };
-        read_until_ms = HlcTimestamp(change.timestamp).wall_ms();
+        let change = ChangeRecord::decode(row.value.clone())
+            .map_err(|error| Error::Internal(format!("a change cannot be decoded: {error}")))?;
         if at >= *began && record::is_visible(&change) {
-            changes.push((at, change));
+            if separator.is_some() && out.len() >= JSON_BYTES_MAX {
+                (is_caught_up, is_finished) = (false, false);
+                break;
+            }
+            out.extend(separator.replace(b','));
+            records.write(row.value.len(), out, |out| {
+                record::write(group, &at, &change, &found, context.region, out);
+                Ok(())
+            });
         }
+        read_until_ms = HlcTimestamp(change.timestamp).wall_ms();
+        (after, seen) = (at.clone(), (at, Tag::of(&change)));
     }
-    let (after, seen) = match read.rows.last() {
-        Some(last) => {
-            let tag = ChangeRecord::decode(last.value.clone()).map_or(Tag::NONE, |it| Tag::of(&it));
-            let at = last.key.slice(POSITION_AT..);
-            (at.clone(), (at, tag))
-        }
-        None => (iterator.after.clone(), iterator.seen.clone()),
-    };
-    let is_caught_up = read.last.is_none();
+    out.push(b']');
+    records.finish()?;
     // An empty `after` stands for the oldest change that the shard still has.
     let position = after
         .clone()
@@ -152,14 +158,8 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         created_ms: now_ms,
         ..iterator
     };
-    let mut records = ItemWriter::new(context.memory);
-    output::object(out, |o| {
-        o.array("Records", &changes, |(at, change), out| {
-            records.write(change.encoded_len(), out, |out| {
-                record::write(group, at, change, &found, context.region, out);
-                Ok(())
-            });
-        });
+    let mut rest = Vec::new();
+    output::object(&mut rest, |o| {
         if !is_finished {
             o.string("NextShardIterator", &next.encode());
         }
@@ -174,5 +174,8 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
             });
         }
     });
-    records.finish()
+    // The other members continue the object that the records have opened.
+    out.extend((rest.len() > b"{}".len()).then_some(b','));
+    out.extend_from_slice(&rest[1..]);
+    Ok(())
 }

@@ -93,6 +93,12 @@ impl Execute for TransactWriteItems<'_> {
     type Output = TransactWriteOutput;
     const INPUT: &'static Structure = &TRANSACT_WRITE_ITEMS;
 
+    fn written_table(&self) -> Option<&str> {
+        let item = self.transact_items.first()?;
+        let actions = [&item.put, &item.update, &item.delete, &item.condition_check];
+        Some(&actions.into_iter().flatten().next()?.table_name)
+    }
+
     async fn execute(self, context: &Context<'_>) -> Result<TransactWriteOutput, Error> {
         let report = Report::parse(self.return_consumed_capacity.as_deref());
         let metrics = self.return_item_collection_metrics.as_deref();

@@ -83,7 +83,7 @@ async fn records_management_operations_and_denials_but_no_item_requests() {
             "BatchExecuteStatement",
             "Success",
             "audited",
-            null
+            "foreign"
         ],
         [
             "unauthenticated",

@@ -237,5 +237,5 @@ async fn only_calls_that_the_key_allows_are_forwarded_to_a_replica() {
     assert!(regions.lock().forwarded.is_empty());
     fixture.ok("READER", "DescribeTable", &table).await;
     let (_, call) = regions.lock().forwarded.pop().expect("forwarded");
-    assert!(!call.is_root);
+    assert!(!String::from_utf8_lossy(&call.grant).contains("Admin"));
 }

@@ -152,11 +152,12 @@ impl Work for Backup {
     fn outcome(&self) -> Option<Result<String, String>> {
         match self.state() {
             BackupState::Available => Some(Ok(format!(
-                "backup {} is complete and verified: {} as of {}, {}",
+                "backup {} is complete and verified: {} as of {}, {}{}",
                 self.id,
                 list::names(self.tables.iter().map(|table| &table.name)),
                 time_text(self.time_ms),
-                size(self.bytes)
+                size(self.bytes),
+                left_out(&self.skipped_tables)
             ))),
             BackupState::Failed => Some(Err(self.error.clone())),
             BackupState::Unspecified | BackupState::Creating | BackupState::Verifying => None,
@@ -166,6 +167,13 @@ impl Work for Backup {
     async fn refreshed(&self, nodes: &mut Nodes<'_>) -> Result<Self, admin_client::Error> {
         let call = BackupCall::Get(self.id.clone());
         nodes.clients.backup(&nodes.addresses, call).await
+    }
+}
+
+fn left_out(skipped: &[String]) -> String {
+    match skipped {
+        [] => String::new(),
+        skipped => format!("; left out {}", skipped.join(", ")),
     }
 }
 
@@ -185,10 +193,7 @@ impl Work for Restore {
                 list::names(self.tables.iter().map(|table| &table.target)),
                 time_text(self.time_ms),
                 plural(self.items, "item", "items"),
-                match &self.skipped_tables[..] {
-                    [] => String::new(),
-                    skipped => format!("; left out {}", skipped.join(", ")),
-                }
+                left_out(&self.skipped_tables)
             ))),
             RestoreState::Failed => Some(Err(self.error.clone())),
             RestoreState::Cancelled => Some(Err("it was cancelled".to_owned())),
