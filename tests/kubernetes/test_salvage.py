@@ -26,7 +26,7 @@ def test_the_last_volume_is_salvaged_into_a_new_cluster(kind, operator, cluster,
     volumes = [name for name in rides.volumes() if "rides-3" not in name]
     kind.kubectl("delete", "pvc", *volumes, "-n", namespace, "--wait=false")
     kind.kubectl("delete", "pod", "rides-1-0", "rides-2-0", "-n", namespace, "--grace-period=1", seconds=120)
-    eventually(lambda: f"a lost majority: {rides!r}", lambda: rides.condition("DataLost")[1] == "MajorityLost", 180, every=1)
+    eventually(lambda: f"a lost majority: {rides!r}", lambda: rides.condition("DataLost")[1] == "MajorityLost", 90, every=1)
     assert "kubectl ringkv salvage" in rides.condition("DataLost")[2]
 
     create_secrets(kind, namespace, s3)

@@ -29,7 +29,7 @@ use crate::crd::KvCluster;
 use crate::crd::backup::CLAIM_DIR;
 use crate::metrics::Metrics;
 use crate::platform::kubernetes::api::Reader;
-use crate::platform::kubernetes::objects::DATA_DIR;
+use crate::platform::kubernetes::objects::{DATA_DIR, NODE_DIR};
 use crate::platform::kubernetes::{self, names};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -249,7 +249,7 @@ impl Run<'_> {
             format!("--volume-name={}", node.name),
             format!("--scratch-dir={SCRATCH_DIR}"),
         ]);
-        arguments.extend(reads.then(|| DATA_DIR.to_owned()));
+        arguments.extend(reads.then(|| NODE_DIR.to_owned()));
         let mut container = self.container(&spec, arguments);
         let mounts = container.volume_mounts.get_or_insert_default();
         mounts.retain(|mount| reads || mount.mount_path != DATA_DIR);

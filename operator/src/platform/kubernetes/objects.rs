@@ -37,6 +37,8 @@ const ACCESS_CONFIG_DIR: &str = "/etc/ringkv-access";
 const BACKUP_CONFIG_DIR: &str = "/etc/ringkv-backup";
 /// The mount path of the volume.
 pub const DATA_DIR: &str = "/data";
+/// The node's data directory on that volume.
+pub const NODE_DIR: &str = "/data/node";
 
 /// The attributes of a node from which its objects are built.
 #[derive(Clone, Debug, PartialEq, Eq)]

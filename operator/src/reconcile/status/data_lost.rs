@@ -43,9 +43,9 @@ fn is_gone(inputs: &Inputs<'_>, id: NodeId) -> bool {
 fn lost_metadata(inputs: &Inputs<'_>) -> Option<String> {
     let nodes = &inputs.observed.inventory().nodes;
     let known = inputs.observed.view().cluster.as_ref();
-    // Without the metadata, the voters are unknown, and any node may be one.
+    // Without the metadata, the voters are unknown, and any node may be one. The reported leader
+    // proves nothing, because a survivor keeps naming the last one that it knew.
     let voters: Vec<NodeId> = match known.filter(|known| !known.meta_voters.is_empty()) {
-        Some(known) if known.meta_leader > 0 => return None,
         Some(known) => known.meta_voters.iter().copied().map(NodeId).collect(),
         None => nodes.keys().copied().collect(),
     };
@@ -53,7 +53,7 @@ fn lost_metadata(inputs: &Inputs<'_>) -> Option<String> {
     let gone: Vec<NodeId> = gone.collect();
     (!gone.is_empty() && 2 * gone.len() >= voters.len()).then(|| {
         format!(
-            "the volumes of {} are empty or corrupt, so the cluster metadata has lost its majority \
+            "the volumes of {} are lost or corrupt, so the cluster metadata has lost its majority \
              and the cluster cannot serve again. Run `kubectl ringkv salvage` (locally, \
              `kv-operator local salvage`) to turn the remaining volumes into a backup, and restore \
              it into a new cluster. Do not delete this cluster before that",
@@ -69,7 +69,7 @@ fn lost_partitions(inputs: &Inputs<'_>) -> Option<String> {
     let is_lost = !known.unavailable.is_empty() && needed.iter().all(|id| is_gone(inputs, *id));
     is_lost.then(|| {
         format!(
-            "the volumes of {} are empty or corrupt, so some partitions have lost their majority. \
+            "the volumes of {} are lost or corrupt, so some partitions have lost their majority. \
              Other tables keep serving. Run `kubectl ringkv salvage --table NAME` (locally, \
              `kv-operator local salvage`), `replace` for each of these nodes, and `discard-lost \
              --confirm-data-loss {}`, and then restore the backup. Affected: {}",

@@ -139,7 +139,7 @@ impl KubernetesPlatform {
             name: member.name.clone(),
             zone: member.zone.clone(),
             host: names::pod(&member.name),
-            data_dir: format!("{}/node", objects::DATA_DIR).into(),
+            data_dir: objects::NODE_DIR.into(),
             listen: Listen {
                 dynamo: listen(port::DYNAMO),
                 kv: listen(port::KV),
