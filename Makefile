@@ -38,7 +38,7 @@ test-full: ## Run the long tests that have not passed on this commit (PART=name 
 test-status: ## List the parts of `make test-full` that have not passed on this commit
 	@$(TIERS) status
 
-sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|corruption|forks|growth|lasting|leaderless|lying-gossip|regions|scale-out)
+sim: setup ## Replay a seed of the node simulator (SEED=7, WORLD=backfill|backup|capacity|contention|corruption|forks|growth|lasting|leaderless|lying-gossip|overload|regions|scale-out|searches)
 	scripts/build sim
 	$(BIN)/sim --seed $(or $(SEED),1) $(WORLD:%=--%) --trace
 
@@ -51,7 +51,7 @@ soak: setup ## Run both simulators until a seed fails or until Ctrl-C
 	@$(BIN)/sim --soak & $(BIN)/sim --soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim --soak & \
 	  wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
 
-chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=2; needs root)
+chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=1; needs root)
 	@[ -n "$(RINGKV_BIN)" ] || scripts/setup build
 	@scripts/chaos $(SEED:%=--seed %) $(DURATION:%=--duration %) $(THREADS:%=--threads %)
 

@@ -1,13 +1,21 @@
-//! The memory and open-file limits of this process.
+//! The memory, core and open-file limits of this process.
 
 use std::fs;
+use std::num::NonZero;
 use std::path::Path;
+use std::thread::available_parallelism;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sysinfo::System;
 
 /// A node without a memory limit shares its machine, and plans replicas for one in this many bytes.
 const SHARED_MACHINE_DIVISOR: u64 = 8;
+
+/// The memory that a node needs for each core that it uses, in bytes. A core has a worker thread,
+/// which may decode a large item, and a reactor with its logs, transactions and snapshots.
+pub const NODE_BYTES_PER_CORE: u64 = 256 << 20;
+/// The same for a proxy, which has no reactors.
+pub const PROXY_BYTES_PER_CORE: u64 = 128 << 20;
 
 /// The available memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +77,24 @@ fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     files.flatten().filter_map(limit).min()
 }
 
+/// Returns the number of cores to use: `wanted` or else all, as far as `memory_bytes` suffice. A
+/// container without a CPU limit sees all cores of its host, however little memory it has.
+pub fn cores(wanted: Option<NonZero<usize>>, memory_bytes: u64, bytes_per_core: u64) -> usize {
+    let available = wanted.or_else(|| available_parallelism().ok());
+    let available = available.map_or(1, NonZero::get);
+    let by_memory = usize::try_from(memory_bytes / bytes_per_core).unwrap_or(usize::MAX);
+    let cores = by_memory.clamp(1, available);
+    if cores < available {
+        tracing::info!(
+            cores,
+            available,
+            "the memory limits the number of cores in use; each further core needs {} MiB",
+            bytes_per_core >> 20
+        );
+    }
+    cores
+}
+
 /// Returns the maximum number of files and sockets that the process may have open.
 pub fn open_files() -> usize {
     let limit = getrlimit(Resource::Nofile).current;
@@ -118,6 +144,13 @@ mod tests {
     fn the_replica_limit_follows_the_memory_limit_or_a_part_of_the_machine() {
         assert_eq!(Memory::of(16 << 30, Some(1 << 30)).replicas_max(), 2048);
         assert_eq!(Memory::of(16 << 30, None).replicas_max(), 4096);
+    }
+
+    #[test]
+    fn the_memory_limits_the_cores() {
+        let of = |wanted, mib: u64| cores(NonZero::new(wanted), mib << 20, NODE_BYTES_PER_CORE);
+        assert_eq!([128, 512, 4096].map(|mib| of(64, mib)), [1, 2, 16]);
+        assert_eq!(of(4, 4096), 4);
     }
 
     #[test]

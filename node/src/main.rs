@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::thread::available_parallelism;
 use std::time::Duration;
 
 use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
@@ -29,10 +28,13 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The options of jemalloc. By default it keeps freed memory for ten seconds. Large requests free
 /// theirs so quickly that this can add more than 100 MiB to the peak of a small node.
+///
+/// It would also create four arenas per core of the host, each with freed memory of its own. Most
+/// allocations come from the cache of their thread, so a few arenas are enough.
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
 #[cfg_attr(target_os = "linux", unsafe(export_name = "malloc_conf"))]
 #[cfg_attr(not(target_os = "linux"), unsafe(export_name = "_rjem_malloc_conf"))]
-static ALLOCATOR_OPTIONS: &[u8; 46] = b"dirty_decay_ms:200,oversize_threshold:2097152\0";
+static ALLOCATOR_OPTIONS: &[u8; 56] = b"dirty_decay_ms:200,oversize_threshold:2097152,narenas:8\0";
 
 /// A node of a ringkv cluster.
 #[derive(Debug, Parser)]
@@ -167,7 +169,7 @@ struct Run {
     /// Request timeout in seconds, at most 100.
     #[arg(long, default_value_t = 10, value_parser = request_timeout())]
     request_timeout: u64,
-    /// Number of CPU cores to use [default: all available].
+    /// Number of CPU cores to use, at most one per 256 MiB of memory [default: all available].
     #[arg(long, env = "RINGKV_THREADS")]
     threads: Option<NonZero<usize>>,
     /// Number of partition replicas on this node at which new tables, indexes and splits are
@@ -259,13 +261,7 @@ fn main() -> ExitCode {
     }));
     machine::raise_open_files();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    if let AnyCommand::Node(Command::Run(Run {
-        threads: Some(threads),
-        ..
-    })) = &cli.command
-    {
-        runtime.worker_threads(threads.get());
-    }
+    runtime.worker_threads(cores(&cli.command));
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -294,6 +290,23 @@ fn main() -> ExitCode {
             // A start that failed half way has left its threads running.
             failure.status.end_process()
         }
+    }
+}
+
+/// Returns the number of cores that a command uses. All its thread pools follow this number.
+fn cores(command: &AnyCommand) -> usize {
+    let memory = machine::Memory::detect().usable();
+    match command {
+        AnyCommand::Node(Command::Run(run)) => {
+            machine::cores(run.threads, memory, machine::NODE_BYTES_PER_CORE)
+        }
+        AnyCommand::Cache(cache) => {
+            // An invalid configuration is reported when the proxy starts.
+            let entries = cache_config(cache).map_or(0, |config| config.memory_bytes);
+            let beside = memory.saturating_sub(entries);
+            machine::cores(None, beside, machine::PROXY_BYTES_PER_CORE)
+        }
+        _ => machine::cores(None, memory, machine::NODE_BYTES_PER_CORE),
     }
 }
 
@@ -472,8 +485,7 @@ async fn start_run(run: Run, otlp: Option<&str>) -> Result<Node, Failure> {
     for address in [config.listen.dynamo, config.listen.kv] {
         check_exposure(address, has_keys, run.allow_unauthenticated)?;
     }
-    let threads = run.threads.or_else(|| available_parallelism().ok());
-    let threads = threads.map_or(1, NonZero::get);
+    let threads = Handle::current().metrics().num_workers();
     let deadline = Duration::from_secs(run.request_timeout);
     let by_memory = || machine::Memory::detect().replicas_max();
     let replicas_max = run.max_replicas.map_or_else(by_memory, NonZero::get);

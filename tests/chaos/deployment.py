@@ -14,6 +14,8 @@ from .schedule import NODES
 
 #: The images are sparse. A region's own file system also holds the nodes that scaling adds.
 NODE_MEBIBYTES, REGION_MEBIBYTES = 2048, 6144
+#: The reactors per node in the home region and in the remote one.
+THREADS = (3, 2)
 SLOW_SYNC_MILLISECONDS = 300
 LOSS_PERCENT = 20
 SETTLE_SECONDS = 180
@@ -25,7 +27,7 @@ def endpoint_name(region, name):
 
 
 class Deployment:
-    """Create it inside the namespace. `threads` is the number of reactors per node."""
+    """Create it inside the namespace. `threads` replaces the reactors per node of both regions."""
 
     def __init__(self, root, namespace, threads=None):
         self.root, self.namespace, self.threads = root, namespace, threads
@@ -51,9 +53,8 @@ class Deployment:
                 disk.sync()
 
     def _prepare(self, region):
+        region.set_threads(self.threads or THREADS[len(self.regions)])
         self.regions[region.name] = region
-        if self.threads:
-            region.env["RINGKV_THREADS"] = str(self.threads)
         self.faults[region.name] = Faults(region, self.namespace, network=len(self.regions))
         self.region_disks[region.name] = Disk(region.dir, region.root / "region.ext4", REGION_MEBIBYTES)
         region.mount_disks(NODE_MEBIBYTES)

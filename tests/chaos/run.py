@@ -209,7 +209,7 @@ def parse_options():
     parser = argparse.ArgumentParser(prog="scripts/chaos", description=__doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000), help="seed of the faults [default: random]")
     parser.add_argument("--duration", type=parse_duration, default="10m", help="time of the faults and their pauses [default: 10m]")
-    parser.add_argument("--threads", type=int, help="reactors per node [default: each node's share of the cores]")
+    parser.add_argument("--threads", type=int, help="reactors per node [default: 3 in one region and 2 in the other]")
     parser.add_argument("--clients", type=int, default=2, help="clients per node and proxy [default: 2]")
     parser.add_argument("--output", type=Path, help="new directory for the results [default: below ~/.cache/ringkv/chaos]")
     parser.add_argument("--plot-python", default=sys.executable, help=argparse.SUPPRESS)

@@ -363,7 +363,7 @@ def test_auto_scaling_raises_the_units_and_cost_compares_the_recorded_usage(clus
 
 def start_with_one_replica(cluster, capacity):
     """Returns a cluster in which a node that is killed stays down, and so do its partitions."""
-    rides = cluster(env={"RINGKV_THREADS": "2"})
+    rides = cluster(threads=2)
     rides.write(f"spec:\n  nodes: 3\n  replicationFactor: 1\n  drainSeconds: 0\n  capacity: {capacity}\n")
     rides.start()
     rides.wait_for_condition("Progressing", "False")

@@ -23,7 +23,7 @@ def get(client, key):
 
 
 def test_manifest_creates_a_cluster(cluster, log_result):
-    rides = cluster()
+    rides = cluster(threads=None)
     seconds = rides.start()
     log_result(f"three nodes Ready in {seconds:.1f} s")
     status = rides.status()
@@ -83,7 +83,7 @@ def test_invalid_manifest_is_reported_with_line_and_ignored(cluster):
 
 
 def test_killed_node_restarts_with_its_data(cluster):
-    rides = cluster()
+    rides = cluster(threads=1)
     rides.start()
     create_table(rides.client(), TABLE)
     for n in range(20):

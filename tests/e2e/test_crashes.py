@@ -68,6 +68,23 @@ def test_kill_9_of_all_nodes_at_once(cluster, seed, log_result):
     log_result(f"seed {seed}: all killed {len(gaps)} times, next write after {', '.join(f'{gap:.1f}' for gap in gaps)} s; {load.report()}")
 
 
+def test_nodes_recover_with_another_number_of_reactors(cluster, seed, log_result):
+    """A change of the CPU limit assigns the replicas, and their logs, to other reactors."""
+    rides = cluster(threads=3)
+    rides.start()
+    create_table(rides.client(), TABLE)
+    load = Load(rides.urls(), TABLE, think=THINK, seed=seed).start()
+    for threads in (1, 4, 2):
+        load.wait_for_acks(200, 90)
+        rides.kill_all()
+        rides.set_threads(threads)
+        rides.start()
+    load.wait_for_acks(200, 90)
+    load.stop()
+    load.verify()
+    log_result(f"seed {seed}: {load.report()}")
+
+
 def test_leader_paused_for_ten_seconds(cluster, seed, log_result):
     """The node resumes believing that it is the leader, and must not serve stale reads."""
     rides = cluster()

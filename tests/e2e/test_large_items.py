@@ -175,3 +175,32 @@ def test_a_small_node_serves_the_largest_transaction(dev, tmp_path, root):
             values = {"r": {"S": "r"}, "g": {"S": letter}, "v": {"S": letter * 41_000}}
             puts = [{"Put": {"TableName": "table", "Item": {**key(n), **values}}} for n in range(100)]
             client.call("TransactWriteItems", TransactItems=puts)
+
+
+def test_a_small_node_returns_more_items_than_it_can_keep(dev, tmp_path, root):
+    """These writes return four times what the budget holds, within the deadline of the first."""
+    with memory_limit(512 * MIB) as prefix, contextlib.ExitStack() as cleanup:
+        node = dev(prefix=prefix, data_dir=tmp_path / "data")
+        cleanup.callback(node.kill)
+        client = RawClient(node.address)
+        [table] = create_tables(client, "returns", 1, 4)
+        for n in range(330):
+            # The client does not retry, so a single throttled request fails the test.
+            client.send("UpdateItem", {**update(table, n % 4), "ReturnValues": "ALL_NEW"})
+
+
+def test_concurrent_additions_to_one_item_share_entries(dev, tmp_path):
+    node = dev("--metrics-listen", "127.0.0.1:0", data_dir=tmp_path / "data")
+    probes = node.process.wait_for_line("metrics on ").split()[-1]
+    [table] = create_tables(RawClient(node.address), "counter", 1, 0)
+
+    def add(_):
+        client = RawClient(node.address)
+        results = [client.call("UpdateItem", **update(table, 0), ReturnValues="UPDATED_NEW") for _ in range(30)]
+        return [int(result["Attributes"]["c"]["N"]) for result in results]
+
+    with ThreadPoolExecutor(32) as pool:
+        counts = [count for counts in pool.map(add, range(32)) for count in counts]
+    assert sorted(counts) == list(range(1, 32 * 30 + 1))
+    metrics = lambda: urllib.request.urlopen(f"http://{probes}/metrics", timeout=10).read().decode()
+    eventually("writes were chained", lambda: re.search(r"^ringkv_chained_writes_total [1-9]", metrics(), re.M))

@@ -319,8 +319,7 @@ def test_requests_through_a_proxy_only_pause_when_the_syncs_of_one_node_stall(cl
 
 def test_requests_through_a_proxy_only_pause_when_the_reads_of_one_node_stall(cluster, log_result):
     """One reactor is stuck with the proxy's calls, while another thread responds to heartbeats."""
-    rides = cluster()
-    rides.env["RINGKV_THREADS"] = "4"
+    rides = cluster(threads=4)
     faults = Faults(rides)
     proxies = cache.start(rides)
     create_table(rides.client(), TABLE)

@@ -44,7 +44,7 @@ def scan(client, table, **options):
 
 @pytest.mark.part("test")
 def test_hundred_splits_under_load_without_failed_requests(cluster, log_result):
-    rides = cluster()
+    rides = cluster(threads=3)
     rides.start()
     client = rides.client()
     create_table(client, TABLE)

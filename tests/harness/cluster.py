@@ -14,6 +14,8 @@ from .wait import eventually
 NAME = "rides"
 #: The name of the cluster's cache, if it has one. Its proxies are managed like nodes.
 CACHE = "rides-cache"
+#: The reactors per node. Production has several, but a node's share of a small machine is one core.
+THREADS = int(os.environ.get("E2E_THREADS") or 2)
 
 
 class Cluster:
@@ -21,10 +23,13 @@ class Cluster:
 
     `close` kills the operator and all nodes, whatever their state. `prefix` is prepended to every
     command, for example to enter a network namespace. `env` and `node_binary` apply to the nodes.
+    `threads` is the number of reactors per node, or None to let the operator choose.
     """
 
-    def __init__(self, root, nodes=3, prefix=(), env=None, node_binary=None):
-        self.root, self.prefix, self.env = root, tuple(prefix), env or {}
+    def __init__(self, root, nodes=3, prefix=(), env=None, node_binary=None, threads=THREADS):
+        self.root, self.prefix, self.env = root, tuple(prefix), dict(env or {})
+        if threads:
+            self.set_threads(threads)
         self.node_binary = node_binary
         self.file, self.dir, self.log = root / "cluster.yaml", root / "dir", root / "operator.log"
         self.names = [f"{NAME}-{id}" for id in range(1, nodes + 1)]
@@ -32,6 +37,10 @@ class Cluster:
         self.disks, self.clients = {}, {}
         self.write(f"spec:\n  nodes: {nodes}\n")
         STARTED.append(self)
+
+    def set_threads(self, threads):
+        """Sets the reactors per node. It takes effect at the next start of the operator."""
+        self.env["RINGKV_THREADS"] = str(threads)
 
     def write(self, spec):
         """Replaces the manifest atomically, as editors do."""

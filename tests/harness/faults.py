@@ -21,8 +21,8 @@ from .cluster import CACHE
 from .netns import connection_packets
 from .process import STARTED
 
-#: The offsets of the two entries in a node's fault file. See `shim.FAULTY_DISK`.
-SYNCS, READS = 0, 16
+#: The offsets of the entries in a node's fault file. See `faulty_disk.c`.
+SYNCS, READS, COMPACTIONS = 0, 16, 32
 NUMBER = struct.Struct("q")
 STALLED = -1
 
@@ -67,12 +67,16 @@ export LD_PRELOAD={disk}:{source}"""
     def stall_reads(self, name):
         self._set_delay(name, READS, STALLED)
 
+    def stall_compactions(self, name):
+        """Stalls the writes of compactions. Flushes and the log are not affected."""
+        self._set_delay(name, COMPACTIONS, STALLED)
+
     def affected_calls(self, name, kind):
-        """Returns how many `SYNCS` or `READS` of a node have been delayed or stalled."""
+        """Returns how many `SYNCS`, `READS` or `COMPACTIONS` of a node have been delayed."""
         path = self.folder / "disks" / name
         # A node that is just starting has not created or extended its file yet.
         content = path.read_bytes() if path.exists() else b""
-        return NUMBER.unpack_from(content.ljust(4 * NUMBER.size, b"\0"), kind + NUMBER.size)[0]
+        return NUMBER.unpack_from(content.ljust(6 * NUMBER.size, b"\0"), kind + NUMBER.size)[0]
 
     def _set_delay(self, name, kind, milliseconds):
         # The file must not be replaced or truncated, because the node has mapped it.
@@ -144,7 +148,7 @@ export LD_PRELOAD={disk}:{source}"""
 
     def _heal_nodes(self):
         for path in (self.folder / "disks").iterdir():
-            for kind in (SYNCS, READS):
+            for kind in (SYNCS, READS, COMPACTIONS):
                 self._set_delay(path.name, kind, 0)
         self.healed.set()
         while self.starvers:

@@ -1,6 +1,7 @@
 """LD_PRELOAD libraries that inject faults, and wrapper scripts that run kv-node with them."""
 
 import os
+from pathlib import Path
 
 from .binaries import binary, system
 
@@ -64,79 +65,26 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 }
 """
 
-#: Delays the syncs and reads of files below $FAULT_DIRECTORY, as the file $FAULT_FILE prescribes.
-#: The file is mapped into memory, so a change applies at once and a healthy disk costs nothing.
-FAULTY_DISK = r"""
+#: Makes a process see 64 cores.
+MANY_CORES = """
 #define _GNU_SOURCE
-#include <dlfcn.h>
-#include <errno.h>
-#include <fcntl.h>
-#include <limits.h>
-#include <stdint.h>
-#include <stdio.h>
-#include <stdlib.h>
+#include <sched.h>
 #include <string.h>
-#include <sys/mman.h>
-#include <sys/uio.h>
-#include <time.h>
 #include <unistd.h>
-
-enum { SYNCS, READS };
-/* A negative delay stalls the calls. `calls` counts those that were delayed or stalled. */
-static struct fault { int64_t delay_ms, calls; } *faults;
-static const char *directory;
-
-__attribute__((constructor)) static void map_faults(void) {
-  directory = getenv("FAULT_DIRECTORY");
-  int fd = open(getenv("FAULT_FILE"), O_RDWR | O_CREAT | O_CLOEXEC, 0644);
-  if (fd < 0 || ftruncate(fd, 2 * sizeof *faults) != 0) abort();
-  faults = mmap(NULL, 2 * sizeof *faults, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-  if (faults == MAP_FAILED) abort();
-  close(fd);
+int sched_getaffinity(pid_t pid, size_t bytes, cpu_set_t *set) {
+  (void)pid;
+  memset(set, 0, bytes);
+  for (int core = 0; core < 64; core++) CPU_SET_S(core, bytes, set);
+  return 0;
 }
-
-static int is_on_disk(int fd) {
-  char link[32], path[PATH_MAX];
-  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-  ssize_t length = readlink(link, path, sizeof path), prefix = strlen(directory);
-  return length >= prefix && memcmp(path, directory, prefix) == 0;
+long __sysconf(int name);
+long sysconf(int name) {
+  return name == _SC_NPROCESSORS_ONLN || name == _SC_NPROCESSORS_CONF ? 64 : __sysconf(name);
 }
-
-static int64_t now_ms(void) {
-  struct timespec now;
-  clock_gettime(CLOCK_MONOTONIC, &now);
-  return now.tv_sec * 1000 + now.tv_nsec / 1000000;
-}
-
-static void delay(int kind, int fd) {
-  if (!faults || !__atomic_load_n(&faults[kind].delay_ms, __ATOMIC_RELAXED)) return;
-  int saved = errno;
-  if (is_on_disk(fd)) {
-    __atomic_add_fetch(&faults[kind].calls, 1, __ATOMIC_RELAXED);
-    for (int64_t begin = now_ms();;) {
-      int64_t ms = __atomic_load_n(&faults[kind].delay_ms, __ATOMIC_RELAXED);
-      int64_t left = ms < 0 ? INT64_MAX : begin + ms - now_ms();
-      if (left <= 0) break;
-      usleep(1000 * (left < 20 ? left : 20));
-    }
-  }
-  errno = saved;
-}
-
-#define DELAYED(kind, type, name, parameters, arguments) \
-  type name parameters {                                 \
-    static type(*real) parameters;                       \
-    if (!real) real = dlsym(RTLD_NEXT, #name);           \
-    delay(kind, fd);                                     \
-    return real arguments;                               \
-  }
-DELAYED(SYNCS, int, fsync, (int fd), (fd))
-DELAYED(SYNCS, int, fdatasync, (int fd), (fd))
-DELAYED(READS, ssize_t, read, (int fd, void *to, size_t n), (fd, to, n))
-DELAYED(READS, ssize_t, readv, (int fd, const struct iovec *to, int n), (fd, to, n))
-DELAYED(READS, ssize_t, pread, (int fd, void *to, size_t n, off_t at), (fd, to, n, at))
-DELAYED(READS, ssize_t, pread64, (int fd, void *to, size_t n, off64_t at), (fd, to, n, at))
 """
+
+#: Delays syncs, reads and compactions. It has its own file, because the benchmarks compile it too.
+FAULTY_DISK = Path(__file__).with_name("faulty_disk.c").read_text()
 
 
 def build(folder, name, source):
@@ -158,6 +106,12 @@ def wrapper(folder, name, setup):
 def node_without_sync(folder):
     library = build(folder, "nosync", NO_SYNC)
     return wrapper(folder, "kv-node-nosync", f"export LD_PRELOAD={library}")
+
+
+def node_with_64_cores(folder):
+    """Returns a kv-node wrapper that sees 64 cores, and is told to use them despite a CPU quota."""
+    library = build(folder, "cores", MANY_CORES)
+    return wrapper(folder, "kv-node-cores", f"export LD_PRELOAD={library} RINGKV_THREADS=64")
 
 
 def node_with_source_address(folder):

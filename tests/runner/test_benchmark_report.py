@@ -31,8 +31,22 @@ def test_the_page_and_the_readme_match_the_stored_results():
 
 
 def test_make_bench_runs_the_benchmarks_of_the_page():
-    parts = re.search(r"^reported=\((.*)\)$", (ROOT / "scripts/bench").read_text(), re.M)[1]
+    parts = re.search(r"^reported=\((.*?)\)$", (ROOT / "scripts/bench").read_text(), re.M | re.S)[1]
     assert parts.split() == page.PARTS
+
+
+def test_the_script_and_the_driver_know_the_same_benchmarks():
+    lists = re.findall(r"^(?:reported|operations)=\((.*?)\)$", (ROOT / "scripts/bench").read_text(), re.M | re.S)
+    driver = (ROOT / "tests/bench/src/main.rs").read_text()
+    parts = [part.lower() for part in re.findall(r"setup\.wants\(Part::(\w+)\)", driver)]
+    assert sorted(" ".join(lists).split()) == sorted(parts)
+
+
+def test_the_page_shows_measurements_without_a_target():
+    results = {"cache": result("one", [["hits", [["Rate", 1.0]]]])}
+    assert "| hits | 1 |" in page.page(results) and "## Other benchmarks" not in page.page(results)
+    results["kill"] = result("one", [["pause", [["Rate", 2.0]]]])
+    assert "| pause | 2 |" in page.page(results).partition("## Other benchmarks")[2]
 
 
 def test_separate_runs_combine_into_one_page():

@@ -33,7 +33,9 @@ SEEDS = {
     "CAPACITY_SEEDS": (63, 180),
     "LEADERLESS_SEEDS": (8, 300),
     "LASTING_SEEDS": (18, 360),
+    "SEARCH_SEEDS": (1, 20),
     "CORRUPTION_SEEDS": (14, 280),
+    "OVERLOAD_SEEDS": (2, 60),
     "REPLAY_SEEDS": (2, 4),
     "OPERATOR_SEEDS": (32, 100),
 }

@@ -2594,7 +2594,7 @@ spec:
                     format: int64
                     type: integer
                   movesPerNode:
-                    description: 'Maximum number of replicas that a node receives concurrently, from 1 to 64. Default: 2.'
+                    description: 'Maximum number of large replicas that a node receives concurrently, from 1 to 64. A replica below 32 MiB counts in proportion to its size, and at least as a 32nd. Default: 2.'
                     format: int32
                     type: integer
                   paused:

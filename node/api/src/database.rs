@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 
 use crate::backups::Backups;
 use crate::global_tables::GlobalTables;
@@ -143,6 +144,11 @@ pub trait Database: Send + Sync + 'static {
     /// Returns the group id and range version of each partition of a table, from this node's
     /// metadata.
     fn partitions(&self, table: u64) -> Vec<(u64, u64)>;
+
+    /// Returns the end of the partition that holds `row`, if this node's metadata has it.
+    fn partition_end(&self, _row: &[u8]) -> Option<Bytes> {
+        None
+    }
 
     /// Asks the metadata leader for a revision that includes every change acknowledged so far.
     async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error>;

@@ -10,6 +10,7 @@
 //! - [`regions`]: the replicas and conflicts of global tables.
 //! - [`global_tables`]: the part of the database that involves other regions.
 //! - [`leaderless`]: the settings, quorums and causal contexts of leaderless tables.
+//! - [`vectors`]: the pages of a vector search, and the merging of their results.
 //! - [`proxy`]: what the front ends need in a proxy of the cache tier.
 //! - [`quotas`]: the shared resources of which a limited access key may use only a part.
 //! - [`counts`]: the item counts of a partition.
@@ -39,6 +40,7 @@ pub mod table_settings;
 pub mod tables;
 pub mod time;
 mod transactions;
+pub mod vectors;
 
 pub use archive::{ArchiveRequest, Uploaded};
 pub use database::Database;

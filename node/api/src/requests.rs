@@ -16,6 +16,7 @@ use crate::counts::Count;
 use crate::ids::{GroupId, RequestId};
 use crate::leaderless::{Causality, QuorumOptions};
 use crate::time::HlcTimestamp;
+use crate::vectors::VectorQuery;
 
 /// An item fetched from the base table is charged in units of this size, rounded up.
 pub const FETCH_UNIT_BYTES: u64 = 4096;
@@ -133,17 +134,22 @@ pub struct IdempotencyKey {
     /// Another node may have proposed the write, or may still do so.
     #[prost(bool, tag = "3")]
     pub is_retry: bool,
+    /// The lowest number among the writes that the proxy has not finished. The partition may forget
+    /// the outcomes of the writes with lower numbers.
+    #[prost(uint64, tag = "4")]
+    pub floor: u64,
 }
 
 impl IdempotencyKey {
     /// Creates the key of a proxy's write. `origin` must be random for each process.
-    pub fn new(origin: u64, number: u64, deadline: HlcTimestamp) -> IdempotencyKey {
+    pub fn new(origin: u64, number: u64, floor: u64, deadline: HlcTimestamp) -> IdempotencyKey {
         // The origins of nodes never have this bit.
         let origin = origin | 1 << 63;
         IdempotencyKey {
             id: RequestId { origin, number },
             deadline: deadline.0,
             is_retry: false,
+            floor,
         }
     }
 
@@ -396,6 +402,10 @@ pub struct Page {
     /// leaderless table reads that many more rows, so a small limit takes few rounds.
     #[prost(uint32, tag = "23")]
     pub tombstones: u32,
+    /// Returns only the nearest of the items that pass the filter, in no particular order. A page
+    /// that spans several partitions returns the nearest of each.
+    #[prost(message, optional, boxed, tag = "24")]
+    pub nearest: Option<Box<VectorQuery>>,
 }
 
 impl Page {
@@ -688,6 +698,15 @@ impl Operation {
             self,
             Operation::Write(_) | Operation::Prepare(_) | Operation::Finish(_)
         )
+    }
+
+    /// Whether the operation is a read of items that a follower may serve without a lease.
+    pub fn is_eventual_read(&self) -> bool {
+        match self {
+            Operation::Get(get) => get.consistency() == Consistency::Eventual,
+            Operation::Page(page) => page.consistency() == Consistency::Eventual,
+            _ => false,
+        }
     }
 
     /// Returns the write to evaluate, if the operation contains one.

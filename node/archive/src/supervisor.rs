@@ -171,7 +171,8 @@ fn activities(view: &View, me: NodeId) -> BTreeMap<Activity, u64> {
     let mut all = BTreeMap::new();
     if !state.archives.is_empty() {
         all.insert(Activity::LimitBacklog, 0);
-        for group in state.groups.values() {
+        let archived = state.tables.values().filter(|t| !t.archives().is_empty());
+        for group in archived.flat_map(|table| state.groups_of(table.id)) {
             let listed = state
                 .tables
                 .get(&group.table)

@@ -10,3 +10,6 @@ pub struct Epoch {
     pub range: u64,
     pub member: u64,
 }
+
+/// No node has more reactors than this, because a request ID has one byte for the reactor.
+pub const REACTORS_MAX: u32 = 256;

@@ -38,6 +38,14 @@ mutants! {
     SlownessIgnoresPeers,
     /// Sends frames on a broken link instead of through another node.
     NeverRelays,
+    /// The engine's backlog throttles nothing, so the engine stalls and blocks the reactors.
+    WritesUntilEngineStalls,
+    /// The engine's backlog is measured only at a flush, so throttling never ends.
+    MeasuresBacklogAtFlush,
+    /// A follower takes entries however far its engine is behind.
+    LaggingFollowerTakesEntries,
+    /// The backlog of one follower throttles writes that the other replicas could commit.
+    LaggingFollowerThrottles,
     /// Treats an attempt that was abandoned for a new leader as if it had no effect.
     AbandonedAttemptIsCertain,
     /// Treats a write that a proxy has already sent to another node like a new one.
@@ -54,8 +62,16 @@ mutants! {
     TrustsRolledBackRegion,
     /// Labels a snapshot with the index at the end of the transfer instead of its data's index.
     SnapshotIndexMismatch,
+    /// Combines the engine writes before and after the point at which a snapshot is opened.
+    WriteMovesAcrossSnapshot,
     /// Truncates the log up to the applied index.
     TruncatesAboveFlushed,
+    /// Counts a flush for the entries that were applied after it began.
+    SharedFlushCountsForLaterIndexes,
+    /// Confirms small installs by a flush that began before they were written.
+    ConfirmsInstallByEarlierFlush,
+    /// Confirms a small install that failed on a full disk together with the others.
+    ConfirmsFailedInstall,
     /// Keeps no catch-up log of the entries that are written during a snapshot transfer.
     KeepsNoCatchUpLog,
     /// Resumes lease reads after an aborted leader transfer.
@@ -70,12 +86,30 @@ mutants! {
     BatchKeepsOneRequestId,
     /// Stores all changes of an entry under one key of the change log.
     BatchSharesChangeKey,
+    /// Returns a failed condition of a chain before the writes that it has seen are committed.
+    ChainRejectsEarly,
+    /// Evaluates all writes of a chain against the result of the first one.
+    ChainIgnoresPredecessor,
+    /// Releases the latch of a chain with the first response.
+    ChainReleasesLatchEarly,
+    /// Sends a floor that is above a pending write.
+    FloorPassesPendingWrite,
+    /// Keeps a floor only until the deadline of the write that carried it.
+    FloorExpiresEarly,
+    /// A split's child does not inherit the floors.
+    FloorsLostAtSplit,
+    /// A restarted gateway uses its old origin, and thereby its old floor.
+    RestartKeepsOrigin,
     /// Rejects writes while the deduplication table is full, although only a write prunes it.
     DedupTableStaysFull,
     /// Derives deadlines from the local wall clock and ignores the partition's HLC.
     DeadlinesFromWallClock,
     /// Applies global index entries without comparing their versions.
     AppliesOlderEntries,
+    /// The page of a vector search continues after the last row that it kept instead of scanned.
+    SearchResumesAtBestRow,
+    /// A page that has ended at the boundary of a new split counts as the end of its range.
+    PageEndsAtSplit,
     /// A split's child inherits no change log consumers, so its indexes start over.
     CheckpointsResetAtSplit,
     /// Purges global index tombstones immediately.
@@ -113,6 +147,10 @@ mutants! {
     SnapshotAcrossRangeChange,
     /// Reads each page of a metadata snapshot from the current state instead of the pinned one.
     PagesFromLiveMetadata,
+    /// Gives a partition a new definition of its table only when the partition is driven.
+    IdlePartitionMissesDefinition,
+    /// Keeps reporting its groups to the first metadata leader that it has known.
+    ReportsToDeposedLeader,
     /// Grants the restart lock although a group would lose its quorum.
     RestartLockBelowQuorum,
     /// A new metadata leader ignores the restart lock that its predecessor granted.

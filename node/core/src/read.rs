@@ -2,7 +2,8 @@
 //!
 //! Each row is a record (`kv_model::encoding::record`) whose payload is an encoded item. A page
 //! scans items in order until it reaches a limit, and returns the last row that it scanned. The
-//! next page resumes there, so no item is skipped or repeated.
+//! next page resumes there, so no item is skipped or repeated. The page of a vector search scans in
+//! the same way, but returns only its nearest items.
 
 use bytes::Bytes;
 use kv_model::encoding::item;
@@ -12,11 +13,13 @@ use kv_model::expression::{Condition, Kind, Projection, Work, parse_condition, p
 use kv_model::index::IndexSchema;
 use kv_model::value::AttributeValue;
 
+use crate::api::vectors::{self, Nearest};
 use crate::api::{
     self, FETCH_UNIT_BYTES, Get, GetResponse, Page, PageResponse, Row, RowSource, Rows,
     RowsResponse, TtlFilter,
 };
 use crate::meta::scrub::{Checksum, ScrubCursor};
+use crate::mutants::{Mutant, active};
 use crate::store::{self, ColumnFamily, KeyRange, Reader};
 
 /// A page ends after this much [`Work`], which takes some tens of milliseconds. Between two pages,
@@ -67,8 +70,8 @@ fn payload<'r>(record: &Record<'r>, row: &[u8]) -> Result<Option<&'r [u8]>, stor
 /// It ends before a bad block, so that another replica has to serve only the rows from there on.
 ///
 /// # Errors
-/// Returns [`api::Error::Validation`] for an invalid expression, and [`Error::Store`] if the store
-/// fails or a row is corrupt.
+/// Returns [`api::Error::Validation`] for an invalid expression or vector search, and
+/// [`Error::Store`] if the store fails or a row is corrupt.
 pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse, Error> {
     let mut pager = Pager::new(page)?;
     let range = KeyRange {
@@ -99,6 +102,11 @@ pub fn page(reader: &(impl Reader + ?Sized), page: &Page) -> Result<PageResponse
         return Err(error);
     }
     pager.chunk.flush(&mut pager.paged.items);
+    if let Some(nearest) = pager.nearest {
+        let candidates = nearest.into_sorted().into_iter();
+        pager.paged.items.extend(candidates.map(|it| it.item));
+        pager.paged.last = pager.paged.last.map(|last| pager.best_row.unwrap_or(last));
+    }
     Ok(pager.paged)
 }
 
@@ -140,6 +148,10 @@ struct Pager<'p> {
     paged: PageResponse,
     /// The items that follow those of `paged`. A page with a projection does not use it.
     chunk: Chunk,
+    /// The page of a vector search collects its items here instead.
+    nearest: Option<Nearest>,
+    /// Set only by [`Mutant::SearchResumesAtBestRow`].
+    best_row: Option<Bytes>,
 }
 
 impl<'p> Pager<'p> {
@@ -159,6 +171,11 @@ impl<'p> Pager<'p> {
             }
             None => None,
         };
+        let nearest = page.nearest.as_deref().map(Nearest::new).transpose()?;
+        if nearest.is_some() && (projection.is_some() || page.max_bytes > vectors::PAGE_BYTES_MAX) {
+            let message = "the page of a vector search is too large or has a projection";
+            return Err(api::Error::Validation(message.into()));
+        }
         Ok(Pager {
             page,
             filter,
@@ -167,6 +184,8 @@ impl<'p> Pager<'p> {
             units_per_item: page.expression_bytes() / EXPRESSION_BYTES_PER_UNIT,
             paged: PageResponse::default(),
             chunk: Chunk::default(),
+            nearest,
+            best_row: None,
         })
     }
 
@@ -217,7 +236,7 @@ impl<'p> Pager<'p> {
         if self.filter.is_none() && !projects {
             self.paged.count += 1;
             if !self.page.count_only {
-                self.chunk.push(encoded, &mut self.paged.items);
+                self.keep(key, encoded)?;
             }
             return Ok(());
         }
@@ -236,8 +255,22 @@ impl<'p> Pager<'p> {
             let items = &mut self.paged.items;
             match &self.projection {
                 Some(projection) => items.push(item::encode(&projection.apply(&decoded))),
-                None => self.chunk.push(encoded, items),
+                None => self.keep(key, encoded)?,
             }
+        }
+        Ok(())
+    }
+
+    /// Adds a whole item that has passed the filter.
+    fn keep(&mut self, key: &[u8], encoded: &[u8]) -> Result<(), store::Error> {
+        let Some(nearest) = &mut self.nearest else {
+            self.chunk.push(encoded, &mut self.paged.items);
+            return Ok(());
+        };
+        let offered = nearest.offer(encoded);
+        let is_kept = offered.map_err(|error| corrupt(key, &error))?;
+        if is_kept && active(Mutant::SearchResumesAtBestRow) {
+            self.best_row = Some(Bytes::copy_from_slice(key));
         }
         Ok(())
     }
@@ -369,6 +402,7 @@ mod tests {
 
     use kv_model::encoding::key::{Part, partition_key, row_key, token, tuple};
     use kv_model::value::{AttributeValue, Item};
+    use kv_model::vector::{Distance, pack, store as store_vector};
 
     use super::*;
     use crate::store::Visitor;
@@ -568,6 +602,70 @@ mod tests {
             ),
             Err(Error::Request(_))
         ));
+    }
+
+    /// Returns a page that asks for the item whose vector is nearest to 0.
+    fn search() -> Page {
+        let query = vectors::VectorQuery {
+            attribute: "v".into(),
+            vector: pack(&[0.0]),
+            distance: Distance::Euclidean.name().into(),
+            top_k: 1,
+            rank_max: None,
+        };
+        Page {
+            nearest: Some(Box::new(query)),
+            ..all()
+        }
+    }
+
+    #[test]
+    fn search_scans_like_any_page_and_returns_the_nearest_match() {
+        let (mut rows, mut items) = (Rows(BTreeMap::new()), Vec::new());
+        for (sort, position) in [("a", 1.0), ("b", 2.0), ("c", 3.0), ("d", 0.0)] {
+            let name = ("b".to_owned(), AttributeValue::S(sort.into()));
+            let item = Item::from([name, ("v".to_owned(), store_vector(&[position]))]);
+            let (item, mut record) = (item::encode(&item), Vec::new());
+            Record::new(7, &item).encode_into(&mut record);
+            rows.0.insert(row(ITEM_INDEX, sort), record.into());
+            items.push(item);
+        }
+        let values: Item = [(":a".to_owned(), AttributeValue::S("a".into()))].into();
+        let filter = api::Expression {
+            text: "b > :a".into(),
+            names: Default::default(),
+            values: item::encode(&values),
+        };
+        for (filter, nearest) in [(None, 0), (Some(filter), 1)] {
+            let mut request = Page {
+                limit: 3,
+                filter,
+                ..search()
+            };
+            let searched = page(&rows, &request).unwrap();
+            request.nearest = None;
+            let expected = PageResponse {
+                items: vec![items[nearest].clone()],
+                ..page(&rows, &request).unwrap()
+            };
+            assert_eq!(searched, expected);
+        }
+    }
+
+    #[test]
+    fn rejects_invalid_searches() {
+        assert!(page(&rows(), &search()).is_ok());
+        let changes: [fn(&mut Page); 3] = [
+            |it| it.nearest.as_mut().unwrap().top_k = u32::MAX,
+            |it| it.max_bytes = vectors::PAGE_BYTES_MAX + 1,
+            |it| it.projection.get_or_insert_default().text = "b".into(),
+        ];
+        for change in changes {
+            let mut request = search();
+            change(&mut request);
+            let result = page(&rows(), &request);
+            assert!(matches!(result, Err(Error::Request(_))), "{request:?}");
+        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use raft::eraftpb::Entry;
 
 use crate::context::Context;
 use crate::context::io::{Lane, Output};
+use crate::context::tick_sets::poll_ticks;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::GroupRecord;
 use crate::meta::scrub::{Checksum, ChecksumResponse, Scrub, ScrubCursor, ScrubState};
@@ -26,6 +27,7 @@ use crate::mutants::{Mutant, active};
 use crate::partition::command::{Command, CommandKind, replica_ranges};
 use crate::read::ChecksumRequest;
 use crate::store::{ColumnFamily, KeyRange};
+use crate::time::TICK_US;
 use crate::wire::{PeerMessage, Target};
 
 /// How long a leader waits for the checksums of a step, in µs.
@@ -141,12 +143,17 @@ impl Scrubber {
         if self.next.is_some() {
             self.propose(cx)
         } else {
+            // Finding no group has taken a pass over all replicas.
+            self.resumes_us = cx.now.mono_us + (poll_ticks(cx.replicas.len()) - 1) * TICK_US;
             self.read_leaderless(cx, scrub)
         }
     }
 
     fn choose_group(&self, cx: &Context, scrub: &Scrub) -> Option<(GroupId, u64, ScrubState)> {
-        cx.replicas.iter().find_map(|(id, replica)| {
+        // The groups before the last finished one are usually done.
+        let last = self.finished.map_or(GroupId::META, |(id, _)| id);
+        let mut replicas = cx.replicas.range(last..).chain(cx.replicas.range(..last));
+        replicas.find_map(|(id, replica)| {
             let (group, state) = (&replica.group, replica.state());
             let is_finishing = |(done, index)| done == *id && state.applied_index < index;
             let known = state.scrub.as_deref().filter(|it| it.pass >= scrub.pass);
@@ -338,12 +345,11 @@ impl Scrubber {
         }
         let is_due = |group: &&GroupRecord| {
             group.id >= self.leaderless.1
-                && group.is_leaderless()
                 && group.replica_on(cx.config.node).is_some()
                 && cx.owns(group.home())
                 && scrub.covers(&cx.view.state, group)
         };
-        let Some(group) = cx.view.state.groups.values().find(is_due) else {
+        let Some(group) = cx.view.leaderless.iter().map(|it| &**it).find(is_due) else {
             cx.leaderless_scrub_pass = scrub.pass;
             return;
         };

@@ -134,6 +134,10 @@ pub struct Forward {
     /// The incarnation of the sender, within which `sequence` counts.
     #[prost(uint64, tag = "9")]
     pub incarnation: u64,
+    /// For a write, the lowest number among the writes that the origin of `id` has not finished.
+    /// The origin waits for no response to a write with a lower number.
+    #[prost(uint64, tag = "13")]
+    pub floor: u64,
     #[prost(oneof = "api::Operation", tags = "10, 11, 12, 20, 21, 40, 41, 80")]
     pub operation: Option<api::Operation>,
 }
@@ -164,6 +168,8 @@ pub enum Rejection {
     InProgress = 11,
     /// The item collection has reached its size limit.
     CollectionFull = 12,
+    /// The origin has reported that it has finished the write. Its outcome is no longer known.
+    BelowFloor = 13,
 }
 
 /// The response to a [`Forward`].

@@ -105,7 +105,7 @@ fn v1_disk_fields_keep_their_meaning() {
         id: id(1, 2),
         deadline: 3,
         outcome: text("b4"),
-        more: Vec::new(),
+        ..Default::default()
     };
     assert_eq!(DedupEntry::decode(bytes_of("request")), Ok(request));
     let entry = |row, record| RowChange {
@@ -134,6 +134,7 @@ fn v1_disk_fields_keep_their_meaning() {
         id: Some(id(4, 5)),
         deadline: 6,
         kind: Some(CommandKind::Write(write)),
+        ..Command::default()
     };
     assert_eq!(
         Command::decode_entry(&bytes_of("entry Write")),

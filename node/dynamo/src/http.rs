@@ -314,10 +314,9 @@ async fn execute(
         id,
     } = call;
     let (sent, upload) = (&*body.bytes, body.charge);
-    let Ok(_permit) = server.in_flight.try_acquire() else {
+    let Some(_serving) = server.metrics.try_serve(server.config.in_flight_max) else {
         return Err(Error::throttled());
     };
-    let _serving = server.metrics.serving();
     let memory = server.config.limits.reserve();
     let decompressed;
     let plain: &[u8] = if gzip::is_compressed(&parts.headers) {

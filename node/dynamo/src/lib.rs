@@ -58,7 +58,6 @@ use std::time::{Duration, Instant};
 use kv_access::{Access, Grant, Protocol, Role};
 use kv_api::Caller;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub use audit::denied_table;
@@ -190,7 +189,6 @@ struct Server {
     config: Config,
     authority: Verifier,
     metrics: Arc<Metrics>,
-    in_flight: Semaphore,
     ids: request_id::Ids,
 }
 
@@ -224,7 +222,6 @@ pub async fn serve(
             config.region.clone(),
             config.isolate_by_key,
         ),
-        in_flight: Semaphore::new(config.in_flight_max),
         ids: request_id::Ids::new(),
         database,
         metrics,

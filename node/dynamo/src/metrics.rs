@@ -1,13 +1,17 @@
 //! Request counters and latency histograms per operation.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::{Registry, Unit};
+use thread_local::ThreadLocal;
 
 use super::operations::Operation;
 
@@ -15,6 +19,48 @@ use super::operations::Operation;
 const BUCKETS: [f64; 14] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 10.0,
 ];
+
+/// A histogram of latencies in which each thread has its own counts. The library's histogram would
+/// make all requests take one lock.
+#[derive(Clone, Debug, Default)]
+struct Latencies(Arc<ThreadLocal<ThreadLatencies>>);
+
+/// The latencies of one thread. They have their own cache lines.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct ThreadLatencies {
+    /// By bucket. The last one has no upper bound.
+    counts: [AtomicU64; BUCKETS.len() + 1],
+    sum_ns: AtomicU64,
+}
+
+impl Latencies {
+    fn observe(&self, latency: Duration) {
+        let (own, seconds) = (self.0.get_or_default(), latency.as_secs_f64());
+        own.counts[BUCKETS.partition_point(|bound| *bound < seconds)].fetch_add(1, Relaxed);
+        own.sum_ns.fetch_add(latency.as_nanos() as u64, Relaxed);
+    }
+}
+
+impl TypedMetric for Latencies {
+    const TYPE: MetricType = MetricType::Histogram;
+}
+
+impl EncodeMetric for Latencies {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        let count_in = |at: usize| self.0.iter().map(|it| it.counts[at].load(Relaxed)).sum();
+        let bounds = BUCKETS.into_iter().chain([f64::INFINITY]);
+        let buckets: Vec<(f64, u64)> = bounds.zip((0..).map(count_in)).collect();
+        let count = buckets.iter().map(|(_, count)| count).sum();
+        let sum_ns: f64 = self.0.iter().map(|it| it.sum_ns.load(Relaxed) as f64).sum();
+        // The sum of no floats is negative zero.
+        encoder.encode_histogram::<NoLabelSet>(sum_ns.abs() / 1e9, count, &buckets, None)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OperationLabel {
@@ -31,7 +77,7 @@ struct ErrorLabels {
 #[derive(Debug)]
 pub struct Metrics {
     /// Indexed by [`Operation`], which avoids a label lookup per request.
-    operations: Vec<(Counter, Histogram)>,
+    operations: Vec<(Counter, Latencies)>,
     errors: Family<ErrorLabels, Counter>,
     pub connections: Gauge,
     in_flight: Gauge,
@@ -75,8 +121,7 @@ impl Metrics {
     /// `scripts/generate_reference.py` reads its help from a literal in the caller.
     fn of(registry: &mut Registry, api: &str) -> Self {
         let requests = Family::<OperationLabel, Counter>::default();
-        let latency =
-            Family::<OperationLabel, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let latency = Family::<OperationLabel, Latencies>::default();
         let errors = Family::<ErrorLabels, Counter>::default();
         let connections = Gauge::default();
         let in_flight = Gauge::default();
@@ -121,17 +166,19 @@ impl Metrics {
         }
     }
 
-    /// Counts a request as in flight until the returned guard is dropped.
-    pub fn serving(&self) -> Serving<'_> {
-        self.in_flight.inc();
-        Serving(&self.in_flight)
+    /// Counts a request as in flight until the returned guard is dropped. Returns `None` if
+    /// `in_flight_max` others are. A semaphore would take a lock for each release.
+    pub fn try_serve(&self, in_flight_max: usize) -> Option<Serving<'_>> {
+        let add = |others: i64| ((others as usize) < in_flight_max).then_some(others + 1);
+        let added = self.in_flight.inner().fetch_update(Relaxed, Relaxed, add);
+        added.ok().map(|_| Serving(&self.in_flight))
     }
 
     /// Records a completed request and its latency.
     pub fn served(&self, operation: Operation, elapsed: Duration) {
         if let Some((count, latency)) = self.operations.get(operation as usize) {
             count.inc();
-            latency.observe(elapsed.as_secs_f64());
+            latency.observe(elapsed);
         }
     }
 
@@ -141,5 +188,34 @@ impl Metrics {
         self.errors
             .get_or_create(&ErrorLabels { operation, error })
             .inc();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prometheus_client::metrics::histogram::Histogram;
+    use prometheus_client::registry::Metric;
+
+    use super::*;
+
+    fn text_of(metric: impl Metric) -> String {
+        let (mut registry, mut text) = (Registry::default(), String::new());
+        registry.register("latency", "", metric);
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        text
+    }
+
+    #[test]
+    fn the_latencies_of_all_threads_form_one_histogram() {
+        let (latencies, expected) = (Latencies::default(), Histogram::new(BUCKETS));
+        assert_eq!(text_of(latencies.clone()), text_of(expected.clone()));
+        for latency in [0, 250, 375, 20_000].map(Duration::from_millis) {
+            latencies.observe(latency);
+            std::thread::scope(|scope| {
+                scope.spawn(|| latencies.observe(latency));
+            });
+            (0..2).for_each(|_| expected.observe(latency.as_secs_f64()));
+        }
+        assert_eq!(text_of(latencies), text_of(expected));
     }
 }

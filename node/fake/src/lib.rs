@@ -51,8 +51,12 @@ pub struct Memory {
     /// This node's stale copies of tables that were changed elsewhere. Catching up clears them.
     known: Mutex<BTreeMap<(String, String), Arc<Table>>>,
     clock: AtomicU64,
-    /// Throttles every second write.
+    /// Throttles every second write, and the pages that `concurrent_pages` counts.
     pub throttles: AtomicBool,
+    /// The number of pages of vector searches that are being read.
+    search_pages: AtomicU64,
+    /// The number of such pages that began while another one was being read.
+    pub concurrent_pages: AtomicU64,
     /// The metadata group has no leader.
     pub lacks_metadata_leader: AtomicBool,
     /// The metadata leader responds, but its changes do not reach this node.
@@ -111,6 +115,11 @@ impl Reader for Rows {
     }
 }
 
+/// Returns the first row of a table's second partition.
+fn boundary_of(table: u64) -> Bytes {
+    [&table.to_be_bytes()[..], &[0x80]].concat().into()
+}
+
 impl Memory {
     /// Appends the creation of an item at `wall_ms` to the change log of a partition.
     pub fn log(&self, group: u64, position: &Bytes, wall_ms: u64, item: &[u8]) {
@@ -124,6 +133,19 @@ impl Memory {
             .lock()
             .0
             .insert(key, change.encode_to_vec().into());
+    }
+
+    /// Lets the other pages of a vector search begin before this one ends, as on a node.
+    async fn overlap_search_pages(&self) -> Result<(), Error> {
+        let is_concurrent = self.search_pages.fetch_add(1, Ordering::Relaxed) > 0;
+        tokio::task::yield_now().await;
+        self.search_pages.fetch_sub(1, Ordering::Relaxed);
+        self.concurrent_pages
+            .fetch_add(is_concurrent.into(), Ordering::Relaxed);
+        if is_concurrent && self.throttles.load(Ordering::Relaxed) {
+            return Err(Error::Throttled("another page is being read".into()));
+        }
+        Ok(())
     }
 
     fn tick(&self) -> u64 {
@@ -505,6 +527,11 @@ impl Database for Memory {
         self.logged.lock().known.clone()
     }
 
+    fn partition_end(&self, row: &[u8]) -> Option<Bytes> {
+        let boundary = boundary_of(u64::from_be_bytes(*row.first_chunk()?));
+        (row < &boundary[..]).then_some(boundary)
+    }
+
     async fn latest_revision(&self, _: Instant) -> Result<u64, Error> {
         if self.lacks_metadata_leader.load(Ordering::Relaxed) {
             return Err(Error::Unavailable("no metadata leader".into()));
@@ -527,9 +554,10 @@ impl Database for Memory {
     }
 
     async fn page(&self, _: &Caller, mut page: Page, _: Instant) -> Result<PageResponse, Error> {
-        let mut boundary = page.table.to_be_bytes().to_vec();
-        boundary.push(0x80);
-        let boundary = Bytes::from(boundary);
+        if page.nearest.is_some() {
+            self.overlap_search_pages().await?;
+        }
+        let boundary = boundary_of(page.table);
         let crosses = page.start < boundary && (page.end.is_empty() || boundary < page.end);
         if crosses && page.reverse {
             page.start = boundary.clone();

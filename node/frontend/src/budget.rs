@@ -104,6 +104,13 @@ impl Reservation {
         Ok(())
     }
 
+    /// Reserves `bytes` more for work that only makes the request faster, and returns whether it
+    /// did. It leaves about half of the budget free, so that it does not throttle other requests.
+    pub fn try_grow_optional(&self, bytes: usize) -> bool {
+        let used = self.budget.used.get() as usize;
+        used.saturating_add(bytes) <= self.budget.bytes_max / 2 && self.try_grow(bytes).is_ok()
+    }
+
     /// Reserves `bytes` more. A large reservation waits for up to a second.
     ///
     /// # Errors
@@ -179,6 +186,15 @@ mod tests {
         assert_eq!(other.try_grow(1), Err(Error::Exhausted));
         drop((large, small));
         assert_eq!(other.budget.used.get(), 0);
+    }
+
+    #[test]
+    fn optional_memory_leaves_half_of_the_budget() {
+        let [required, optional] = reservations(8 * MIB);
+        required.try_grow(3 * MIB).unwrap();
+        assert!(optional.try_grow_optional(MIB));
+        assert!(!optional.try_grow_optional(1));
+        assert_eq!(optional.bytes(), MIB);
     }
 
     #[tokio::test(start_paused = true)]

@@ -19,7 +19,6 @@ use kv_proto::kv::{
     TransactGetRequest, TransactWriteRequest, TransactWriteResponse, UpdateRequest,
 };
 use prost::Message as _;
-use tokio::sync::Semaphore;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -46,7 +45,7 @@ struct Shared {
     proxy: Option<Arc<dyn Proxy>>,
     deadline: Duration,
     metrics: Arc<Metrics>,
-    in_flight: Semaphore,
+    in_flight_max: usize,
     ids: Ids,
 }
 
@@ -78,7 +77,7 @@ impl Service {
                 proxy: config.proxy.clone(),
                 deadline: config.deadline,
                 metrics,
-                in_flight: Semaphore::new(config.in_flight_max),
+                in_flight_max: config.in_flight_max,
                 ids: Ids::new(),
             }),
         }
@@ -144,10 +143,9 @@ impl Call {
         check_transport(&shared.access, &self.client)?;
         let grant = shared.access.grant_of(self.key.as_deref());
         let permissions = Permissions::new(grant.ok_or(Error::UnrecognizedClient)?);
-        let Ok(_permit) = shared.in_flight.try_acquire() else {
+        let Some(_serving) = shared.metrics.try_serve(shared.in_flight_max) else {
             return Err(Error::throttled().into());
         };
-        let _serving = shared.metrics.serving();
         let deadline = match self.timeout {
             // A partition keeps the outcome of a write until its deadline, in memory that all
             // tables share.

@@ -16,6 +16,9 @@ pub const DIMENSIONS_MAX: u32 = 4096;
 pub const VECTORS_MAX: usize = 5;
 /// The bytes per dimension, both in an index entry and in DynamoDB's billing of writes.
 pub const DIMENSION_BYTES: u64 = 4;
+/// The number of partial sums of a score. The compiler may not reorder additions of floats, so it
+/// can use SIMD instructions only for sums that are independent in the source.
+const LANES: usize = 8;
 
 /// A distance function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,35 +76,6 @@ impl Distance {
         all.into_iter().find(|distance| distance.name() == name)
     }
 
-    /// Returns the score of `other` for `query`. Both must have the same number of dimensions. A
-    /// zero vector has no direction, so its cosine similarity is defined as 0.
-    pub fn score(self, query: &[f32], other: impl Iterator<Item = f32>) -> f32 {
-        let (mut dot, mut square, mut query_square, mut squared_distance) = (0.0, 0.0, 0.0, 0.0);
-        for (a, b) in query.iter().zip(other) {
-            let (a, b) = (f64::from(*a), f64::from(b));
-            dot += a * b;
-            query_square += a * a;
-            square += b * b;
-            squared_distance += (a - b) * (a - b);
-        }
-        let score = match self {
-            Distance::DotProduct => dot,
-            Distance::Euclidean => f64::sqrt(squared_distance),
-            // Taking the root of the product gives exactly 1 for two identical vectors.
-            Distance::Cosine => {
-                let norm_product = f64::sqrt(square * query_square);
-                let cosine = if norm_product > 0.0 {
-                    dot / norm_product
-                } else {
-                    0.0
-                };
-                (1.0 - cosine).clamp(0.0, 2.0)
-            }
-        };
-        // Clamp to a finite value. Adding 0.0 turns negative zero into positive zero.
-        score.clamp(f64::from(f32::MIN), f64::from(f32::MAX)) as f32 + 0.0
-    }
-
     /// Converts a score to a sort key that is smaller for more similar vectors.
     pub fn rank(self, score: f32) -> f32 {
         match self {
@@ -109,6 +83,80 @@ impl Distance {
             Distance::Cosine | Distance::Euclidean => score,
         }
     }
+}
+
+/// Scores packed vectors for one query. Every machine computes the same bits.
+#[derive(Clone, Debug)]
+pub struct Scorer {
+    distance: Distance,
+    query: Vec<f64>,
+    /// The dot product of the query with itself.
+    query_square: f64,
+}
+
+impl Scorer {
+    /// Returns `None` unless `packed` consists of 1 to [`DIMENSIONS_MAX`] finite floats.
+    pub fn new(distance: Distance, packed: &[u8]) -> Option<Scorer> {
+        let (components, rest) = packed.as_chunks();
+        let is_valid = rest.is_empty()
+            && (1..=DIMENSIONS_MAX as usize).contains(&components.len())
+            && floats(packed).all(f32::is_finite);
+        is_valid.then(|| {
+            let query: Vec<f64> = floats(packed).map(f64::from).collect();
+            Scorer {
+                distance,
+                query_square: sum(&query, components, |a, _| a * a),
+                query,
+            }
+        })
+    }
+
+    pub fn distance(&self) -> Distance {
+        self.distance
+    }
+
+    /// Returns the score of a packed vector, or `None` if its length differs from the query's or
+    /// its score is undefined. A zero vector has no direction, so its cosine similarity is 0.
+    pub fn score(&self, packed: &[u8]) -> Option<f32> {
+        let (query, (other, rest)) = (&self.query, packed.as_chunks());
+        if other.len() != query.len() || !rest.is_empty() {
+            return None;
+        }
+        let score = match self.distance {
+            Distance::DotProduct => sum(query, other, |a, b| a * b),
+            Distance::Euclidean => f64::sqrt(sum(query, other, |a, b| (a - b) * (a - b))),
+            // Taking the root of the product gives exactly 1 for two identical vectors.
+            Distance::Cosine => {
+                let norm_product = f64::sqrt(sum(query, other, |_, b| b * b) * self.query_square);
+                let cosine = if norm_product == 0.0 {
+                    0.0
+                } else {
+                    sum(query, other, |a, b| a * b) / norm_product
+                };
+                (1.0 - cosine).clamp(0.0, 2.0)
+            }
+        };
+        // Clamp to a finite value. Adding 0.0 turns negative zero into positive zero.
+        let score = score.clamp(f64::from(f32::MIN), f64::from(f32::MAX)) as f32 + 0.0;
+        // Machines differ in the sign of a NaN, and thereby in its order.
+        (!score.is_nan()).then_some(score)
+    }
+}
+
+/// Adds up `term` of each pair of components, in [`LANES`] partial sums. The sums have 64 bits, so
+/// that no finite components make them overflow.
+fn sum(query: &[f64], other: &[[u8; 4]], term: impl Fn(f64, f64) -> f64) -> f64 {
+    let term = |a: &f64, b: &[u8; 4]| term(*a, f64::from(f32::from_le_bytes(*b)));
+    let (query, query_rest) = query.as_chunks::<LANES>();
+    let (other, other_rest) = other.as_chunks::<LANES>();
+    let mut lanes = [0.0; LANES];
+    for (a, b) in query.iter().zip(other) {
+        for (at, lane) in lanes.iter_mut().enumerate() {
+            *lane += term(&a[at], &b[at]);
+        }
+    }
+    let rest = query_rest.iter().zip(other_rest).map(|(a, b)| term(a, b));
+    lanes.into_iter().chain(rest).sum()
 }
 
 impl VectorSchema {
@@ -157,18 +205,20 @@ impl VectorSchema {
     }
 }
 
-fn floats(bytes: &Bytes) -> impl Iterator<Item = f32> {
+fn floats(bytes: &[u8]) -> impl Iterator<Item = f32> {
     let (floats, _) = bytes.as_chunks::<4>();
     floats.iter().map(|four| f32::from_le_bytes(*four))
 }
 
+/// Packs a vector into little-endian floats.
+pub fn pack(vector: &[f32]) -> Bytes {
+    let bytes = vector.iter().flat_map(|float| float.to_le_bytes());
+    bytes.collect()
+}
+
 /// Packs a vector into the binary value that an index entry stores.
 pub fn store(vector: &[f32]) -> AttributeValue {
-    let bytes: Vec<u8> = vector
-        .iter()
-        .flat_map(|float| float.to_le_bytes())
-        .collect();
-    AttributeValue::B(bytes.into())
+    AttributeValue::B(pack(vector))
 }
 
 /// Converts a vector to a list of numbers, using the shortest decimal that identifies each float.
@@ -201,6 +251,10 @@ mod tests {
     fn numbers(texts: &[&str]) -> AttributeValue {
         let numbers = texts.iter().map(|text| text.parse().expect("a number"));
         AttributeValue::L(numbers.map(AttributeValue::N).collect())
+    }
+
+    fn score(distance: Distance, query: &[f32], other: &[f32]) -> Option<f32> {
+        Scorer::new(distance, &pack(query))?.score(&pack(other))
     }
 
     #[test]
@@ -239,8 +293,7 @@ mod tests {
 
     #[test]
     fn distances_match_their_definitions() {
-        let score =
-            |distance: Distance, b: [f32; 3]| distance.score(&[1.0, 0.0, 0.0], b.into_iter());
+        let score = |distance, b: [f32; 3]| score(distance, &[1.0, 0.0, 0.0], &b).unwrap();
         for (b, cosine, euclidean, dot) in [
             ([1.0, 0.0, 0.0], 0.0, 0.0, 1.0),
             ([0.0, 1.0, 0.0], 1.0, f32::sqrt(2.0), 0.0),
@@ -254,12 +307,38 @@ mod tests {
         assert!(score(Distance::DotProduct, [-0.0, 1.0, 0.0]).is_sign_positive());
     }
 
+    /// Beside 2^60, a small term is lost. The result therefore shows which terms share a lane.
+    #[test]
+    fn sums_have_a_fixed_order() {
+        let mut other = [1.0; 17];
+        (other[0], other[8]) = (2f32.powi(60), -(2f32.powi(60)));
+        assert_eq!(score(Distance::DotProduct, &[1.0; 17], &other), Some(15.0));
+    }
+
+    #[test]
+    fn invalid_vectors_have_no_score() {
+        for distance in [Distance::Cosine, Distance::Euclidean, Distance::DotProduct] {
+            for other in [&[1.0][..], &[1.0; 3], &[1.0, f32::NAN]] {
+                assert_eq!(score(distance, &[1.0; 2], other), None, "{other:?}");
+            }
+        }
+    }
+
     proptest! {
+        /// The sums of small integers are exact in any order.
+        #[test]
+        fn every_component_counts_once(pairs in prop::collection::vec(any::<(i8, i8)>(), 1..40)) {
+            let floats = pairs.iter().map(|(a, b)| (f32::from(*a), f32::from(*b)));
+            let (query, other): (Vec<f32>, Vec<f32>) = floats.clone().unzip();
+            let dot = floats.map(|(a, b)| a * b).sum::<f32>();
+            prop_assert_eq!(score(Distance::DotProduct, &query, &other), Some(dot));
+        }
+
         #[test]
         fn distance_to_self_is_zero(v in prop::collection::vec(-1e30f32..1e30, 1..40)) {
-            prop_assert_eq!(Distance::Euclidean.score(&v, v.iter().copied()), 0.0);
+            prop_assert_eq!(score(Distance::Euclidean, &v, &v), Some(0.0));
             if v.iter().any(|float| float.abs() > 1e-20) {
-                prop_assert_eq!(Distance::Cosine.score(&v, v.iter().copied()), 0.0);
+                prop_assert_eq!(score(Distance::Cosine, &v, &v), Some(0.0));
             }
         }
 

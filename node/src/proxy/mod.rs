@@ -23,6 +23,7 @@
 mod catalog;
 mod control;
 mod feed;
+mod keys;
 mod metrics;
 mod outages;
 mod pool;

@@ -8,12 +8,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use kv_api::time::HlcTimestamp;
-use kv_api::{Error, IdempotencyKey};
+use kv_api::Error;
 use kv_core::admission::backlog::{Backlog, Permit};
 use kv_core::ids::GroupId;
 use kv_proto::admin::ProxyFrame;
@@ -26,12 +25,12 @@ use tokio::time::{sleep, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::keys::Keys;
 use super::now_us;
 use super::outages::Outages;
 use super::slots::Slots;
 use crate::proxy_service::HEARTBEAT_INTERVAL;
 use crate::proxy_service::wire::{FRAME_BYTES_MAX, ProxyCall, ProxyReply, ProxyReplyKind};
-use crate::runtime::clock::Clock;
 use crate::runtime::random_u64;
 use crate::transport::Dialer;
 
@@ -259,8 +258,7 @@ pub(super) struct Pool {
     nodes: ArcSwap<BTreeMap<u64, Arc<Link>>>,
     next_link: AtomicUsize,
     backlog: Mutex<Backlog>,
-    /// The random origin of this process's idempotency keys, and the number of the last one.
-    keys: (u64, AtomicU64),
+    pub keys: Keys,
 }
 
 /// Where a call should go.
@@ -306,7 +304,7 @@ impl Pool {
             nodes: ArcSwap::default(),
             next_link: AtomicUsize::new(0),
             backlog: Mutex::default(),
-            keys: (random_u64(), AtomicU64::new(0)),
+            keys: Keys::new(random_u64()),
             dialer,
             outages,
         }
@@ -377,14 +375,6 @@ impl Pool {
                 None => sleep(RETRY_PAUSE).await,
             }
         }
-    }
-
-    /// Creates the key for a write that must not be applied after `deadline`.
-    pub fn idempotency_key(&self, deadline: Instant) -> IdempotencyKey {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let deadline_ms = Clock.now().wall_ms + left.as_millis() as u64;
-        let number = self.keys.1.fetch_add(1, Ordering::Relaxed);
-        IdempotencyKey::new(self.keys.0, number, HlcTimestamp::from_wall(deadline_ms))
     }
 
     /// Sends a call to the presumed leader, or else to any other node, until one replies.

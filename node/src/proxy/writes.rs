@@ -109,9 +109,9 @@ impl Proxy {
         let (table, row) = (write.table, write.row.clone());
         let mut call = ProxyCall::new(caller, ProxyCallKind::Write(write));
         let has_dedup_table = |routes: Arc<Routes>| !routes.is_leaderless;
-        if self.catalog.routes(table).is_some_and(has_dedup_table) {
-            call.caller.idempotency_key = Some(self.pool.idempotency_key(deadline));
-        }
+        let has_key = self.catalog.routes(table).is_some_and(has_dedup_table);
+        let unfinished = has_key.then(|| self.pool.keys.begin(deadline));
+        call.caller.idempotency_key = unfinished.as_ref().map(|write| write.key);
         let reply = self.call_leader(table, &row, call, false, deadline).await?;
         let ProxyReplyKind::Write(written) = reply else {
             return Err(unexpected_reply());

@@ -1,6 +1,6 @@
 //! Describes the tables that a proxy uses, with their partitions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -58,25 +58,16 @@ fn keyspaces(table: &Table) -> impl Iterator<Item = u64> {
 }
 
 fn changed_tables(view: &View, known: &[KnownTable]) -> Vec<ChangedTable> {
-    let mut owners: HashMap<u64, usize> = HashMap::new();
     let mut tables = Vec::with_capacity(known.len());
-    for (position, one) in known.iter().enumerate() {
+    for one in known {
         let record = view.state.table_named(&one.account, &one.name);
-        owners.extend(
-            record
-                .into_iter()
-                .flat_map(keyspaces)
-                .map(|id| (id, position)),
-        );
+        let keyspaces = record.into_iter().flat_map(keyspaces);
+        let groups = keyspaces.flat_map(|keyspace| view.state.groups_of(keyspace));
         tables.push(ChangedTable {
             record: record.cloned(),
+            groups: groups.cloned().collect(),
             ..ChangedTable::default()
         });
-    }
-    for group in view.state.groups.values() {
-        if let Some(&position) = owners.get(&group.table) {
-            tables[position].groups.push(group.clone());
-        }
     }
     for (position, table) in (0..).zip(&mut tables) {
         table.digest = Bytes::copy_from_slice(&Sha256::digest(table.encode_to_vec())[..16]);

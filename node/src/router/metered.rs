@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kv_api::backups::Backups;
 use kv_api::capacity::{
     Direction, READ_UNIT_BYTES, TRANSACTION_FACTOR, WRITE_UNIT_BYTES, read_units, write_units,
@@ -563,6 +564,10 @@ impl Database for Metered {
 
     fn partitions(&self, table: u64) -> Vec<(u64, u64)> {
         self.0.partitions(table)
+    }
+
+    fn partition_end(&self, row: &[u8]) -> Option<Bytes> {
+        self.0.partition_end(row)
     }
 
     async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error> {

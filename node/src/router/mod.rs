@@ -21,6 +21,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kv_api::quotas::{Owner, Resource, Usage};
 use kv_core::admission::{MemoryKind, Throttle};
 use kv_core::api::{
@@ -360,7 +361,8 @@ impl Client {
             // Boxed, because the future of every page would otherwise be larger.
             return Box::pin(self.read_merged_page(caller, page, group, deadline)).await;
         }
-        if let Some(route) = route {
+        // A local read blocks the request's task, so the pages of a search would take turns.
+        if let Some(route) = route.filter(|_| page.nearest.is_none()) {
             let strong = page.consistency() == Consistency::Strong;
             let memory = self.mailboxes.page_memory.reserve(&page, deadline).await;
             let _memory = memory.ok_or_else(|| self.throttled(Throttle::ReadMemory))?;
@@ -644,6 +646,11 @@ impl Database for Client {
         groups
             .map(|group| (group.id, group.range_version))
             .collect()
+    }
+
+    fn partition_end(&self, row: &[u8]) -> Option<Bytes> {
+        let view = self.mailboxes.view.load();
+        view.route(row).map(|route| route.group.end.clone())
     }
 
     async fn latest_revision(&self, deadline: Instant) -> Result<u64, Error> {

@@ -1,53 +1,25 @@
 //! The engine thread, which runs flushes and snapshot installations. Both are slow and end with an
-//! fsync.
+//! fsync, so the thread collects jobs and lets them share one flush.
 
-use std::collections::VecDeque;
+use std::time::{Duration, Instant};
 
 use flume::{Receiver, RecvTimeoutError};
-use kv_core::ids::GroupId;
-use kv_core::reactor::Input;
-use kv_core::store::{Batch, Error, KeyRange, Result, Store};
+use kv_core::reactor::jobs::JobQueue;
+pub use kv_core::reactor::jobs::{Install, Job};
+use kv_core::store::{Error, Store};
 
 use super::disk_full::{RETRY_INTERVAL, SpaceWaiter};
 use super::mailbox::Mailboxes;
 use super::{FatalError, OnFatal};
 
-/// A slow operation on the engine.
-pub enum Job {
-    Flush {
-        reactor: u32,
-        number: u64,
-    },
-    Install {
-        reactor: u32,
-        group: GroupId,
-        stage: u64,
-        clear: Vec<KeyRange>,
-        batch: Batch,
-    },
-}
+/// The minimum time from the start of a round with installations to the next round. Every flush
+/// adds files to level 0, and many small ones would stall writes.
+const INSTALL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a reactor's flush waits for the other reactors to join it.
+const JOIN_TIMEOUT: Duration = Duration::from_millis(50);
 
-impl Job {
-    /// Runs the job. Returns the reactor to notify and the input for it.
-    fn run(&self, store: &dyn Store) -> Result<(u32, Input)> {
-        match self {
-            Job::Flush { reactor, number } => {
-                store.flush().map(|()| (*reactor, Input::Flushed(*number)))
-            }
-            Job::Install {
-                reactor,
-                group,
-                stage,
-                clear,
-                batch,
-            } => store
-                .install(*stage, clear, batch)
-                .map(|()| (*reactor, Input::Installed(*group))),
-        }
-    }
-}
-
-/// Runs jobs until all reactors have stopped.
+/// Runs jobs until all reactors have stopped. No reactor waits for the jobs that are left then, and
+/// the log still has the unflushed data.
 pub fn run(
     store: &dyn Store,
     jobs: &Receiver<Job>,
@@ -55,41 +27,51 @@ pub fn run(
     space_waiter: &SpaceWaiter,
     fatal: &OnFatal,
 ) {
-    // Jobs that failed on a full disk go to the back of this queue, so that an installation without
-    // space cannot block a flush. It is bounded, because a reactor has one flush in progress, and
-    // one installation per group.
-    let mut retries: VecDeque<Job> = VecDeque::new();
-    loop {
-        let job = if retries.is_empty() {
-            match jobs.recv() {
-                Ok(job) => job,
-                Err(_) => return,
-            }
-        } else {
-            match jobs.recv_timeout(RETRY_INTERVAL) {
-                Ok(job) => job,
-                Err(RecvTimeoutError::Timeout) => match retries.pop_front() {
-                    Some(job) => job,
-                    None => continue,
-                },
-                // No reactor waits for these jobs any more, and the log still has the unflushed
-                // data.
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
-        };
-        match job.run(store) {
-            Ok((reactor, input)) => mailboxes.notify(reactor, input),
+    let mut queue = JobQueue::default();
+    let (mut next_round, mut was_full) = (Instant::now(), false);
+    while collect(&mut queue, jobs, mailboxes, next_round).is_some() {
+        if queue.has_installs() {
+            next_round = Instant::now() + INSTALL_INTERVAL;
+        }
+        match queue.run(store, |reactor, input| mailboxes.notify(reactor, input)) {
+            Ok(()) => was_full = false,
             Err(Error::Full(why)) => {
-                if retries.is_empty() {
+                if !std::mem::replace(&mut was_full, true) {
                     tracing::error!(%why, "the disk is full: a flush or a snapshot installation waits for space; free space or enlarge the volume");
                 }
                 space_waiter.report_full();
-                retries.push_back(job);
+                next_round = Instant::now() + RETRY_INTERVAL;
             }
-            Err(error) => {
-                fatal(FatalError::from(error));
-                return;
-            }
+            Err(error) => return fatal(FatalError::from(error)),
+        }
+    }
+}
+
+/// Queues the jobs of a round that begins no earlier than `not_before`. Returns `None` once all
+/// reactors have stopped.
+fn collect(
+    queue: &mut JobQueue,
+    jobs: &Receiver<Job>,
+    mailboxes: &Mailboxes,
+    not_before: Instant,
+) -> Option<()> {
+    if queue.is_empty() {
+        queue.push(jobs.recv().ok()?);
+    }
+    let mut join_deadline = None;
+    loop {
+        let mut deadline = not_before;
+        if (1..mailboxes.reactors() as usize).contains(&queue.flushes()) {
+            deadline = deadline.max(*join_deadline.get_or_insert_with(|| {
+                // A reactor joins the flush in its next step.
+                (0..mailboxes.reactors()).for_each(|reactor| mailboxes.wake(reactor));
+                Instant::now() + JOIN_TIMEOUT
+            }));
+        }
+        match jobs.recv_deadline(deadline) {
+            Ok(job) => queue.push(job),
+            Err(RecvTimeoutError::Timeout) => return Some(()),
+            Err(RecvTimeoutError::Disconnected) => return None,
         }
     }
 }

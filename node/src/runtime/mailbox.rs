@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use flume::{Sender, TrySendError};
+use flume::Sender;
 use kv_core::admission::{Charge, Controller, MemoryKind, Throttle};
 use kv_core::api::regions::ReplicaChange;
 use kv_core::api::{Caller, Error, Operation, Response};
@@ -196,8 +196,8 @@ impl Mailboxes {
     }
 
     /// Sends an input that must not be dropped: the completion of work that the reactor requested,
-    /// or an input from another reactor. Never blocks, because a reactor with a full mailbox may
-    /// itself be waiting for the caller.
+    /// an input from another reactor, or a change of the node's state. Never blocks, because a
+    /// reactor with a full mailbox may itself be waiting for the caller.
     pub(super) fn notify(&self, reactor: u32, input: Input) {
         self.notify_charged(reactor, input, Charge::default());
     }
@@ -261,7 +261,6 @@ impl Mailboxes {
     }
 
     /// Tells all reactors whether to reject writes because the disk is nearly full. Never blocks.
-    /// If a mailbox is full, as when its reactor waits for space, the next call tries again.
     pub fn reject_writes(&self, reject: bool) {
         self.broadcast_flag(&self.reject_writes, reject, Input::RejectWrites);
     }
@@ -283,13 +282,8 @@ impl Mailboxes {
     }
 
     fn broadcast_flag(&self, flag: &AtomicBool, reject: bool, input: fn(bool) -> Input) {
-        if flag.swap(reject, Ordering::Relaxed) == reject {
-            return;
-        }
-        for sender in &self.senders {
-            if let Err(TrySendError::Full(_)) = sender.try_send(Event::Input(input(reject))) {
-                flag.store(!reject, Ordering::Relaxed);
-            }
+        if flag.swap(reject, Ordering::Relaxed) != reject {
+            (0..self.reactors()).for_each(|reactor| self.notify(reactor, input(reject)));
         }
     }
 
@@ -301,8 +295,7 @@ impl Mailboxes {
         }
         tracing::info!(nodes = ?suspects.iter().map(|node| node.0).collect::<Vec<_>>(), "the set of nodes suspected to be down changed");
         for reactor in 0..self.reactors() {
-            // This is only a hint, so a reactor with a full mailbox can miss it.
-            let _ = self.to_reactor(reactor, Event::Input(Input::Suspects(suspects.clone())));
+            self.notify(reactor, Input::Suspects(suspects.clone()));
         }
         *known = suspects;
     }

@@ -12,6 +12,7 @@
 //! - [`mailbox`]: the channels into the reactors.
 //! - `log_thread` and `engine_thread`: the threads for log appends, flushes and installations.
 //! - `health_thread`: the thread that compares the node with its peers.
+//! - `backlog_thread`: the thread that measures how far the engine is behind.
 //! - [`reads`]: engine reads with bounded latency and memory.
 //! - `read_errors`: keeps the node running after a bad block.
 //! - [`large_responses`]: limits the memory and CPU time of large responses.
@@ -25,6 +26,7 @@
 //! - A reactor may wait for the log, the engine and the disk. None of these, and no other reactor,
 //!   ever waits for a reactor.
 
+mod backlog_thread;
 pub mod clock;
 mod disk_full;
 mod engine_thread;
@@ -176,6 +178,7 @@ impl Config {
         flush_log_bytes: usize,
         reservations: Arc<reactor::RangeReservations>,
         snapshot_bandwidth: Arc<reactor::SnapshotBandwidth>,
+        flushes: Arc<reactor::SharedFlushes>,
         mailboxes: &Mailboxes,
         has_synced_writes: Arc<AtomicBool>,
     ) -> reactor::Config {
@@ -196,6 +199,7 @@ impl Config {
             },
             reservations,
             snapshot_bandwidth,
+            flushes,
             admission: mailboxes.admission.clone(),
             health: mailboxes.health.clone(),
             has_synced_writes,
@@ -210,7 +214,7 @@ pub struct Runtime {
     reactors: Vec<tokio::task::JoinHandle<()>>,
     threads: Vec<JoinHandle<()>>,
     space_waiter: SpaceWaiter,
-    /// Dropped to stop the health thread.
+    /// Dropped to stop the health thread and the backlog thread.
     stop_health: flume::Sender<()>,
 }
 
@@ -314,13 +318,12 @@ impl Prepared {
             reactor::RangeReservations::recovered(&*store, &logs).map_err(StartError::Recover)?;
         let reservations = Arc::new(reservations);
         let snapshot_bandwidth = Arc::new(reactor::SnapshotBandwidth::default());
+        let flushes = Arc::new(reactor::SharedFlushes::default());
         let has_synced_writes = Arc::new(AtomicBool::new(false));
         let log_bytes = flush_log_bytes(Memory::detect().usable(), config.reactors);
         let now = mailboxes.clock.now();
-        let (mut reactors, mut threads) = (Vec::new(), Vec::new());
+        let (mut tasks, mut threads) = (Vec::new(), Vec::new());
         let (engine_sender, engine_receiver) = bounded(ENGINE_JOBS);
-        // Load the view once, because the first reactor may publish a new one while the last is
-        // still recovering.
         let seen = mailboxes.view();
         for (number, (receiver, notifications)) in receivers.into_iter().enumerate() {
             let reactor_config = config.for_reactor(
@@ -328,6 +331,7 @@ impl Prepared {
                 log_bytes,
                 reservations.clone(),
                 snapshot_bandwidth.clone(),
+                flushes.clone(),
                 &mailboxes,
                 has_synced_writes.clone(),
             );
@@ -353,9 +357,17 @@ impl Prepared {
                 next_token: 0,
                 reads: Default::default(),
             };
-            reactors.push(tokio::spawn(task.run()));
+            tasks.push(task);
         }
+        // No reactor runs until all have recovered. One that replays a split would otherwise change
+        // the engine, which another then reads together with the logs from before that change.
+        let reactors = tasks.into_iter().map(|task| tokio::spawn(task.run()));
+        let reactors = reactors.collect();
         let (stop_health, stopped) = bounded(0);
+        let (engine, monitor, stop) = (store.clone(), mailboxes.health.clone(), stopped.clone());
+        threads.push(spawn("backlog".into(), move || {
+            backlog_thread::run(&*engine, &monitor, &stop)
+        })?);
         let (thread_mailboxes, engine, stop) = (mailboxes.clone(), store.clone(), fatal.clone());
         threads.push(spawn("health".into(), move || {
             health_thread::run(&*engine, &*network, &stopped, &thread_mailboxes, &stop)

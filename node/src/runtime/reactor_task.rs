@@ -115,6 +115,8 @@ impl ReactorTask {
         // The first step replays the log and produces the outputs of the startup.
         let mut more = block_in_place(|| self.step(&mut inputs));
         let mut timer = pin!(sleep(Duration::ZERO));
+        let cores = tokio::runtime::Handle::current().metrics().num_workers() as u32;
+        let mut busy_us = 0;
         loop {
             if !more && !self.wait(timer.as_mut(), &mut inputs).await {
                 return;
@@ -132,12 +134,16 @@ impl ReactorTask {
                 self.cancel_abandoned(&mut inputs);
                 if now >= measured_at + CPU_INTERVAL_US {
                     let (elapsed, spent) = (now - measured_at, self.mailboxes.clock.cpu_time_us());
-                    let rate = spent.saturating_sub(measured) * 1_000_000 / elapsed;
-                    inputs.push(Input::CpuUsage(rate));
+                    inputs.push(Input::CpuUsage {
+                        node_us: spent.saturating_sub(measured) * 1_000_000 / elapsed,
+                        cores,
+                        busy_us: std::mem::take(&mut busy_us) * 1_000_000 / elapsed,
+                    });
                     (measured_at, measured) = (now, spent);
                 }
             }
             more = (0..STEPS_PER_YIELD).all(|_| self.step(&mut inputs));
+            busy_us += self.mailboxes.clock.mono_us() - now;
         }
     }
 
@@ -400,13 +406,13 @@ impl ReactorTask {
             } => {
                 submit(
                     &self.engine,
-                    engine_thread::Job::Install {
+                    engine_thread::Job::Install(engine_thread::Install {
                         reactor: self.number,
                         group,
                         stage,
                         clear,
                         batch,
-                    },
+                    }),
                 );
             }
             Output::Stage { stage, pairs } => {

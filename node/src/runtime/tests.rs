@@ -59,6 +59,26 @@ fn flush_threshold_scales_with_memory() {
 }
 
 #[test]
+fn all_reactors_learn_that_space_is_back_although_one_mailbox_is_full() {
+    let prepared = Prepared::new(&Config {
+        reactors: 2,
+        ..config()
+    });
+    while prepared.mailboxes.to_reactor(1, Event::Wake).is_ok() {}
+    for reject in [true, true, false, false] {
+        prepared.mailboxes.reject_writes(reject);
+    }
+    for (_, notifications) in &prepared.receivers {
+        let inputs: Vec<Input> = notifications.try_iter().map(|(input, _)| input).collect();
+        let is_expected = matches!(
+            inputs[..],
+            [Input::RejectWrites(true), Input::RejectWrites(false)]
+        );
+        assert!(is_expected, "{inputs:?}");
+    }
+}
+
+#[test]
 fn full_mailbox_does_not_block_the_log_thread() {
     let Prepared {
         mailboxes,
@@ -210,6 +230,34 @@ fn full_mailbox_does_not_block_the_engine_thread() {
     engine.join().unwrap();
 }
 
+#[test]
+fn flush_wakes_the_other_reactors_and_does_not_depend_on_them() {
+    let config = Config {
+        reactors: 2,
+        ..config()
+    };
+    let Prepared {
+        mailboxes,
+        receivers,
+        ..
+    } = Prepared::new(&config);
+    let (jobs, receiver) = bounded(1);
+    let engine = thread::spawn(move || {
+        let store = MemoryStore::default();
+        engine_thread::run(&store, &receiver, &mailboxes, &space_waiter(), &fatal());
+    });
+    let (reactor, number) = (0, 1);
+    jobs.send(engine_thread::Job::Flush { reactor, number })
+        .unwrap();
+    let event = receivers[1].0.recv_timeout(TIMEOUT);
+    assert!(matches!(event, Ok(Event::Wake)));
+    let input = receivers[0].1.recv_timeout(TIMEOUT);
+    assert!(matches!(input, Ok((Input::Flushed(1), _))));
+    assert!(receivers[1].1.is_empty(), "this reactor has not joined");
+    drop(jobs);
+    engine.join().unwrap();
+}
+
 #[tokio::test]
 async fn inspect_skips_stalled_reactors() {
     let prepared = Prepared::new(&config());
@@ -234,6 +282,7 @@ fn reactor_task(
     let reactor_config = config().for_reactor(
         0,
         0,
+        Arc::default(),
         Arc::default(),
         Arc::default(),
         &mailboxes,

@@ -46,7 +46,7 @@ impl Node {
             buffer_scale,
             ..
         } = open_dir(config.data_dir.clone(), Some(identity), &config.copied_from)?;
-        let disk = Disk::open(dir, space, buffer_scale)?;
+        let disk = Disk::open(dir, space, buffer_scale, threads)?;
         let listener = listen(config.listen.dynamo).await?;
         let kv_listener = listen(config.listen.kv).await?;
         let metrics_listener = listen(config.listen.metrics).await?;

@@ -94,7 +94,7 @@ impl Node {
             buffer_scale,
         } = open_dir(path, None, &[])?;
         let fresh = !dir.engine().exists();
-        let disk = Disk::open(dir, space, buffer_scale)?;
+        let disk = Disk::open(dir, space, buffer_scale, 1)?;
         let mut tuning = Tuning::default();
         if !config.ttl_interval.is_zero() {
             tuning.ttl_interval_us = config.ttl_interval.as_micros() as u64;

@@ -14,7 +14,7 @@ use super::failure::{Failure, retire};
 use crate::exit::ExitStatus;
 use crate::machine::Memory;
 use crate::storage::space::file_system_space;
-use crate::storage::{DataDir, EngineLog, LogConfig, OpenError, RocksStore, SpaceMonitor, buffers};
+use crate::storage::{DataDir, EngineLog, OpenError, RocksStore, SpaceMonitor, buffers};
 
 /// An open data directory whose identity is verified and whose incarnation has been incremented.
 pub(super) struct Opened {
@@ -97,8 +97,9 @@ impl Disk {
         dir: DataDir,
         space: SpaceMonitor,
         buffer_scale: usize,
+        cores: usize,
     ) -> Result<Disk, Failure> {
-        let stores = Self::stores(&dir, buffer_scale);
+        let stores = Self::stores(&dir, buffer_scale, cores);
         let (log, store) = stores.inspect_err(|failure| retire(dir.path(), failure))?;
         Ok(Disk {
             dir,
@@ -108,9 +109,9 @@ impl Disk {
         })
     }
 
-    fn stores(dir: &DataDir, buffer_scale: usize) -> Result<Stores, Failure> {
-        let log = EngineLog::open(dir.log(), &LogConfig::default())?;
-        let config = buffers::engine(Memory::detect(), buffer_scale);
+    fn stores(dir: &DataDir, buffer_scale: usize, cores: usize) -> Result<Stores, Failure> {
+        let log = EngineLog::open(dir.log(), &buffers::log(buffer_scale))?;
+        let config = buffers::engine(Memory::detect(), buffer_scale, cores);
         let store = RocksStore::open(dir.engine(), dir.staging(), &config)?;
         Ok((Arc::new(log), Arc::new(store)))
     }

@@ -6,7 +6,7 @@
 //! - [`log`]: the Raft logs, in raft-engine (`log/`).
 //! - [`rocks`]: the storage engine, RocksDB (`engine/` and `staging/`).
 //! - [`space`]: free space monitoring and the ballast file.
-//! - [`buffers`]: write buffer sizes.
+//! - [`buffers`]: the sizes of the engine and the log on this node.
 //! - [`memory_dir`]: a temporary data directory for development.
 
 pub mod buffers;

@@ -26,9 +26,12 @@ pub struct NodeMetrics {
     snapshots_installed: CopiedCounter,
     truncations: CopiedCounter,
     read_indexes: CopiedCounter,
+    chained_writes: CopiedCounter,
     expired_leases: CopiedCounter,
     follower_leases: CopiedCounter,
     stale_routes: CopiedCounter,
+    same_zone_reads: CopiedCounter,
+    cross_zone_reads: CopiedCounter,
     bad_frames: CopiedCounter,
     replays: CopiedCounter,
     scrubbed_bytes: CopiedCounter,
@@ -39,6 +42,7 @@ pub struct NodeMetrics {
     intents_resolved: CopiedCounter,
     index_lag: Seconds,
     clock_offset: Seconds,
+    reactor_busy: Gauge<f64, AtomicU64>,
     replicas: IntGauge,
     leaders: IntGauge,
     leaderless: IntGauge,
@@ -134,6 +138,11 @@ impl NodeMetrics {
             &self.truncations,
         );
         count(
+            "chained_writes",
+            "Writes that shared a log entry with an earlier write to the same item. A high rate indicates a hot item",
+            &self.chained_writes,
+        );
+        count(
             "raft_read_indexes",
             "Strongly consistent reads that needed a quorum round trip (ReadIndex) instead of a lease",
             &self.read_indexes,
@@ -152,6 +161,16 @@ impl NodeMetrics {
             "stale_routes",
             "Forwarded requests rejected because the sender's partition metadata was outdated",
             &self.stale_routes,
+        );
+        count(
+            "same_zone_reads",
+            "Eventually consistent reads of Raft tables that this node forwarded to another node in its zone",
+            &self.same_zone_reads,
+        );
+        count(
+            "cross_zone_reads",
+            "Eventually consistent reads of Raft tables that this node forwarded to another zone, because no replica in its own zone could serve them",
+            &self.cross_zone_reads,
         );
         count(
             "bad_frames",
@@ -212,6 +231,11 @@ impl NodeMetrics {
             "Median wall clock time of the nodes minus this node's; positive if this node's clock is behind",
             Unit::Seconds,
             self.clock_offset.clone(),
+        );
+        registry.register(
+            "reactor_busy_ratio",
+            "Share of the last second in which the busiest reactor was working",
+            self.reactor_busy.clone(),
         );
         let mut register_gauge =
             |name: &str, help: &str, gauge: &IntGauge| registry.register(name, help, gauge.clone());
@@ -307,15 +331,22 @@ impl NodeMetrics {
         set_counter(&self.intents_resolved, sum(&|r| r.0.intents_resolved));
         let lag = reports.iter().map(|r| r.0.index_lag_ms).max();
         self.index_lag.set(lag.unwrap_or(0) as f64 / 1000.0);
+        let busy_us = reports.iter().map(|r| r.0.busy_us).max();
+        self.reactor_busy.set(busy_us.unwrap_or(0) as f64 / 1e6);
         set_counter(&self.applied, sum(&|r| r.0.applied));
-        set_counter(&self.flushes, sum(&|r| r.0.flushes));
+        // The reactors share their flushes, so each of them counts nearly all.
+        let flushes = reports.iter().map(|r| r.0.flushes).max();
+        set_counter(&self.flushes, flushes.unwrap_or(0));
         set_counter(&self.snapshots_sent, sum(&|r| r.0.snapshots_sent));
         set_counter(&self.snapshots_installed, sum(&|r| r.0.snapshots_installed));
         set_counter(&self.truncations, sum(&|r| r.0.truncations));
+        set_counter(&self.chained_writes, sum(&|r| r.0.chained_writes));
         set_counter(&self.read_indexes, sum(&|r| r.0.read_indexes));
         set_counter(&self.follower_leases, sum(&|r| r.0.follower_leases));
         set_counter(&self.expired_leases, sum(&|r| r.0.expired_leases));
         set_counter(&self.stale_routes, sum(&|r| r.0.stale_routes));
+        set_counter(&self.same_zone_reads, sum(&|r| r.0.same_zone_reads));
+        set_counter(&self.cross_zone_reads, sum(&|r| r.0.cross_zone_reads));
         set_counter(&self.bad_frames, sum(&|r| r.0.bad_frames));
         set_counter(&self.replays, sum(&|r| r.0.replays));
         set_counter(&self.scrubbed_bytes, sum(&|r| r.0.scrubbed_bytes));

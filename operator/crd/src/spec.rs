@@ -419,7 +419,8 @@ pub struct Rebalance {
     /// Maximum rebalancing bandwidth per node, in bytes per second. Minimum: 1. Default: no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_per_second: Option<i64>,
-    /// Maximum number of replicas that a node receives concurrently, from 1 to 64. Default: 2.
+    /// Maximum number of large replicas that a node receives concurrently, from 1 to 64. A replica
+    /// below 32 MiB counts in proportion to its size, and at least as a 32nd. Default: 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moves_per_node: Option<i32>,
     /// Whether to pause moves that only improve the balance. Drains continue. Default: false.

@@ -13,13 +13,17 @@ import textwrap
 from pathlib import Path
 
 #: The sections of the page, with the benchmarks whose tables they show. `make bench` runs these.
+#: A last section has the tables of all other benchmarks that have stored results.
 SECTIONS = {
-    "Against etcd": ["cluster"],
+    "Against etcd": ["cluster", "mixed", "latency"],
     "One node": ["get", "put", "query"],
+    "Hot items and returned items": ["counters", "returned"],
     "Loading and scanning": ["batch", "scan"],
-    "YCSB": ["ycsb"],
-    "More data than memory": ["large"],
+    "Vector search": ["vectors"],
+    "YCSB": ["ycsb", "consistency"],
+    "More data than memory": ["large", "volume"],
     "How cost grows": ["nodes", "partitions", "messages"],
+    "The cache tier": ["cache", "writeback"],
 }
 PARTS = [part for parts in SECTIONS.values() for part in parts]
 #: The README shows the first plot of this benchmark.
@@ -45,6 +49,7 @@ Unless a table or a command says otherwise, the measurements follow these rules:
   servers' CPU time per operation, which includes all replicas, as well as the throughput.
 - Every system has its default settings. Each item has three replicas in a cluster, and a write is
   acknowledged only after it is synced to disk.
+- A node of a cluster has one reactor for every three cores of the machine, rounded up.
 - The load generator has 64 connections. Each sends its next request after it has checked the
   previous response. Latencies are therefore those of a saturated system, and a stall delays only
   the requests that are in flight.
@@ -67,14 +72,12 @@ TARGETS = """\
 ## Targets
 
 These are the project's goals. A ratio carries over to other machines better than an absolute figure
-does. The benchmarks of [the cache tier](operations/cache.md),
-[leaderless tables](concepts/leaderless-tables.md) and [pipelines](operations/pipelines.md) appear
-only in this table.
+does. The sections below also have measurements without a target.
 """
 
 
 def paragraph(text):
-    return textwrap.fill(text, 100, break_long_words=False, break_on_hyphens=False) + "\n"
+    return textwrap.fill(text.strip(), 100, break_long_words=False, break_on_hyphens=False) + "\n"
 
 
 def markdown_table(header, rows, has_numbers=False):
@@ -107,7 +110,7 @@ def plot(table, file):
         values = [dict(cells).get(column) for _, cells in table["rows"]]
         bars = panel.barh(names, [value or 0 for value in values], color=colors)
         panel.bar_label(bars, [number(value) for value in values], padding=3)
-        is_higher_better = column.startswith(("Operations per", "Items per"))
+        is_higher_better = column.startswith(("Operations per", "Items per", "MB per"))
         panel.set_title(f"{column}\n({'higher' if is_higher_better else 'lower'} is better)", size=9)
         panel.margins(x=0.25)
         panel.set_xticks([])
@@ -137,7 +140,8 @@ def results_of(part, results):
             yield f"![Bars for the table below](benchmarks/{name})\n"
         columns = list(dict.fromkeys(column for _, cells in table["rows"] for column, _ in cells))
         rows = [[n, *(number(dict(cells).get(c)) for c in columns)] for n, cells in table["rows"]]
-        yield markdown_table(["", *columns], rows, has_numbers=True)
+        if rows:
+            yield markdown_table(["", *columns], rows, has_numbers=True)
         yield from map(paragraph, table["notes"])
         percent = results[part]["stolen_percent"] or 0
         if percent >= STOLEN_PERCENT and any(column.startswith("p99") for column in columns):
@@ -181,7 +185,8 @@ def stolen(percent):
 def page(results):
     """Returns the text of the page. `results` has the stored results by benchmark."""
     blocks = [METHOD, *targets(results)]
-    for title, parts in SECTIONS.items():
+    others = [part for part, result in results.items() if part not in PARTS and result["tables"]]
+    for title, parts in (SECTIONS | ({"Other benchmarks": others} if others else {})).items():
         blocks.append(f"## {title}\n")
         blocks += [block for part in parts for block in results_of(part, results)]
     return "\n".join([*blocks, *provenance(results)])

@@ -87,11 +87,14 @@ impl MemoryLimits {
 
     /// Returns the commands that move a shell into a cgroup of its own. A node sizes its caches at
     /// startup, so it must have its limit by then.
+    ///
+    /// The cgroup is named after the working directory, which is the node's. A restarted node thus
+    /// returns to the cgroup that holds its page cache.
     pub fn script(&self) -> String {
         let (parent, file, bytes) = (self.parent.display(), self.limit_file, self.bytes);
         format!(
-            "mkdir {parent}/$$\necho {bytes} > {parent}/$$/{file}\n\
-             echo $$ > {parent}/$$/cgroup.procs"
+            "group={parent}/$(basename \"$(pwd)\")\nmkdir -p \"$group\"\n\
+             echo {bytes} > \"$group/{file}\"\necho $$ > \"$group/cgroup.procs\""
         )
     }
 }

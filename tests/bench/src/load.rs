@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::process::{cpu_seconds, total_cpu_seconds};
@@ -22,22 +23,85 @@ const WARMING: u8 = 0;
 const MEASURING: u8 = 1;
 const DONE: u8 = 2;
 
+/// The number of throttled requests that the clients of this process have retried.
+static THROTTLED: AtomicU64 = AtomicU64::new(0);
+
+/// Counts a throttled request that a client is about to retry.
+pub fn count_throttled() {
+    THROTTLED.fetch_add(1, Ordering::Relaxed);
+}
+
+/// Returns the number of throttled requests since the start of this process.
+pub fn throttled() -> u64 {
+    THROTTLED.load(Ordering::Relaxed)
+}
+
 /// One connection of a load generator.
 pub trait Connection: Send + 'static {
     /// Sends the request for key `n` and checks the response.
     fn call(&mut self, n: u64) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
-/// The results of a closed-loop run. Times are in µs per operation.
+/// The results of a run. Times are in µs per operation.
 #[derive(Clone, Debug)]
 pub struct Measured {
     pub per_second: f64,
     pub p50_us: u32,
     pub p99_us: u32,
     pub p999_us: u32,
+    pub max_us: u32,
     /// The CPU time of all servers together.
     pub server_us: f64,
     pub client_us: f64,
+    /// The number of attempts that were throttled and retried.
+    pub throttled: u64,
+}
+
+/// The totals at the start or the end of a measurement.
+#[derive(Clone, Copy, Debug)]
+struct Totals {
+    at: Instant,
+    server_seconds: f64,
+    client_seconds: f64,
+    throttled: u64,
+}
+
+impl Totals {
+    fn now(servers: &[u32]) -> anyhow::Result<Totals> {
+        Ok(Totals {
+            server_seconds: total_cpu_seconds(servers)?,
+            client_seconds: cpu_seconds(std::process::id())?,
+            throttled: throttled(),
+            at: Instant::now(),
+        })
+    }
+}
+
+/// The tasks of all connections. Each returns its latencies in µs.
+type Workers = JoinSet<anyhow::Result<Vec<u32>>>;
+
+async fn latencies_of(mut workers: Workers) -> anyhow::Result<Vec<u32>> {
+    let mut all = Vec::new();
+    while let Some(worker) = workers.join_next().await {
+        all.extend(worker.context("a connection task failed")??);
+    }
+    Ok(all)
+}
+
+fn summarize(mut latencies: Vec<u32>, before: Totals, after: Totals) -> anyhow::Result<Measured> {
+    latencies.sort_unstable();
+    let max_us = *latencies.last().context("no request succeeded")?;
+    let count = latencies.len() as f64;
+    Ok(Measured {
+        per_second: count / (after.at - before.at).as_secs_f64(),
+        p50_us: percentile(&latencies, 500),
+        p99_us: percentile(&latencies, 990),
+        p999_us: percentile(&latencies, 999),
+        max_us,
+        server_us: (after.server_seconds - before.server_seconds) / count * 1e6,
+        client_us: (after.client_seconds - before.client_seconds) / count * 1e6,
+        throttled: after.throttled - before.throttled,
+    })
 }
 
 /// Runs a closed loop over `keys` keys for `time`. `servers` are the IDs of the processes whose CPU
@@ -65,32 +129,65 @@ pub async fn drive_after<C: Connection>(
         // A run that repeated the keys of the previous one would find them in the caches.
         tasks.spawn(work(connection, rand::random(), keys, phase.clone()));
     }
-    let own = std::process::id();
-    let cpu =
-        || -> anyhow::Result<(f64, f64)> { Ok((total_cpu_seconds(servers)?, cpu_seconds(own)?)) };
     tokio::time::sleep(warm_up).await;
-    let (before, began) = (cpu()?, Instant::now());
+    let before = Totals::now(servers)?;
     phase.store(MEASURING, Ordering::Relaxed);
     tokio::time::sleep(time).await;
     phase.store(DONE, Ordering::Relaxed);
-    let (after, took) = (cpu()?, began.elapsed().as_secs_f64());
-    let mut all = Vec::new();
-    while let Some(worker) = tasks.join_next().await {
-        all.extend(worker.context("a connection task failed")??);
+    let after = Totals::now(servers)?;
+    summarize(latencies_of(tasks).await?, before, after)
+}
+
+/// Like [`drive_after`], but runs an open loop of `per_second` requests per second.
+///
+/// A latency counts from the time at which its request was due, so it includes every delay of the
+/// client. The measurement ends with the last response.
+pub async fn drive_at_rate<C: Connection>(
+    per_second: f64,
+    warm_up: Duration,
+    connections: Vec<C>,
+    keys: u64,
+    servers: &[u32],
+    time: Duration,
+) -> anyhow::Result<Measured> {
+    let count_in = |time: Duration| (time.as_secs_f64() * per_second) as u64;
+    let (first_measured, count) = (count_in(warm_up), count_in(warm_up + time));
+    let began = Instant::now();
+    let due = move |number: u64| began + Duration::from_secs_f64(number as f64 / per_second);
+    // Each permit stands for a request that is due.
+    let (permits, numbers) = (Arc::new(Semaphore::new(0)), Arc::new(AtomicU64::new(0)));
+    let mut tasks = Workers::new();
+    for mut connection in connections {
+        let (permits, numbers) = (permits.clone(), numbers.clone());
+        tasks.spawn(async move {
+            let mut latencies = Vec::new();
+            loop {
+                permits.acquire().await?.forget();
+                let number = numbers.fetch_add(1, Ordering::Relaxed);
+                if number >= count {
+                    return anyhow::Ok(latencies);
+                }
+                connection.call(rand::random_range(0..keys)).await?;
+                if number >= first_measured {
+                    latencies.push(due(number).elapsed().as_micros() as u32);
+                }
+            }
+        });
     }
-    if all.is_empty() {
-        bail!("no request succeeded");
-    }
-    all.sort_unstable();
-    let count = all.len() as f64;
-    Ok(Measured {
-        per_second: count / took,
-        p50_us: percentile(&all, 500),
-        p99_us: percentile(&all, 990),
-        p999_us: percentile(&all, 999),
-        server_us: (after.0 - before.0) / count * 1e6,
-        client_us: (after.1 - before.1) / count * 1e6,
-    })
+    let workers = tasks.len();
+    // Tokio's timers round up to whole milliseconds, which is longer than a read takes.
+    std::thread::spawn(move || {
+        for number in 0..count {
+            std::thread::sleep(due(number).saturating_duration_since(Instant::now()));
+            permits.add_permits(1);
+        }
+        // These permits end the tasks.
+        permits.add_permits(workers);
+    });
+    tokio::time::sleep_until(due(first_measured).into()).await;
+    let before = Totals::now(servers)?;
+    let latencies = latencies_of(tasks).await?;
+    summarize(latencies, before, Totals::now(servers)?)
 }
 
 /// Runs one connection's loop, and returns its latencies in µs.
@@ -277,25 +374,43 @@ pub fn median(runs: Vec<Measured>) -> Measured {
         p50_us: of(|run| run.p50_us.into()) as u32,
         p99_us: of(|run| run.p99_us.into()) as u32,
         p999_us: of(|run| run.p999_us.into()) as u32,
+        max_us: of(|run| run.max_us.into()) as u32,
         server_us: of(|run| run.server_us),
         client_us: of(|run| run.client_us),
+        throttled: of(|run| run.throttled as f64) as u64,
     }
 }
 
 /// Writes each of the keys `0..keys` once, using all connections.
 pub async fn fill<C: Connection>(connections: Vec<C>, keys: u64) -> anyhow::Result<()> {
-    let count = connections.len() as u64;
-    let mut tasks = JoinSet::new();
+    latencies_of(call_each(connections, keys)).await.map(drop)
+}
+
+/// Like [`fill`], but measures the requests. `servers` are the IDs of the processes whose CPU time
+/// is measured.
+pub async fn drive_each<C: Connection>(
+    connections: Vec<C>,
+    keys: u64,
+    servers: &[u32],
+) -> anyhow::Result<Measured> {
+    let before = Totals::now(servers)?;
+    let latencies = latencies_of(call_each(connections, keys)).await?;
+    summarize(latencies, before, Totals::now(servers)?)
+}
+
+fn call_each<C: Connection>(connections: Vec<C>, keys: u64) -> Workers {
+    let count = connections.len();
+    let mut tasks = Workers::new();
     for (number, mut connection) in connections.into_iter().enumerate() {
         tasks.spawn(async move {
-            for key in (number as u64..keys).step_by(count as usize) {
+            let mut latencies = Vec::new();
+            for key in (number as u64..keys).step_by(count) {
+                let begin = Instant::now();
                 connection.call(key).await?;
+                latencies.push(begin.elapsed().as_micros() as u32);
             }
-            anyhow::Ok(())
+            anyhow::Ok(latencies)
         });
     }
-    while let Some(worker) = tasks.join_next().await {
-        worker??;
-    }
-    Ok(())
+    tasks
 }

@@ -11,6 +11,7 @@
 //! - [`load`]: closed and open loops, with 64 connections by default.
 //! - [`proxy`]: a slow link between regions.
 //! - [`report`]: prints and saves the results, and whether they meet the targets.
+//! - [`slow_disk`]: adds a delay to the syncs of servers.
 
 mod cases;
 mod cgroup;
@@ -19,6 +20,7 @@ mod load;
 mod process;
 mod proxy;
 mod report;
+mod slow_disk;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -60,17 +62,31 @@ enum Part {
     Put,
     /// Three nodes: durable puts and linearizable reads of 100 B and 1 KB, against etcd.
     Cluster,
+    /// Three nodes: 95% linearizable reads and 5% puts, against etcd.
+    Mixed,
+    /// Three nodes: the latency at a fixed rate of half the capacity, against etcd.
+    Latency,
+    /// ADD on one item, on Zipfian keys and on uniform keys, with slow syncs.
+    Counters,
+    /// The rate at which writes return items, on nodes with 512 MiB. Needs root.
+    Returned,
     /// Loading three nodes with BatchWriteItem, against single puts.
     Batch,
     /// A Scan that counts items, from one client.
     Scan,
     /// The YCSB workloads A to F, with Zipfian and uniform keys.
     Ycsb,
+    /// YCSB B with strongly and with eventually consistent reads.
+    Consistency,
+    /// An exact search among vectors of 768 dimensions on six nodes.
+    Vectors,
     /// A data set that is four times as large as the nodes' memory. Needs root.
     Large,
+    /// Writes, the restart after kill -9, and reads of one node with 20 GiB. Needs root.
+    Volume,
     /// The cost of requests and of rebalancing with 3, 6 and 9 nodes.
     Nodes,
-    /// The same with 10 partitions, 1,000, and the most that the machine sustains.
+    /// The same with three nodes, from 10 partitions to the most that the machine sustains.
     Partitions,
     /// The simulator's frame counts for clusters of up to 48 nodes.
     Messages,
@@ -112,6 +128,8 @@ enum Part {
     Regions,
     /// Hits, repeated queries and invalidations of a proxy, against the cluster.
     Cache,
+    /// Puts to one item through a proxy with each write policy, against direct puts.
+    Writeback,
     /// Throughput limits, fairness between tables, and the CPU time of admission.
     Capacity,
     /// Leaderless tables: puts against a Raft table, kill -9, and a repair.
@@ -134,6 +152,31 @@ pub struct Setup {
     /// The number of runs per system. Systems alternate, and medians are reported.
     #[arg(long, default_value_t = 3)]
     runs: usize,
+    /// The number of reactors of each node of a cluster [default: a third of the cores, rounded
+    /// up, or all cores for `volume`].
+    #[arg(long)]
+    reactors: Option<usize>,
+    /// The number of keys in the comparisons with etcd. With the default and values of 1 KB, the
+    /// memtables and the row cache of a small machine hold only some of them.
+    #[arg(long, default_value_t = 100_000)]
+    cluster_keys: u64,
+    /// The delay that `counters` and `writeback` add to each sync, in ms.
+    #[arg(long, default_value_t = 2)]
+    sync_ms: u32,
+    /// The number of vectors that are searched.
+    #[arg(long, default_value_t = 50_000)]
+    vectors: u64,
+    /// The numbers of partitions that `partitions` tries in turn, as multiples of 10. A node holds
+    /// at most 32,768 replicas.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "10,1000,8000,16000,32000"
+    )]
+    partitions: Vec<usize>,
+    /// The longest time for which `nodes` and `partitions` wait for rebalancing, in seconds.
+    #[arg(long, default_value_t = 600)]
+    rebalance_seconds: u64,
     /// The size of the snapshot, in MiB.
     #[arg(long, default_value_t = 1024)]
     snapshot_mib: u64,
@@ -152,6 +195,9 @@ pub struct Setup {
     /// The size of the large data set, in MiB. Each of three nodes stores all of it.
     #[arg(long, default_value_t = 2048)]
     large_mib: u64,
+    /// The size of the data on the node of `volume`, in MiB.
+    #[arg(long, default_value_t = 20 * 1024)]
+    volume_mib: u64,
     /// Run only the hot-range workloads whose name contains this text, such as "reads at leaders".
     #[arg(long, default_value = "")]
     heat_load: String,
@@ -182,6 +228,12 @@ impl Setup {
 
     fn time(&self) -> Duration {
         Duration::from_secs_f64(self.seconds)
+    }
+
+    /// Returns the number of reactors of a node. By default, `nodes` nodes share the cores.
+    fn reactors(&self, nodes: usize) -> usize {
+        let cores = std::thread::available_parallelism().map_or(1, |n| n.get());
+        self.reactors.unwrap_or(cores.div_ceil(nodes))
     }
 
     fn kv_node(&self) -> PathBuf {
@@ -339,6 +391,31 @@ async fn run(setup: &Setup) -> anyhow::Result<()> {
 }
 
 async fn run_workloads(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    if setup.wants(Part::Mixed) {
+        cases::cluster::mixed(setup, report)
+            .await
+            .context("mixed")?;
+    }
+    if setup.wants(Part::Latency) {
+        cases::cluster::latency(setup, report)
+            .await
+            .context("latency")?;
+    }
+    if setup.wants(Part::Counters) {
+        cases::counters::run(setup, report)
+            .await
+            .context("counters")?;
+    }
+    if setup.wants(Part::Writeback) {
+        cases::cache::write_back(setup, report)
+            .await
+            .context("writeback")?;
+    }
+    if setup.wants(Part::Returned) {
+        cases::returned::run(setup, report)
+            .await
+            .context("returned")?;
+    }
     if setup.wants(Part::Batch) {
         cases::batch::run(setup, report).await.context("batch")?;
     }
@@ -348,8 +425,21 @@ async fn run_workloads(setup: &Setup, report: &mut Report) -> anyhow::Result<()>
     if setup.wants(Part::Ycsb) {
         cases::ycsb::run(setup, report).await.context("ycsb")?;
     }
+    if setup.wants(Part::Consistency) {
+        cases::ycsb::by_consistency(setup, report)
+            .await
+            .context("consistency")?;
+    }
+    if setup.wants(Part::Vectors) {
+        cases::vectors::run(setup, report)
+            .await
+            .context("vectors")?;
+    }
     if setup.wants(Part::Large) {
         cases::large::run(setup, report).await.context("large")?;
+    }
+    if setup.wants(Part::Volume) {
+        cases::volume::run(setup, report).await.context("volume")?;
     }
     if setup.wants(Part::Nodes) {
         cases::growth::by_nodes(setup, report)

@@ -14,7 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Processes have finished writing if they write less than `QUIET_BYTES` in this time.
 const QUIET: Duration = Duration::from_secs(3);
 const QUIET_BYTES: u64 = 1 << 20;
-const QUIET_TIMEOUT: Duration = Duration::from_secs(600);
+/// Compactions can be far behind after a load of many GiB.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A child process that is stopped when this is dropped.
 #[derive(Debug)]
@@ -156,13 +157,18 @@ pub fn read_bytes(pids: &[u32]) -> anyhow::Result<u64> {
     io_bytes(pids, "read_bytes:")
 }
 
+/// Returns the bytes that the processes have written to files since they started.
+pub fn written_bytes(pids: &[u32]) -> anyhow::Result<u64> {
+    io_bytes(pids, "write_bytes:")
+}
+
 /// Waits until the processes have finished their flushes and compactions. Returns the bytes that
 /// they have written to files since they started.
 pub async fn wait_until_written(pids: &[u32]) -> anyhow::Result<u64> {
-    let (began, mut before) = (Instant::now(), io_bytes(pids, "write_bytes:")?);
+    let (began, mut before) = (Instant::now(), written_bytes(pids)?);
     while began.elapsed() < QUIET_TIMEOUT {
         tokio::time::sleep(QUIET).await;
-        let written = io_bytes(pids, "write_bytes:")?;
+        let written = written_bytes(pids)?;
         if written - before < QUIET_BYTES {
             return Ok(written);
         }

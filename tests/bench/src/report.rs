@@ -10,9 +10,14 @@ use crate::load::Measured;
 
 /// Columns of [`Report::side`].
 pub const THROUGHPUT: &str = "Operations per second";
+pub const P50: &str = "p50 µs";
 pub const P99: &str = "p99 µs";
 pub const P999: &str = "p99.9 µs";
 pub const SERVER_CPU: &str = "Server µs per operation";
+
+/// Columns of the benchmarks that can overload the nodes.
+pub const THROTTLED: &str = "Throttled requests";
+pub const ELECTIONS: &str = "Elections";
 
 /// The percentage of CPU steal time from which latencies mostly reflect the hypervisor.
 const STOLEN_PERCENT: u64 = 5;
@@ -121,7 +126,7 @@ impl Report {
     pub fn side(&mut self, name: &str, measured: &Measured) {
         let values = [
             (THROUGHPUT, measured.per_second),
-            ("p50 µs", measured.p50_us.into()),
+            (P50, measured.p50_us.into()),
             (P99, measured.p99_us.into()),
             (P999, measured.p999_us.into()),
             (SERVER_CPU, measured.server_us),

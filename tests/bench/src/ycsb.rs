@@ -95,7 +95,7 @@ impl Keys {
     }
 
     /// Returns a rank below `records`. Rank 0 is the most popular one.
-    fn rank(&self, records: u64, random: &mut impl Rng) -> u64 {
+    pub fn rank(&self, records: u64, random: &mut impl Rng) -> u64 {
         match self {
             Keys::Uniform => random.random_range(0..records),
             Keys::Zipfian(sums) => {

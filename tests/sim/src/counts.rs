@@ -36,8 +36,8 @@ counts! {
     splits_requested, splits, early_votes, children_existing, children_replayed, children_discarded, snapshots_overlapping,
     splits_of_stuck_leaders, splits_with_lost_responses, splits_of_absent_followers, splits_over_snapshots, splits_by_size,
     restart_locks_requested, restart_locks_granted, restart_locks_rejected, restarts_under_lock, clock_skew_rejections, dedup_table_full,
-    health_events, relayed_frames,
-    meta_snapshot_pages, meta_history_pages, barriers, batched_writes,
+    health_events, relayed_frames, same_zone_reads, cross_zone_reads,
+    meta_snapshot_pages, meta_history_pages, barriers, batched_writes, chained_writes,
     joined, joins_undone, removed, replaced, replication_factor_changes, reductions_to_one_replica, marked_failed, overdue,
 }
 
@@ -58,6 +58,7 @@ impl Counts {
             duplicate_requests,
             clock_skew_rejections,
             dedup_table_full,
+            chained_writes,
             expired_leases,
             read_indexes,
             follower_leases,
@@ -66,6 +67,8 @@ impl Counts {
             applied: _,
             flushes,
             stale_routes,
+            same_zone_reads,
+            cross_zone_reads,
             bad_frames: _,
             replays,
             index_entries,
@@ -82,6 +85,7 @@ impl Counts {
             snapshots_overlapping,
             tombstones_purged,
             index_lag_ms: _,
+            busy_us: _,
             transactions_committed,
             transactions_aborted,
             intents_resolved,
@@ -106,6 +110,7 @@ impl Counts {
         self.duplicate_ids += duplicate_requests;
         self.clock_skew_rejections += clock_skew_rejections;
         self.dedup_table_full += dedup_table_full;
+        self.chained_writes += chained_writes;
         self.expired_leases += expired_leases;
         self.read_indexes += read_indexes;
         self.follower_leases += follower_leases;
@@ -113,6 +118,8 @@ impl Counts {
         self.heartbeats += heartbeats;
         self.flushes += flushes;
         self.stale_routes += stale_routes;
+        self.same_zone_reads += same_zone_reads;
+        self.cross_zone_reads += cross_zone_reads;
         self.replays += replays;
         self.member_changes += member_changes;
         self.replicas_removed += replicas_removed;

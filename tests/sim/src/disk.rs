@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use kv_core::store::backlog::EngineBacklog;
 use kv_core::store::memory::{Fault, MemoryLog, MemoryStore};
 use kv_core::store::{ColumnFamily, KeyRange, LogStore as _, LogWrite, Reader as _, Result};
 
@@ -51,6 +52,44 @@ impl Speed {
     };
 }
 
+/// The backlog of the engine. Compactions keep up with any load, unless they are stopped.
+#[derive(Debug, Default)]
+pub struct Compactions {
+    pub is_stopped: bool,
+    level0_bytes: u64,
+}
+
+impl Compactions {
+    /// The size of a file. It is small, so that a backlog builds up within seconds.
+    const FILE_BYTES: u64 = 30_000;
+    /// The engine stalls far earlier than RocksDB, but after the node should have stopped writing.
+    const STALL_FILES: u64 = 48;
+    const FILES_PER_TICK: u64 = 4;
+
+    pub fn on_write(&mut self, bytes: usize) {
+        if self.is_stopped {
+            self.level0_bytes += bytes as u64;
+        }
+    }
+
+    /// Compacts for one tick, and returns the remaining backlog.
+    pub fn tick(&mut self) -> EngineBacklog {
+        if !self.is_stopped {
+            let compacted = Self::FILES_PER_TICK * Self::FILE_BYTES;
+            self.level0_bytes = self.level0_bytes.saturating_sub(compacted);
+        }
+        EngineBacklog {
+            level0_depth: self.level0_bytes / Self::FILE_BYTES,
+            ..EngineBacklog::default()
+        }
+    }
+
+    /// Whether a write blocks its reactor.
+    pub fn stalls(&self) -> bool {
+        self.level0_bytes >= Self::STALL_FILES * Self::FILE_BYTES
+    }
+}
+
 #[derive(Debug)]
 pub struct Disk {
     pub store: MemoryStore,
@@ -63,6 +102,7 @@ pub struct Disk {
     /// version is written.
     pub version: u32,
     pub speed: Speed,
+    pub compactions: Compactions,
     /// The start and the end of the slow reads in progress, in simulated µs.
     pub slow_reads: Vec<(u64, u64)>,
     /// Whether a block of the engine is corrupt.
@@ -84,6 +124,7 @@ impl Default for Disk {
             nonce: 0,
             version: kv_core::version::FIRST,
             speed: Speed::NORMAL,
+            compactions: Compactions::default(),
             slow_reads: Vec::new(),
             is_corrupt: false,
             is_full: false,

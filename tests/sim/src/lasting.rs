@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use kv_core::api::leaderless::Replication;
-use kv_core::api::{Consistency, Get, Operation};
+use kv_core::api::{Consistency, Get, Operation, PageResponse, Response};
 use kv_core::ids::NodeId;
 use kv_core::meta::records::TableState;
 use kv_core::meta::wire::{Change, NodeChange};
@@ -65,6 +65,8 @@ pub(crate) struct Requests {
     open: BTreeMap<u64, (u64, String)>,
     /// The start, the duration or else the error, and the description.
     ended: Vec<(u64, Result<u64, String>, String)>,
+    /// The responses to pages, by token.
+    pub pages: BTreeMap<u64, PageResponse>,
     count: u64,
 }
 
@@ -83,6 +85,11 @@ impl Requests {
         let Some((began_us, what)) = self.open.remove(token) else {
             return false;
         };
+        if let Output::Reply { result, .. } = output
+            && let Ok(Response::Page(page)) = result
+        {
+            self.pages.insert(*token, page.clone());
+        }
         let result = error.map_or(Ok(at_us - began_us), Err);
         self.ended.push((began_us, result, what));
         true
@@ -94,6 +101,16 @@ impl Requests {
         let token = FIRST_TOKEN + self.count;
         self.open.insert(token, (at_us, describe(token)));
         token
+    }
+
+    /// Forgets all requests, and describes those that failed or got no response.
+    pub fn take_failures(&mut self) -> Vec<String> {
+        let open = std::mem::take(&mut self.open).into_values();
+        let open = open.map(|(_, what)| format!("{what} got no response"));
+        let failed = self.ended.drain(..).filter_map(|(_, result, what)| {
+            result.err().map(|error| format!("{what} failed: {error}"))
+        });
+        open.chain(failed).collect()
     }
 
     pub fn check_all_succeeded(&self) -> Result<(), String> {
@@ -185,7 +202,7 @@ impl World {
         }
     }
 
-    fn elections(&self) -> u64 {
+    pub(crate) fn elections(&self) -> u64 {
         let slots = self.nodes.iter().flat_map(|node| &node.slots);
         slots.map(|slot| slot.reactor.counts().elections).sum()
     }

@@ -18,7 +18,7 @@
 //! - Checks: [`invariants`] during a run, and the [`linearizability`] and [`serializability`] of
 //!   the [`history`] at its end.
 //! - Other scenarios: `backfill`, [`backup`], `capacity`, `contention`, `corruption`, `growth`,
-//!   `lasting`, [`leaderless`], `regions` and `scale_out`.
+//!   `lasting`, [`leaderless`], `overload`, `regions`, `scale_out` and `searches`.
 //! - Measurements: [`traffic`] counts the frames of large clusters.
 
 mod backfill;
@@ -45,11 +45,13 @@ mod meta_leader;
 pub mod network;
 pub mod node;
 mod operator;
+mod overload;
 pub mod random;
 mod regions;
 mod restart_locks;
 mod scale_out;
 pub mod schedule;
+mod searches;
 pub mod serializability;
 mod splits;
 mod topology;
@@ -167,6 +169,16 @@ pub fn run_with_leaderless(options: Options) -> Outcome {
 /// Runs one seed in which a node or a link is impaired for good, and all requests must succeed.
 pub fn run_with_lasting_fault(options: Options) -> Outcome {
     run_world(options, || lasting::run(options))
+}
+
+/// Runs one seed in which partitions split and move during vector searches.
+pub fn run_with_searches(options: Options) -> Outcome {
+    run_world(options, || searches::run(options))
+}
+
+/// Runs one seed in which compactions stop while clients keep writing.
+pub fn run_with_overload(options: Options) -> Outcome {
+    run_world(options, || overload::run(options))
 }
 
 /// Runs one seed of the scenario with corrupt disks.

@@ -19,6 +19,7 @@ use super::clock::Clock;
 use super::disk::Disk;
 use super::random::Random;
 use super::schedule::Plan;
+use super::world::engine::EngineThread;
 
 /// The number of reactors per node.
 pub const REACTORS: u32 = 2;
@@ -109,6 +110,7 @@ pub struct Node {
     /// The health monitor of the latest start.
     pub health: Arc<Monitor>,
     transfers: BTreeMap<u64, Transfer>,
+    pub(crate) engine: EngineThread,
     /// The number of outputs after which the node crashes in the middle of a step.
     pub crash_after: Option<u64>,
     /// Whether the node is transferring its leaders in order to shut down.
@@ -143,6 +145,7 @@ impl Node {
             view: Arc::default(),
             health: Arc::new(Monitor::new(NodeId(id), 0, Vec::new(), PROBATION_US)),
             transfers: BTreeMap::new(),
+            engine: EngineThread::default(),
             crash_after: None,
             is_stopping: false,
             flipped: false,
@@ -182,7 +185,8 @@ impl Node {
         let reservations = Arc::new(reservations);
         let admission = Arc::new(kv_core::admission::Controller::default());
         let snapshot_bandwidth = Arc::new(SnapshotBandwidth::default());
-        let has_synced_writes = Arc::default();
+        let (flushes, has_synced_writes) = (Arc::default(), Arc::default());
+        self.engine = EngineThread::default();
         let (node, peers) = (NodeId(self.id), seeds.clone().map(NodeId).collect());
         self.health = Arc::new(Monitor::new(
             node,
@@ -205,6 +209,7 @@ impl Node {
                 tuning: self.tuning(),
                 reservations: reservations.clone(),
                 snapshot_bandwidth: snapshot_bandwidth.clone(),
+                flushes: Arc::clone(&flushes),
                 admission: admission.clone(),
                 health: self.health.clone(),
                 has_synced_writes: Arc::clone(&has_synced_writes),

@@ -83,3 +83,50 @@ fn zones_are_even(state: &MetaState) -> Result {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use kv_core::meta::wire::{Change, NodeChange, NodeEvent};
+
+    use super::*;
+    use crate::{Options, traffic};
+
+    const DRAINED: u64 = 4;
+    const MOVES_PER_SECOND_MIN: u64 = 40;
+
+    #[test]
+    fn small_replicas_move_in_bulk() {
+        let plan = Plan {
+            // Truncated logs make the moves need snapshots.
+            flush_log_bytes: 20_000,
+            ..traffic::plan(5)
+        };
+        let options = Options {
+            seed: 1,
+            with_text: false,
+        };
+        let mut world = World::with_plan(options, plan);
+        let table = world.create_traffic_table(400).unwrap();
+        world.write_steadily(table, SECOND);
+        // The leaders measure their partitions meanwhile.
+        world.run_until(world.at_us + 8 * SECOND);
+        let left = |world: &World| {
+            let groups = world.nodes[0].view.state.groups_of(table);
+            let members = groups.flat_map(|group| &group.members);
+            members.filter(|member| member.node == DRAINED).count() as u64
+        };
+        let moves = left(&world);
+        assert!(moves > 100, "{moves}");
+        let drain = NodeChange {
+            node: DRAINED,
+            event: NodeEvent::Drain as i32,
+            ..Default::default()
+        };
+        world.send_meta_request(1, 0, Change::NodeChange(drain));
+        world.run_until(world.at_us + moves * SECOND / MOVES_PER_SECOND_MIN);
+        assert_eq!(world.failure, None);
+        assert_eq!(left(&world), 0, "of {moves} replicas");
+        let counts = world.outcome().counts;
+        assert!(counts.snapshots_installed > moves / 10, "{counts:?}");
+    }
+}

@@ -54,6 +54,13 @@ impl World {
         let change = Change::BeginSplit(BeginSplit {
             group: id.0,
             at,
+            // This skips group IDs, as the split of a saturated reactor does.
+            child_reactor: partitions.is_multiple_of(2).then_some(
+                kv_core::meta::wire::ChildReactor {
+                    reactor: contact as u32 % 3,
+                    reactors: 3,
+                },
+            ),
             ..Default::default()
         });
         let deadline_us = self.nodes[contact as usize - 1].clock.mono_us(self.at_us) + 3 * SECOND;

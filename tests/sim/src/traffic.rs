@@ -81,7 +81,7 @@ pub fn measure(seed: u64, nodes: u64) -> Result<[Traffic; 2], String> {
         with_text: false,
     };
     let mut world = World::with_plan(options, plan);
-    let table = world.create_traffic_table()?;
+    let table = world.create_traffic_table(nodes * PARTITIONS_PER_NODE)?;
     world.run_until(world.at_us + SETTLE_US);
     world.traffic = Some(Traffic::default());
     world.run_until(world.at_us + PHASE_US);
@@ -103,9 +103,8 @@ pub fn measure(seed: u64, nodes: u64) -> Result<[Traffic; 2], String> {
 
 impl World {
     /// Returns the table's ID once it is active.
-    fn create_traffic_table(&mut self) -> Result<u64, String> {
+    pub(super) fn create_traffic_table(&mut self, partitions: u64) -> Result<u64, String> {
         self.run_until(SETTLE_US);
-        let partitions = self.plan.nodes * PARTITIONS_PER_NODE;
         let mut create = bootstrap::create_table(TABLE, u64::MAX, partitions as u32);
         if let Change::CreateTable(table) = &mut create {
             (table.stream, table.indexes) = (None, Vec::new());
@@ -122,7 +121,7 @@ impl World {
     }
 
     /// Puts new items through random nodes, and returns their number.
-    fn write_steadily(&mut self, table: u64, for_us: u64) -> u64 {
+    pub(super) fn write_steadily(&mut self, table: u64, for_us: u64) -> u64 {
         let count = self.plan.nodes * WRITES_PER_NODE_AND_SECOND * for_us / SECOND;
         let began_us = self.at_us;
         for number in 1..=count {

@@ -18,6 +18,7 @@ use kv_core::api::{
 };
 use kv_core::ids::GroupId;
 use kv_core::meta::View;
+use kv_core::reactor::BELOW_FLOOR;
 use kv_model::encoding::item;
 use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::{AttributeValue, Number};
@@ -35,6 +36,9 @@ pub const TABLE: &str = "checked";
 pub const EXPIRY: &str = "at";
 /// A table that is created and deleted repeatedly.
 pub const CHURN: &str = "churn";
+
+/// The client of the operations in a burst. It starts no operation when one of them ends.
+pub const BURST_CLIENT: usize = usize::MAX;
 
 /// An item that clients contend for.
 #[derive(Clone, Debug)]
@@ -149,8 +153,8 @@ impl Workload {
 
     /// Returns the node that a client is pinned to, if any.
     pub fn pinned_node(&self, client: usize) -> Option<u64> {
-        let node = client as u64 + 1;
-        (node <= self.nodes).then_some(node)
+        let index = client as u64;
+        (index < self.nodes).then(|| index + 1)
     }
 
     /// Iterates over all keys, starting at a random one.
@@ -193,6 +197,11 @@ impl Workload {
     /// Begins a random operation of a client on a node.
     pub fn begin(&mut self, client: usize, node: u64, invoked: u64) -> (u64, Open) {
         let key = self.random.below(self.keys.len() as u64) as usize;
+        self.begin_on(key, client, node, invoked)
+    }
+
+    /// Begins a random operation on the item `key`.
+    pub fn begin_on(&mut self, key: usize, client: usize, node: u64, invoked: u64) -> (u64, Open) {
         self.next_tag += 1;
         let tag = self.next_tag;
         let op = match self.random.below(100) {
@@ -342,7 +351,9 @@ impl Workload {
                 Err(Error::ConditionFailed { item }),
                 Op::PutIfAbsent { .. } | Op::PutIfTag { .. },
             ) => seen(item).map(Outcome::ConditionFailed),
-            (Err(Error::OutcomeUnknown(_)), op) if op != Op::Read => Ok(Outcome::Unknown),
+            (Err(Error::OutcomeUnknown(why)), op) if op != Op::Read && why != BELOW_FLOOR => {
+                Ok(Outcome::Unknown)
+            }
             (Err(Error::Unavailable(_) | Error::Throttled(_) | Error::ThrottledBy(_)), _) => {
                 self.tally.unavailable += 1;
                 return Ended::Nothing;

@@ -8,7 +8,8 @@ use kv_core::mutants::{Mutant, activate};
 use kv_sim::{
     Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
     run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
-    run_with_lasting_fault, run_with_leaderless, run_with_regions,
+    run_with_lasting_fault, run_with_leaderless, run_with_overload, run_with_regions,
+    run_with_searches,
 };
 use rayon::prelude::*;
 
@@ -21,6 +22,7 @@ fn seeds_max(mutant: Mutant) -> u64 {
         | Mutant::RemovesBeforeJoint
         | Mutant::LeaseKeptOverSplit
         | Mutant::RequestIdsLostAtSplit
+        | Mutant::FloorsLostAtSplit
         | Mutant::SplitReplayedOverChild
         | Mutant::ChildForgetsVote
         | Mutant::SnapshotAcrossRangeChange
@@ -35,6 +37,7 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
+        Mutant::WritesUntilEngineStalls | Mutant::MeasuresBacklogAtFlush => 2,
         Mutant::NeverRelays => 4,
         Mutant::StampsBelowRemote
         | Mutant::CommitsDeposedCommand
@@ -75,6 +78,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
 fn world(mutant: Mutant) -> fn(Options) -> Outcome {
     match mutant {
         Mutant::KeepsNoCatchUpLog => run_with_growth,
+        Mutant::SearchResumesAtBestRow | Mutant::PageEndsAtSplit => run_with_searches,
         Mutant::LogsNothingDuringBackfill
         | Mutant::LogsNoOldItems
         | Mutant::BackfillsOnePage
@@ -129,9 +133,14 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::BalancesOntoUnhealthyNode
         | Mutant::SlownessIgnoresPeers
         | Mutant::NeverRelays => run_with_lasting_fault,
+        Mutant::WritesUntilEngineStalls
+        | Mutant::MeasuresBacklogAtFlush
+        | Mutant::LaggingFollowerTakesEntries
+        | Mutant::LaggingFollowerThrottles => run_with_overload,
         Mutant::DamagedLeaderStays | Mutant::ScrubTrustsLeader | Mutant::ScrubTrustsSilence => {
             run_with_corruption
         }
+        Mutant::WriteMovesAcrossSnapshot => run_with_corruption,
         _ => run,
     }
 }

@@ -3,7 +3,7 @@
 //! The defaults are the few seeds of `make check`. The other tiers raise them with `SEEDS`,
 //! `LYING_SEEDS`, `GROWTH_SEEDS`, `BACKFILL_SEEDS`, `BACKUP_SEEDS`, `CONTENTION_SEEDS`,
 //! `SCALE_OUT_SEEDS`, `REGIONS_SEEDS`, `CAPACITY_SEEDS`, `LEADERLESS_SEEDS`, `LASTING_SEEDS`,
-//! `CORRUPTION_SEEDS` and
+//! `CORRUPTION_SEEDS`, `OVERLOAD_SEEDS`, `SEARCH_SEEDS` and
 //! `REPLAY_SEEDS`. `FIRST_SEED` sets the first seed of the main scenario. The test runner selects
 //! these tests by the prefix `simulation_`.
 
@@ -11,8 +11,8 @@ use kv_sim::backup::Tally;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
     run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
-    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_regions,
-    run_with_scale_out,
+    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_overload,
+    run_with_regions, run_with_scale_out, run_with_searches,
 };
 use rayon::prelude::*;
 
@@ -205,9 +205,21 @@ fn simulation_serves_all_requests_during_a_lasting_fault() {
 }
 
 #[test]
+fn simulation_throttles_writes_before_an_engine_stalls() {
+    let seeds = setting("OVERLOAD_SEEDS", 2);
+    run_seeds(run_with_overload, Some("overload"), 0, seeds);
+}
+
+#[test]
 fn simulation_finds_corruption_and_keeps_serving() {
     let seeds = setting("CORRUPTION_SEEDS", 7);
     run_seeds(run_with_corruption, Some("corruption"), 0, seeds);
+}
+
+#[test]
+fn simulation_searches_every_vector_once_while_partitions_split() {
+    let seeds = setting("SEARCH_SEEDS", 1);
+    run_seeds(run_with_searches, Some("searches"), 1, seeds);
 }
 
 #[test]

@@ -200,6 +200,18 @@ groups:
         shared with other workloads or has reached its I/O limits. Raise the volume's I/O limits,
         or replace the node.
       runbook_url: docs/runbooks/alerts.md#ringkvslowlogappends
+  - alert: RingkvEngineBehind
+    # The pressure falls to zero for a moment whenever a large compaction ends.
+    expr: avg_over_time(ringkv_engine_pressure_ratio[5m]) > 0.1
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: The storage engine of node {{ $labels.namespace }}/{{ $labels.pod }} cannot keep up
+      description: >-
+        The node's flushes or compactions have been behind for ten minutes, so it throttles writes
+        or its replicas lag. Raise the throughput of its volume, or give KvCluster
+        {{ $labels.ringkv_cluster }} more CPU, memory or nodes.
+      runbook_url: docs/runbooks/alerts.md#ringkvenginebehind
   - alert: RingkvNodeOverloaded
     expr: avg_over_time(ringkv_reactor_queue_events[5m]) > 5000
     for: 10m

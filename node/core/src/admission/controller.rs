@@ -40,6 +40,9 @@ pub struct AdmissionState {
     /// The disk is so full that replicas also drop the log entries that their leaders send. To
     /// Raft, this looks like message loss.
     pub reject_entries: bool,
+    /// The backlog of the engines that must store a write throttles it. This depends on the
+    /// partition, so only the result of `Context::admission_of` has it set.
+    pub is_engine_behind: bool,
     /// This node's wall clock is far ahead of its peers' clocks.
     pub clock_ahead: bool,
     /// The maximum number of request IDs in a partition's dedup table.
@@ -51,6 +54,7 @@ impl Default for AdmissionState {
         AdmissionState {
             reject_writes: false,
             reject_entries: false,
+            is_engine_behind: false,
             clock_ahead: false,
             dedup_entries_max: DEDUP_ENTRIES_MAX,
         }
@@ -240,6 +244,7 @@ impl Controller {
     ) -> Result<WriteMemory, Throttle> {
         let lacks_space = node.reject_writes && (node.reject_entries || !write.frees_space);
         self.throttle_if(lacks_space, Throttle::LowDiskSpace)?;
+        self.throttle_if(node.is_engine_behind, Throttle::EngineBacklog)?;
         let is_behind = write.index_backlog > INDEX_BACKLOG_MAX;
         self.throttle_if(is_behind, Throttle::IndexBacklog)?;
         self.throttle_if(write.is_dedup_table_full, Throttle::DedupTable)?;
@@ -314,6 +319,9 @@ impl Controller {
         let lacks_space =
             node.reject_writes && entries.is_backfill || node.reject_entries && entries.has_records;
         self.throttle_if(lacks_space, Throttle::LowDiskSpace)?;
+        // The records belong to transactions that were already admitted.
+        let is_engine_behind = node.is_engine_behind && !entries.has_records;
+        self.throttle_if(is_engine_behind, Throttle::EngineBacklog)?;
         self.throttle_if(entries.queue >= INDEX_QUEUE_MAX, Throttle::IndexQueue)?;
         // Index updates go before client writes, which would only add to their backlog.
         let (kind, bytes) = (MemoryKind::Writes, 2 * entries.bytes);
@@ -348,6 +356,12 @@ impl Controller {
             .any(|kind| self.is_full(kind, SizeClass::Large))
     }
 
+    /// Whether large outcomes take half of the memory that they may take.
+    pub fn has_many_large_outcomes(&self) -> bool {
+        let kind = MemoryKind::Dedup;
+        self.usage(kind, SizeClass::Large).bytes() >= self.limit_bytes(kind) / 4
+    }
+
     /// Whether expired outcomes must be evicted at once, because writes are throttled for them.
     pub fn needs_dedup_eviction(&self) -> bool {
         self.needs_backpressure() || self.is_full(MemoryKind::Dedup, SizeClass::Small)
@@ -357,6 +371,12 @@ impl Controller {
     /// bytes.
     pub fn changefeed_bytes_max(&self, reactors: u32) -> usize {
         (self.memory / 32 / reactors.max(1) as usize).max(4 << 20)
+    }
+
+    /// The most bytes that one of `reactors` reactors appends to its logs between two flushes. The
+    /// entries stay in memory until then.
+    pub fn unflushed_log_bytes_max(&self, reactors: u32) -> usize {
+        self.memory / 8 / reactors.max(1) as usize
     }
 
     /// Counts and returns a rejection by a bounded queue, such as Raft's uncommitted entries.
@@ -520,6 +540,24 @@ mod tests {
         };
         let result = controller.admit_proposal(abort, &mut WriteMemory::default());
         assert_eq!(result, Ok(()));
+    }
+
+    #[test]
+    fn engine_backlog_throttles_all_but_the_records_of_transactions() {
+        let (controller, reason) = (Controller::default(), Some(Throttle::EngineBacklog));
+        let node = AdmissionState {
+            is_engine_behind: true,
+            ..AdmissionState::default()
+        };
+        let write = controller.admit_write(node, WriteLoad::default());
+        let entries = [false, true].map(|has_records| {
+            let entries = EntriesLoad {
+                has_records,
+                ..Default::default()
+            };
+            controller.admit_entries(node, entries).err()
+        });
+        assert_eq!((write.err(), entries), (reason, [reason, None]));
     }
 
     #[test]

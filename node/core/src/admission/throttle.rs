@@ -13,6 +13,7 @@ pub enum Throttle {
     IndexQueue,
     ReplicationBacklog,
     LowDiskSpace,
+    EngineBacklog,
     DedupTable,
     Intents,
     WriteMemory,
@@ -24,7 +25,7 @@ pub enum Throttle {
 
 impl Throttle {
     /// All reasons, in the order of their discriminants.
-    pub const ALL: [Throttle; 15] = [
+    pub const ALL: [Throttle; 16] = [
         Throttle::NodeQueue,
         Throttle::NodeTransactions,
         Throttle::PartitionQueue,
@@ -33,6 +34,7 @@ impl Throttle {
         Throttle::IndexQueue,
         Throttle::ReplicationBacklog,
         Throttle::LowDiskSpace,
+        Throttle::EngineBacklog,
         Throttle::DedupTable,
         Throttle::Intents,
         Throttle::WriteMemory,
@@ -53,6 +55,7 @@ impl Throttle {
             Throttle::IndexQueue => "index_queue",
             Throttle::ReplicationBacklog => "replication_backlog",
             Throttle::LowDiskSpace => "low_disk_space",
+            Throttle::EngineBacklog => "engine_backlog",
             Throttle::DedupTable => "dedup_table",
             Throttle::Intents => "intents",
             Throttle::WriteMemory => "write_memory",
@@ -75,6 +78,9 @@ impl Throttle {
             Throttle::ReplicationBacklog => "the replication backlog is too large",
             Throttle::LowDiskSpace => {
                 "the disk is nearly full: writes are rejected until space is freed"
+            }
+            Throttle::EngineBacklog => {
+                "the storage engine cannot keep up with the writes: retry later, or write less"
             }
             Throttle::DedupTable => {
                 "too many recent requests in this partition: the deduplication table is full"

@@ -1,6 +1,6 @@
 //! The state and progress of the jobs that serve change log consumers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 
@@ -322,10 +322,10 @@ impl Tasks {
         self.sends.retain(|_, (task, _)| *task != id);
     }
 
-    /// Drops the tasks of all groups except `groups`, which must be sorted.
-    pub(super) fn retain_groups(&mut self, groups: &[GroupId]) {
+    /// Drops the tasks of all groups except `groups`.
+    pub(super) fn retain_groups(&mut self, groups: &BTreeSet<GroupId>) {
         let tasks = self.by_id.keys();
-        let others = tasks.filter(|task| groups.binary_search(&task.group).is_err());
+        let others = tasks.filter(|task| !groups.contains(&task.group));
         for task in others.copied().collect::<Vec<_>>() {
             self.forget(task);
         }

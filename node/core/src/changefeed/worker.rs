@@ -47,15 +47,13 @@ impl ChangefeedWorker {
         propagate::has_index_lag(&self.tasks, cx, id)
     }
 
-    /// Drops the tasks of all groups except `groups`, which must be sorted.
-    pub fn retain_groups(&mut self, groups: &[GroupId]) {
-        self.tasks.retain_groups(groups);
-    }
-
     /// Runs in every tick. It visits only the partitions that have consumers or TTL, which most do
     /// not.
     pub fn tick(&mut self, cx: &mut Context) {
-        for id in cx.tick_sets.with_consumers.clone() {
+        if std::mem::take(&mut cx.tick_sets.has_lost_consumers) {
+            self.tasks.retain_groups(&cx.tick_sets.with_consumers);
+        }
+        for id in cx.tick_sets.due_consumers(cx.ticks) {
             let consumers = cx
                 .leading(id)
                 .into_iter()

@@ -10,6 +10,7 @@ use crate::health::Monitor;
 use crate::ids::NodeId;
 use crate::meta_replica::IndexPhases;
 use crate::partition::consumers::STREAM_RETENTION_MS;
+use crate::replica::flush::SharedFlushes;
 use crate::scheduler::balance::BALANCE_DELAY_US;
 
 /// The startup configuration of a reactor.
@@ -40,6 +41,8 @@ pub struct Config {
     pub reservations: Arc<RangeReservations>,
     /// The node's bandwidth for replica moves, shared by all its reactors.
     pub snapshot_bandwidth: Arc<SnapshotBandwidth>,
+    /// The flushes of the engine, shared by all reactors of the node.
+    pub flushes: Arc<SharedFlushes>,
     /// The node's admission controller, shared by all its reactors.
     pub admission: Arc<Controller>,
     /// The node's health monitor, shared by all its reactors.

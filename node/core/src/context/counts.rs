@@ -21,6 +21,8 @@ pub struct Counts {
     pub clock_skew_rejections: u64,
     /// Writes rejected because the partition's dedup table was full.
     pub dedup_table_full: u64,
+    /// Writes that were proposed behind another write to the same row, in the same entry.
+    pub chained_writes: u64,
     pub expired_leases: u64,
     pub read_indexes: u64,
     /// Follower leases that were granted or renewed.
@@ -31,6 +33,10 @@ pub struct Counts {
     pub applied: u64,
     pub flushes: u64,
     pub stale_routes: u64,
+    /// Attempts of eventually consistent reads that were sent to another node of this node's zone,
+    /// and to a node of another zone.
+    pub same_zone_reads: u64,
+    pub cross_zone_reads: u64,
     pub bad_frames: u64,
     /// Frames that were passed on between two other nodes.
     pub relayed_frames: u64,
@@ -82,4 +88,6 @@ pub struct Counts {
     pub next_reports: u64,
     /// The size of the rows that scrubs have read, in bytes.
     pub scrubbed_bytes: u64,
+    /// The time that the reactor was busy in the last second, in µs.
+    pub busy_us: u64,
 }

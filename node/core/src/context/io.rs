@@ -2,7 +2,7 @@
 //!
 //! The runtime executes outputs **in order**: a `Write` is visible to every later `Read`, `Reply`
 //! and `OpenSnapshot`. Appends, flushes and snapshot work complete asynchronously, and each reports
-//! its completion with an input.
+//! its completion with an input. A `Read` may also see later writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -108,8 +108,15 @@ pub enum Input {
     DiskGrew,
     /// Transfers the leadership of all groups away, before a planned shutdown.
     TransferAllLeaders,
-    /// The CPU time that the node used in the last second, in µs.
-    CpuUsage(u64),
+    /// The use of the CPUs in the last second.
+    CpuUsage {
+        /// The CPU time of the whole node, in µs.
+        node_us: u64,
+        /// The number of cores that the node may use.
+        cores: u32,
+        /// The time that this reactor spent on its steps and their outputs, in µs.
+        busy_us: u64,
+    },
     /// Bootstraps a cluster on this node. Send it to reactor 0 only.
     Bootstrap(Box<crate::meta::MetaState>),
     /// The estimated size of a partition and, separately, of its change log. If the partition is

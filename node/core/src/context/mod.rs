@@ -8,9 +8,11 @@
 //! | --- | --- |
 //! | [`config`], [`counts`] | The configuration and the event counters. |
 //! | [`io`] | The inputs and outputs of a reactor. |
+//! | `engine_pressure` | Whose engine backlog throttles the writes to a partition. |
 //! | `events` | Emits the events that the runtime logs. |
 //! | [`log_batch`] | The log writes of a step, and their syncs. |
 //! | [`outbox`], [`piggyback`] | The other outputs of a step, and delayed Raft messages. |
+//! | [`combine`] | Combines the engine writes of a step. |
 //! | [`replicas`], [`tick_sets`] | The local replicas, and those that a tick must visit. |
 //! | [`partitions`] | Calls into partitions, their effects and their read delegates. |
 //! | [`requests`] | Requests through the gateway. |
@@ -18,8 +20,10 @@
 //! | [`clocks`] | The wall clocks of other nodes. |
 
 pub mod clocks;
+pub mod combine;
 pub mod config;
 pub mod counts;
+mod engine_pressure;
 mod events;
 pub mod io;
 pub mod log_batch;
@@ -51,6 +55,8 @@ use crate::ids::{GroupId, NodeId};
 use crate::meta::View;
 use crate::meta::records::{TRANSACTIONS_ACCOUNT, TRANSACTIONS_TABLE, TableState};
 use crate::mutants::{Mutant, active};
+use crate::partition::dedup::LatestFloors;
+use crate::store::backlog::Pressure;
 use crate::time::Now;
 use crate::wire::reactor_of;
 
@@ -73,14 +79,20 @@ pub struct Context {
     /// The groups that the reactor drives before the current step ends.
     pub dirty: BTreeSet<GroupId>,
     pub tick_sets: TickSets,
+    /// The groups whose local replica may not match the view. Every view checks them again, in
+    /// addition to the groups whose records it changes.
+    pub unreconciled: BTreeSet<GroupId>,
 
     pub log: LogBatch,
     pub outbox: Outbox,
     pub raft_warnings: RaftWarnings,
     pub gateway: Gateway,
     next_request: u64,
+    pub floors: LatestFloors,
 
     pub admission: AdmissionState,
+    /// The pressure of this node's engine, as of the last tick.
+    pub engine_pressure: Pressure,
     pub background: Scheduler,
     /// Back-off for learners after the disk was low on space.
     pub low_space_backoff: SpaceBackoff,
@@ -111,15 +123,18 @@ impl Context {
             replicas: BTreeMap::new(),
             dirty: BTreeSet::new(),
             tick_sets: TickSets::default(),
+            unreconciled: BTreeSet::new(),
             log: LogBatch::default(),
             outbox: Outbox::new(config.version),
             raft_warnings: RaftWarnings::default(),
-            gateway: Gateway::new(config.admission.clone(), config.reactors),
+            gateway: Gateway::new(config.node, config.admission.clone(), config.reactors),
             next_request: 0,
+            floors: LatestFloors::default(),
             admission: AdmissionState {
                 dedup_entries_max: config.tuning.dedup_entries_max,
                 ..AdmissionState::default()
             },
+            engine_pressure: Pressure::NONE,
             background: Scheduler::new(now.mono_us),
             low_space_backoff: SpaceBackoff::default(),
             full_disk_backoff: SpaceBackoff::default(),

@@ -31,7 +31,7 @@ pub struct Outbox {
     pub version: u32,
     /// The last id of an engine read or a ReadIndex request.
     pub next_read: u64,
-    /// The bytes that state machines have written to the engine since the last flush began.
+    /// The bytes that state machines have written to the engine since the last tick or flush.
     pub unflushed_engine_bytes: usize,
 }
 

@@ -123,13 +123,8 @@ impl Context {
 
     /// Gives a partition the current definition of its table.
     pub fn refresh_definition(&mut self, id: GroupId) {
-        let state = &self.view.state;
-        let Some(replica) = self.replicas.get_mut(&id) else {
-            return;
-        };
-        if let Some(partition) = replica.partition_mut() {
-            let table = state.tables.get_shared(&partition.state.table);
-            partition.update_definition(table, state.revision());
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.refresh_definition(&self.view.state);
         }
     }
 

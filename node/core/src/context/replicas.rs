@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use super::Context;
 use super::io::{Fatal, Output};
 use super::piggyback::AcknowledgedIndex;
+use super::tick_sets::Place;
 use crate::consensus::{GroupLog, RaftGroup, Tick};
 use crate::events::{LeaderHistory, Reason};
 use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::meta::MetaState;
 use crate::meta_replica::{Metadata, Sends};
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
@@ -54,6 +56,7 @@ pub struct Replica {
     /// The read delegate allows no strong reads in that step.
     pub guarded_at: Option<u64>,
     pub acknowledged: AcknowledgedIndex,
+    pub(super) place: Place,
 }
 
 impl Replica {
@@ -69,11 +72,17 @@ impl Replica {
             published: (0, 0),
             guarded_at: None,
             acknowledged: AcknowledgedIndex::default(),
+            place: Place::default(),
         }
     }
 
     /// Whether the replica has no work until its leader or a request gives it some.
     pub fn is_idle(&self) -> bool {
+        // A partition that gets work is driven, which wakes its group. Not looking at the partition
+        // saves several cache misses per heartbeat.
+        if self.group.is_quiesced() && self.group.id != GroupId::META {
+            return true;
+        }
         self.campaign_ticks == 0
             && self.installing.is_none()
             && self.guarded_at.is_none()
@@ -138,6 +147,14 @@ impl Replica {
         }
     }
 
+    /// Gives a partition the definition of its table in `state`.
+    pub(super) fn refresh_definition(&mut self, state: &MetaState) {
+        if let Some(partition) = self.partition_mut() {
+            let table = state.tables.get_shared(&partition.state.table);
+            partition.update_definition(table, state.revision());
+        }
+    }
+
     pub fn metadata(&self) -> Option<&Metadata> {
         match &self.machine {
             StateMachine::Metadata(metadata) => Some(metadata),
@@ -173,6 +190,8 @@ impl Context {
                 let mut added = Replica::new(group, machine);
                 added.leaders.restarted = restarted;
                 self.replicas.insert(id, added);
+                self.tick_sets.remove(id);
+                self.unreconciled.insert(id);
                 self.dirty.insert(id);
                 true
             }

@@ -3,9 +3,10 @@
 use super::Context;
 use super::config::Config;
 use super::io::{Lane, Request};
-use crate::api::{Error, Response};
-use crate::gateway::{GatewayAction, Requester};
+use crate::api::{Error, Operation, Response};
+use crate::gateway::{GatewayAction, Requester, is_same_zone};
 use crate::ids::{GroupId, NodeId, RequestId};
+use crate::mutants::{Mutant, active};
 use crate::time::HlcTimestamp;
 use crate::wire::{Forward, PeerMessage, Target};
 
@@ -18,6 +19,12 @@ impl Context {
             incarnation,
             ..
         } = self.config;
+        // A restarted gateway counts from 1 again, so it must not inherit the old floor.
+        let incarnation = if active(Mutant::RestartKeepsOrigin) {
+            1
+        } else {
+            incarnation
+        };
         RequestId {
             origin: node.0 << 40 | u64::from(reactor & 0xff) << 32 | incarnation & 0xffff_ffff,
             number: self.next_request,
@@ -61,6 +68,14 @@ impl Context {
         if to != self.config.node {
             forward.sequence = self.gateway.next_sequence(to);
             forward.incarnation = self.config.incarnation;
+            let operation = forward.operation.as_ref();
+            if operation.is_some_and(Operation::is_eventual_read) {
+                if is_same_zone(&self.view, self.config.node, to) {
+                    self.counts.same_zone_reads += 1;
+                } else {
+                    self.counts.cross_zone_reads += 1;
+                }
+            }
         }
         let target = Target::Group(GroupId(forward.group));
         self.send(to, target, Lane::Small, PeerMessage::Forward(forward));

@@ -2,12 +2,15 @@
 //!
 //! - `routing` routes and retries requests.
 //! - `route_cache` and `partition_clocks` hold what responses reveal about routes and clocks.
+//! - `zones` keeps eventually consistent reads in the gateway's zone.
 //! - `replay` detects duplicated frames on the receiving node.
 
 mod partition_clocks;
 mod replay;
 mod route_cache;
 mod routing;
+mod zones;
 
 pub use self::replay::ReplayFilter;
-pub use self::routing::{GATEWAY_STEP_US, Gateway, GatewayAction, Request, Requester};
+pub use self::routing::{BELOW_FLOOR, GATEWAY_STEP_US, Gateway, GatewayAction, Request, Requester};
+pub use self::zones::is_same_zone;

@@ -13,8 +13,9 @@ use crate::ids::NodeId;
 /// How many sequence numbers below the greatest are still accepted.
 const WINDOW: u64 = 1024;
 const WORDS: usize = (WINDOW / 64) as usize;
-/// The maximum number of sending reactors that are tracked. Beyond that, a window is evicted.
-const SENDERS_MAX: usize = 256;
+/// The maximum number of sending reactors that are tracked: those of 512 nodes with 64 each. Their
+/// windows take about 5 MiB. Beyond that, the window of the oldest node is evicted.
+const SENDERS_MAX: usize = 512 * 64;
 
 #[derive(Debug)]
 struct Window {
@@ -95,6 +96,14 @@ mod tests {
         assert!(!admit(3) && !admit(2), "seen, and too old");
         assert!(admit(10 * WINDOW));
         assert!(admit(10 * WINDOW - 1) && !admit(10 * WINDOW - WINDOW));
+    }
+
+    #[test]
+    fn tracks_every_reactor_of_a_large_cluster() {
+        let mut replays = ReplayFilter::default();
+        let senders = || (1..=100).flat_map(|node| (0..64).map(move |it| (NodeId(node), it)));
+        assert!(senders().all(|(node, reactor)| replays.admit(node, reactor, 7, 1)));
+        assert!(!senders().any(|(node, reactor)| replays.admit(node, reactor, 7, 1)));
     }
 
     #[test]

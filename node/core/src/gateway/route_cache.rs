@@ -35,13 +35,7 @@ fn is_newer(record: &GroupRecord, view: &View) -> bool {
 
 /// Whether a group that is missing from the view is newer than the view, rather than deleted.
 pub(super) fn is_future_group(group: u64, view: &View) -> bool {
-    group >= view.state.cluster.next_group || is_pending_child(group, view)
-}
-
-/// Whether a pending split will create this group.
-fn is_pending_child(child: u64, view: &View) -> bool {
-    let mut groups = view.state.groups.values();
-    groups.any(|g| g.split.as_ref().is_some_and(|split| split.child == child))
+    group >= view.state.cluster.next_group || view.is_pending_child(GroupId(group))
 }
 
 impl RouteCache {

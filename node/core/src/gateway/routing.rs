@@ -11,10 +11,15 @@
 //! twice. At the deadline, the client gets `OutcomeUnknown` if any attempt may have been proposed,
 //! and `Unavailable` otherwise.
 //!
+//! The first attempt of an eventually consistent read goes to a replica in the gateway's zone.
+//!
 //! Invariant: all attempts that may still be applied have the same deadline, in the partition's
 //! HLC, and the partition remembers the id until then. A request therefore gets a new deadline only
 //! if every earlier attempt is known to have had no effect. A request with an idempotency key never
 //! gets one, because its attempts may come from several nodes.
+//!
+//! Each attempt of a write carries the gateway's *floor*, the lowest number among its pending
+//! writes. The partition may then forget the outcomes of the writes with lower numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +29,7 @@ use prost::Message as _;
 
 use super::partition_clocks::PartitionClocks;
 use super::route_cache::{CachedRoute, RouteCache, is_future_group};
+use super::zones::ZoneReads;
 use crate::admission::Controller;
 use crate::admission::backlog::{Backlog, Permit};
 use crate::api::{ArchiveRequest, Caller, Consistency, Error, Operation, Response, Rows};
@@ -42,6 +48,10 @@ const CHECK_US: u64 = 200_000;
 /// The first back-off, in µs. It doubles each time. A leader transfer takes a few syncs.
 const BACK_OFF_US: u64 = 10_000;
 const BACK_OFF_MAX_US: u64 = 200_000;
+
+/// The error message for a write whose origin has reported it as finished. A client gets it only if
+/// two processes use one origin.
+pub const BELOW_FLOOR: &str = "the partition no longer has the outcome of the write";
 
 /// A request for a partition, on the node that received it.
 #[derive(Clone, Debug, PartialEq)]
@@ -89,6 +99,8 @@ struct Pending {
     permit: Option<Permit>,
     /// The leader that the last response named.
     leader_hint: Option<NodeId>,
+    /// The node that has not responded to the last attempt of an eventually consistent read.
+    silent: Option<NodeId>,
     /// Whether an attempt that may have been proposed got no definite response.
     uncertain: bool,
     /// The error message to return if the deadline passes.
@@ -113,6 +125,8 @@ pub enum GatewayAction {
 #[derive(Debug, Default)]
 pub struct Gateway {
     pending: BTreeMap<RequestId, Pending>,
+    /// The pending writes whose IDs are from this gateway.
+    unfinished: BTreeSet<RequestId>,
     /// The requests, ordered by the time of their next timeout or retry.
     timers: BTreeMap<(u64, RequestId), ()>,
     /// Nodes that the first attempt avoids. The suspicion may be wrong, so later attempts ignore
@@ -125,16 +139,18 @@ pub struct Gateway {
     /// Routes that partitions have reported and that the view does not have yet.
     routes: RouteCache,
     clocks: PartitionClocks,
+    zone_reads: ZoneReads,
     /// The last sequence number of the attempts that were sent to each node.
     sequences: BTreeMap<NodeId, u64>,
     admission: Arc<Controller>,
 }
 
 impl Gateway {
-    pub fn new(admission: Arc<Controller>, reactors: u32) -> Gateway {
+    pub fn new(node: NodeId, admission: Arc<Controller>, reactors: u32) -> Gateway {
         Gateway {
             admission,
             backlog: Backlog::new(reactors),
+            zone_reads: ZoneReads::new(node),
             ..Gateway::default()
         }
     }
@@ -203,9 +219,13 @@ impl Gateway {
                 result: Err(error),
             });
         }
+        if key.is_none() && matches!(operation, Operation::Write(_) | Operation::Prepare(_)) {
+            self.unfinished.insert(id);
+        }
         let forward = Forward {
             id,
             deadline: key.map_or(0, |key| key.deadline),
+            floor: key.map_or(0, |key| key.floor),
             caller: Some(caller),
             reply_reactor,
             operation: Some(operation),
@@ -229,6 +249,7 @@ impl Gateway {
                 until: 0,
                 permit: None,
                 leader_hint: None,
+                silent: None,
                 uncertain: is_retry,
                 last_error,
                 page_limits: BTreeMap::new(),
@@ -309,9 +330,17 @@ impl Gateway {
             pending.permit = Some(self.backlog.enter(group.group(), bytes, now.mono_us));
         }
         let is_first = pending.attempts == 0;
+        let nearby = pending.forward.operation.as_ref();
+        let nearby = nearby.filter(|_| is_first && pending.requester == Requester::Client);
+        let nearby = nearby.and_then(|operation| {
+            let (reads, health) = (&mut self.zone_reads, &self.health);
+            reads.choose(operation, &group, view, health, &self.suspects)
+        });
+        let silent = pending.silent.take();
         let is_likely = |node: &NodeId| {
             let is_suspect = self.suspects.contains(node) || self.health.avoided.contains(node);
-            !(self.health.unreachable.contains(node) || is_first && is_suspect)
+            let is_silent = self.health.unreachable.contains(node) || silent == Some(*node);
+            !(is_silent || is_first && is_suspect)
         };
         let is_news = leader != pending.sent_at.1;
         let known = leader.filter(|_| is_news || pending.attempts % 3 != 2);
@@ -319,6 +348,7 @@ impl Gateway {
         let member = |at: usize| NodeId(members[(turn + at) % members.len()].node);
         let mut candidates = known.into_iter().chain((0..members.len()).map(member));
         let target = { pending.leader_hint.take() }
+            .or(nearby)
             .or_else(|| candidates.find(is_likely))
             .or(known)
             .unwrap_or(member(0));
@@ -329,6 +359,14 @@ impl Gateway {
             let deadline = HlcTimestamp(time.0 + (left_ms << 16));
             let expires = pending.expires.unwrap_or(deadline);
             pending.forward.deadline = deadline.min(expires).0;
+        }
+        if let Some(first) = self
+            .unfinished
+            .first()
+            .filter(|_| self.unfinished.contains(&id))
+        {
+            let passes = active(Mutant::FloorPassesPendingWrite);
+            pending.forward.floor = if passes { id.number } else { first.number };
         }
         pending.attempts += 1;
         pending.forward.group = group.id;
@@ -355,6 +393,7 @@ impl Gateway {
                 pending.requester == Requester::Client && tokens.contains(&pending.token);
             if is_cancelled {
                 self.timers.remove(&(pending.until, *id));
+                self.unfinished.remove(id);
                 if let Some(permit) = pending.permit.take() {
                     self.backlog.leave(permit, false, 0);
                 }
@@ -419,6 +458,7 @@ impl Gateway {
             }
             if let Response::Page(paged) = &mut response
                 && paged.last.is_none()
+                && !active(Mutant::PageEndsAtSplit)
             {
                 paged.split_boundary = pending.page_limits.remove(&reply.attempt);
             }
@@ -461,6 +501,10 @@ impl Gateway {
             }
             Some(Rejection::Throttled | Rejection::CollectionFull) if !pending.uncertain => {
                 self.complete(id, Err(reply.into_throttle_error()), now, actions)
+            }
+            Some(Rejection::BelowFloor) => {
+                let error = Error::OutcomeUnknown(BELOW_FLOOR.into());
+                self.complete(id, Err(error), now, actions)
             }
             Some(Rejection::Expired) => {
                 pending.target = None;
@@ -565,6 +609,8 @@ impl Gateway {
             let operation = pending.forward.operation.as_ref();
             pending.uncertain |= operation.is_some_and(Operation::is_mutation)
                 && (has_timed_out || !active(Mutant::AbandonedAttemptIsCertain));
+            let is_eventual_read = operation.is_some_and(Operation::is_eventual_read);
+            pending.silent = is_eventual_read.then_some(target);
             pending.target = None;
             if leader == Some(target) {
                 self.routes.set_leader(view, group, None);
@@ -600,6 +646,7 @@ impl Gateway {
         actions: &mut Vec<GatewayAction>,
     ) {
         if let Some(pending) = self.pending.remove(&id) {
+            self.unfinished.remove(&id);
             self.timers.remove(&(pending.until, id));
             if let Some(permit) = pending.permit {
                 let is_lost = matches!(
@@ -669,6 +716,7 @@ mod tests {
             until: 0,
             permit: None,
             leader_hint: None,
+            silent: None,
             uncertain: sent > 1,
             last_error: "",
             page_limits: BTreeMap::new(),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::Symptom;
 use super::links::UNRELIABLE_FAILURES;
 use crate::mutants::{Mutant, active};
+use crate::store::backlog::Pressure;
 use crate::time::TICK_US;
 use crate::wire::health::{Measure, Measures};
 
@@ -136,6 +137,7 @@ impl Delays {
                 load: self.cpu_us,
             },
             link_failures: 0,
+            engine_pressure: 0,
         }
     }
 }
@@ -163,6 +165,12 @@ pub(super) fn diagnose(own: &Measures, peers: &[Measures]) -> Option<Symptom> {
                 && is_majority(comparable.map(|it| u64::from(it.link_failures) <= few))
         }
     })
+}
+
+/// Whether this node's engine throttles all writes, while those of most peers throttle none.
+pub(super) fn has_lagging_engine(own: &Measures, peers: &[Measures]) -> bool {
+    Pressure(own.engine_pressure) >= Pressure::FULL
+        && is_majority(peers.iter().map(|peer| peer.engine_pressure == 0))
 }
 
 fn is_majority(votes: impl Iterator<Item = bool>) -> bool {

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{Assessment, REPORTED_AFTER_US};
 use crate::ids::NodeId;
 use crate::mutants::{Mutant, active};
+use crate::store::backlog::Pressure;
 use crate::wire::health::{Measures, Probe};
 
 /// The minimum interval between rounds, in µs.
@@ -198,6 +199,10 @@ impl Links {
         for (peer, link) in &mut self.links {
             if link.recent(round).is_some_and(|probe| probe.is_avoided) {
                 found.avoided.insert(*peer);
+            }
+            let percent = link.recent(round).map(|it| it.measures.engine_pressure);
+            if let Some(percent) = percent.filter(|percent| *percent > 0) {
+                found.peer_pressures.insert(*peer, Pressure(percent));
             }
             if !found.relays.contains_key(peer) {
                 link.relayed_since_us = None;

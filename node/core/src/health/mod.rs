@@ -9,8 +9,9 @@
 //! ```
 //! The monitor runs outside the reactors, so that it also works while they are blocked.
 //!
-//! Invariant: an assessment only decides who leads, which path a frame takes, and which replica is
-//! asked first. An unhealthy node still votes, and leads if no other replica can.
+//! Invariant: an assessment only decides who leads, which path a frame takes, which replica is
+//! asked first, and which writes are throttled. An unhealthy node still votes, and leads if no
+//! other replica can.
 //!
 //! | Module | Purpose |
 //! | --- | --- |
@@ -33,6 +34,7 @@ use crate::events::{Event, Kind, Reason};
 use crate::ids::NodeId;
 use crate::meta::View;
 use crate::meta::records::NodeState;
+use crate::store::backlog::{EngineBacklog, Pressure};
 use crate::time::Now;
 use crate::wire::health::{Measures, Probe};
 
@@ -48,6 +50,8 @@ const DOWN_AFTER_US: u64 = 15_000_000;
 const STALLED_US: u64 = 2_000_000;
 /// It exits after this long, in µs.
 const EXIT_AFTER_US: u64 = 60_000_000;
+/// A node gives up its leaders once its engine has lagged for this long, in µs.
+const LAGGING_AFTER_US: u64 = 2_000_000;
 /// The probation doubles with each relapse, up to this many times.
 const DOUBLINGS_MAX: u32 = 4;
 
@@ -100,6 +104,11 @@ pub struct Assessment {
     pub is_isolated: bool,
     /// Why the data on this node's disk cannot be trusted. The node keeps its logs and its votes.
     pub damage: Option<Arc<str>>,
+    /// The peers whose engines are behind.
+    pub peer_pressures: BTreeMap<NodeId, Pressure>,
+    /// Whether this node's engine is far behind, unlike those of its peers. Other nodes should lead
+    /// then. It is no symptom, because the cause is often load, which a replacement would add to.
+    pub has_lagging_engine: bool,
 }
 
 impl Assessment {
@@ -162,6 +171,7 @@ pub struct Monitor {
     delays: Mutex<Delays>,
     links: Mutex<Links>,
     history: Mutex<History>,
+    engine_backlog: Mutex<EngineBacklog>,
     assessment: ArcSwap<Assessment>,
     /// The first corrupt data that was found.
     damage: OnceLock<Arc<str>>,
@@ -180,6 +190,7 @@ impl Monitor {
                 probation_us,
                 ..History::default()
             }),
+            engine_backlog: Mutex::default(),
             assessment: ArcSwap::default(),
             damage: OnceLock::new(),
         }
@@ -205,6 +216,16 @@ impl Monitor {
         self.delays.lock().on_reactor_tick(reactor, cpu_us, now_us);
     }
 
+    /// Records a measurement of the engine.
+    pub fn on_engine_backlog(&self, backlog: EngineBacklog) {
+        *self.engine_backlog.lock() = backlog;
+    }
+
+    /// Returns the latest measurement of the engine.
+    pub fn engine_backlog(&self) -> EngineBacklog {
+        *self.engine_backlog.lock()
+    }
+
     /// Records that the engine holds corrupt data.
     pub fn on_damage(&self, detail: &str) {
         self.damage.get_or_init(|| detail.into());
@@ -228,8 +249,11 @@ impl Monitor {
         let (mut links, mut history) = (self.links.lock(), self.history.lock());
         let is_due = links.advance(|| self.peers(view), now_us);
         measures.link_failures = links.typical_failures();
-        let found = delays::diagnose(&measures, &links.measures().collect::<Vec<_>>());
+        measures.engine_pressure = self.engine_backlog().pressure().0;
+        let peers: Vec<Measures> = links.measures().collect();
+        let found = delays::diagnose(&measures, &peers);
         history.update(found, now_us);
+        let lags = history.update_lag(delays::has_lagging_engine(&measures, &peers), now_us);
 
         if let Some(damage) = view.node(self.node).and_then(|node| node.damage.as_ref()) {
             self.on_damage(&damage.detail);
@@ -238,7 +262,7 @@ impl Monitor {
         new.damage = self.damage.get().cloned();
         let is_avoided = history.is_avoided(now_us) || new.damage.is_some();
         new.avoided.extend(is_avoided.then_some(self.node));
-        new.measures = measures;
+        (new.measures, new.has_lagging_engine) = (measures, lags);
         if let Some((symptom, since_us)) = history.unhealthy {
             (new.symptom, new.unhealthy_us) = (Some(symptom), now_us - since_us);
         }
@@ -306,6 +330,10 @@ struct History {
     unhealthy: Option<(Symptom, u64)>,
     probation_until_us: u64,
     relapses: u32,
+    /// Since when every tick has found the engine lagging.
+    lagging_since_us: Option<u64>,
+    /// The end of the probation after the engine has lagged.
+    lagged_until_us: u64,
 }
 
 impl History {
@@ -334,8 +362,20 @@ impl History {
         }
     }
 
+    /// Records whether the engine lags. Returns whether it has done so for long enough to count.
+    fn update_lag(&mut self, lags: bool, now_us: u64) -> bool {
+        self.lagging_since_us = lags.then_some(self.lagging_since_us.unwrap_or(now_us));
+        let counts = self
+            .lagging_since_us
+            .is_some_and(|since_us| now_us >= since_us + LAGGING_AFTER_US);
+        if counts {
+            self.lagged_until_us = now_us + self.probation_us;
+        }
+        counts
+    }
+
     fn is_avoided(&self, now_us: u64) -> bool {
-        self.unhealthy.is_some() || now_us < self.probation_until_us
+        self.unhealthy.is_some() || now_us < self.probation_until_us.max(self.lagged_until_us)
     }
 }
 

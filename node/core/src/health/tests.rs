@@ -191,3 +191,23 @@ fn retransmissions_reveal_packet_loss() {
     assert_eq!(cluster.of(1).symptom, Some(Symptom::UnreliableNetwork));
     assert_eq!(cluster.unhealthy(), [1]);
 }
+
+#[test]
+fn only_an_engine_that_is_behind_its_peers_gives_up_leaders() {
+    let behind = EngineBacklog {
+        level0_depth: 32,
+        ..EngineBacklog::default()
+    };
+    for (nodes_behind, lags) in [(1, true), (3, false)] {
+        let mut cluster = Cluster::new(3);
+        for monitor in &cluster.monitors[..nodes_behind] {
+            monitor.on_engine_backlog(behind);
+        }
+        cluster.run(4 * SECOND);
+        let (own, peer) = (&cluster.monitors[0], &cluster.monitors[1]);
+        let (own, peer) = (own.assessment(), peer.assessment());
+        assert_eq!((own.has_lagging_engine, own.symptom), (lags, None));
+        assert_eq!(peer.avoided.contains(&NodeId(1)), lags);
+        assert_eq!(peer.peer_pressures[&NodeId(1)], Pressure::FULL);
+    }
+}

@@ -28,22 +28,43 @@ pub fn replicas_for_memory(bytes: u64) -> u32 {
 }
 
 /// Partition replicas by node id, including those that moves and splits are creating.
-#[derive(Debug)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ReplicaCounts(BTreeMap<u64, u64>);
 
+/// Returns the node of each replica that a group counts for.
+fn counted_nodes(group: &GroupRecord) -> impl Iterator<Item = u64> {
+    let is_member = |node| group.members.iter().any(|member| member.node == node);
+    let incoming = group.target.iter().filter(move |new| !is_member(new.node));
+    let children = group.split.iter().flat_map(|split| &split.members);
+    let replicas = group.members.iter().chain(incoming).chain(children);
+    replicas.filter(|_| group.table > 0).map(|it| it.node)
+}
+
 impl ReplicaCounts {
-    /// Counts in one pass over all partitions.
+    /// Returns the counts, which the state updates with each record.
     pub fn of(state: &MetaState) -> ReplicaCounts {
-        let mut counts = BTreeMap::new();
-        for group in state.groups.values().filter(|group| group.table > 0) {
-            let is_member = |node| group.members.iter().any(|member| member.node == node);
-            let incoming = group.target.iter().filter(|new| !is_member(new.node));
-            let children = group.split.iter().flat_map(|split| &split.members);
-            for replica in group.members.iter().chain(incoming).chain(children) {
-                *counts.entry(replica.node).or_default() += 1;
+        state.groups.replica_counts()
+    }
+
+    pub(super) fn count<'a>(groups: impl Iterator<Item = &'a GroupRecord>) -> ReplicaCounts {
+        let mut counts = ReplicaCounts::default();
+        groups.for_each(|group| counts.add(group));
+        counts
+    }
+
+    pub(super) fn add(&mut self, group: &GroupRecord) {
+        for node in counted_nodes(group) {
+            *self.0.entry(node).or_default() += 1;
+        }
+    }
+
+    /// Undoes [`Self::add`].
+    pub(super) fn subtract(&mut self, group: &GroupRecord) {
+        for node in counted_nodes(group) {
+            if let Some(count) = self.0.remove(&node).filter(|count| *count > 1) {
+                self.0.insert(node, count - 1);
             }
         }
-        ReplicaCounts(counts)
     }
 
     fn on(&self, node: &Node) -> u64 {

@@ -16,16 +16,19 @@
 //! - [`voters`] chooses the voters of the metadata group.
 //! - [`watch`] is the protocol by which other nodes receive the metadata.
 //! - [`view`] is the immutable snapshot that routing uses.
-//! - [`shared`] is the map that lets revisions share their records.
+//! - [`shared`] is the map that lets revisions share their records. `chunked` stores its
+//!   entries, and [`groups`] adds indexes for the records of groups.
 
 pub mod adoption;
 mod auto_scaling;
 pub mod backup;
 pub mod capacity;
+mod chunked;
 pub mod deletion;
 mod discard;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub mod groups;
 pub mod indexes;
 mod keyspaces;
 pub mod leaderless;

@@ -67,7 +67,7 @@ pub struct Settings {
     /// The snapshot bandwidth for moves per node, in bytes per second. 0 means no limit.
     #[prost(uint64, tag = "2")]
     pub move_bytes_per_second: u64,
-    /// The maximum number of concurrent moves per node. 0 means 2.
+    /// The number of slots for the moves to each node. Up to 32 small moves share one. 0 means 2.
     #[prost(uint32, tag = "3")]
     pub moves_per_node: u32,
     /// A partition is split when it exceeds this size, in bytes. 0 means 10 GiB.

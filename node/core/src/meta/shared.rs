@@ -3,22 +3,23 @@
 //! Every revision of the metadata is published as an immutable copy. Copies share their records, so
 //! a node holds each record once, however many revisions are in use.
 
-use std::collections::{BTreeMap, btree_map};
-use std::iter::Map;
+use std::collections::BTreeSet;
 use std::ops::Index;
 use std::sync::Arc;
 
-/// Records by id. Cloning takes constant time. The first change after a clone copies one pointer
-/// per record, and never the records themselves.
+use super::chunked::ChunkedMap;
+
+/// Records by id. Cloning takes constant time. A change after a clone copies a small fraction of
+/// the pointers to the records, and never the other records themselves.
 #[derive(Clone, Debug, PartialEq)]
-pub struct SharedMap<T>(Arc<BTreeMap<u64, Arc<T>>>);
+pub struct SharedMap<T>(ChunkedMap<u64, Arc<T>>);
 
 /// A named type, because an opaque one would keep its map borrowed until the end of the scope.
-type ValuesMut<'a, T> = Map<btree_map::ValuesMut<'a, u64, Arc<T>>, fn(&mut Arc<T>) -> &mut T>;
+pub(super) type ValuesMut<'a, T> = std::vec::IntoIter<&'a mut T>;
 
 impl<T> Default for SharedMap<T> {
     fn default() -> Self {
-        SharedMap(Arc::default())
+        SharedMap(ChunkedMap::default())
     }
 }
 
@@ -32,7 +33,7 @@ impl<T: Clone> SharedMap<T> {
     }
 
     pub fn contains_key(&self, id: &u64) -> bool {
-        self.0.contains_key(id)
+        self.0.get(id).is_some()
     }
 
     pub fn get(&self, id: &u64) -> Option<&T> {
@@ -45,15 +46,15 @@ impl<T: Clone> SharedMap<T> {
     }
 
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &u64> + Clone {
-        self.0.keys()
+        self.0.iter().map(|(id, _)| id)
     }
 
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &T> + Clone {
-        self.0.values().map(Arc::as_ref)
+        self.0.iter().map(|(_, record)| record.as_ref())
     }
 
     pub fn shared_values(&self) -> impl Iterator<Item = &Arc<T>> {
-        self.0.values()
+        self.0.iter().map(|(_, record)| record)
     }
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&u64, &T)> + Clone {
@@ -62,7 +63,13 @@ impl<T: Clone> SharedMap<T> {
 
     /// Returns true if neither map has changed since one was cloned from the other.
     pub fn ptr_eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
+        self.0.ptr_eq(&other.0)
+    }
+
+    /// Returns the ids of the records that the two maps do not share. If one map descends from the
+    /// other, the cost depends on the changes and hardly on the number of records.
+    pub fn changed_ids(&self, other: &Self) -> BTreeSet<u64> {
+        self.0.changed_keys(&other.0, Arc::ptr_eq)
     }
 
     pub fn insert(&mut self, id: u64, record: T) {
@@ -70,24 +77,21 @@ impl<T: Clone> SharedMap<T> {
     }
 
     pub fn insert_shared(&mut self, id: u64, record: Arc<T>) {
-        Arc::make_mut(&mut self.0).insert(id, record);
+        self.0.insert(id, record);
     }
 
     pub fn remove(&mut self, id: &u64) -> Option<Arc<T>> {
-        Arc::make_mut(&mut self.0).remove(id)
+        self.0.remove(id)
     }
 
     pub fn get_mut(&mut self, id: &u64) -> Option<&mut T> {
-        Arc::make_mut(&mut self.0).get_mut(id).map(Arc::make_mut)
+        self.0.get_mut(id).map(Arc::make_mut)
     }
 
-    /// Copies every record that is visited and that another map shares.
+    /// Copies every record that another map shares.
     pub fn values_mut(&mut self) -> ValuesMut<'_, T> {
-        Arc::make_mut(&mut self.0).values_mut().map(Arc::make_mut)
-    }
-
-    pub fn retain(&mut self, mut keep: impl FnMut(&u64, &T) -> bool) {
-        Arc::make_mut(&mut self.0).retain(|id, record| keep(id, record));
+        let records: Vec<&mut T> = self.0.values_mut().map(Arc::make_mut).collect();
+        records.into_iter()
     }
 }
 
@@ -96,7 +100,7 @@ impl<T> FromIterator<(u64, T)> for SharedMap<T> {
         let records = records
             .into_iter()
             .map(|(id, record)| (id, Arc::new(record)));
-        SharedMap(Arc::new(records.collect()))
+        SharedMap(records.collect())
     }
 }
 
@@ -104,7 +108,7 @@ impl<T> Index<&u64> for SharedMap<T> {
     type Output = T;
 
     fn index(&self, id: &u64) -> &T {
-        &self.0[id]
+        self.0.get(id).expect("no record has this id")
     }
 }
 
@@ -124,5 +128,6 @@ mod tests {
         assert!(!map.ptr_eq(&before));
         assert_eq!((before[&2].as_str(), map[&2].as_str()), ("two", "two!"));
         assert!(std::ptr::eq(&before[&1], &map[&1]));
+        assert_eq!(map.changed_ids(&before), [2].into());
     }
 }

@@ -15,8 +15,8 @@ use super::leaderless::{leaf_of, leaf_start};
 use super::records::{GroupRecord, Member, Record, Split, TableState};
 use super::state::{Edit, MetaState, Result, reject};
 use super::topology::is_ahead;
-use super::wire::{BeginSplit, GroupReport, MetaRejection};
-use crate::ids::{GroupId, ReplicaId};
+use super::wire::{BeginSplit, ChildReactor, GroupReport, MetaRejection};
+use crate::ids::{GroupId, REACTORS_MAX, ReplicaId};
 
 /// The maximum number of partitions of one table or index.
 const PARTITIONS_MAX: usize = 100_000;
@@ -154,7 +154,7 @@ impl Edit<'_> {
                 ),
             );
         }
-        if self.state.groups_of(group.table).count() >= PARTITIONS_MAX {
+        if self.state.groups.ids_of(group.table).count() >= PARTITIONS_MAX {
             return reject(
                 MetaRejection::Limit,
                 format!("a table has at most {PARTITIONS_MAX} partitions"),
@@ -174,8 +174,8 @@ impl Edit<'_> {
         self.state.check_split(group)?;
         let mut group = group.clone();
         let mut cluster = self.state.cluster.clone();
-        let child = cluster.next_group;
-        cluster.next_group += 1;
+        let child = child_id(cluster.next_group, request.child_reactor);
+        cluster.next_group = child + 1;
         let members = group.members.iter().map(|member| {
             cluster.next_replica += 1;
             Member {
@@ -240,6 +240,15 @@ impl Edit<'_> {
         self.set(Record::Group(parent));
         self.set(Record::Group(child));
     }
+}
+
+/// Returns the first group ID from `next` on that maps to the `wanted` reactor, or `next` if there
+/// is no such reactor. The IDs in between are never used.
+fn child_id(next: u64, wanted: Option<ChildReactor>) -> u64 {
+    let ChildReactor { reactor, reactors } = wanted.unwrap_or_default();
+    let mut ids = next..next + u64::from(reactors.min(REACTORS_MAX));
+    ids.find(|id| id % u64::from(reactors) == u64::from(reactor))
+        .unwrap_or(next)
 }
 
 /// Returns the default placement token of a partition that starts at row `at`.
@@ -317,6 +326,29 @@ mod tests {
             at,
             ..Default::default()
         })
+    }
+
+    #[test]
+    fn child_gets_an_id_of_the_requested_reactor() {
+        let child = |reactor, reactors| {
+            let mut state = state();
+            let split = BeginSplit {
+                group: 7,
+                at: row("m"),
+                child_reactor: Some(ChildReactor { reactor, reactors }),
+                ..Default::default()
+            };
+            let id = apply(&mut state, Change::BeginSplit(split)).value;
+            assert_eq!(state.cluster.next_group, id + 1);
+            id
+        };
+        for reactor in 0..5 {
+            let id = child(reactor, 5);
+            assert!((8..13).contains(&id), "{id}");
+            assert_eq!(crate::wire::reactor_of(GroupId(id), 5), reactor);
+        }
+        let invalid = [child(0, 0), child(5, 5), child(1 << 30, u32::MAX)];
+        assert_eq!(invalid, [8; 3]);
     }
 
     fn report(group: u64, range_version: u64, member_version: u64) -> GroupReport {

@@ -13,6 +13,8 @@ use kv_ring::{Member as RingMember, MemberState, Ring, Token};
 use prost::Message;
 
 use super::backup::{Archive, Job, Task};
+use super::chunked::ChunkedMap;
+use super::groups::Groups;
 use super::indexes::prune_index_settings;
 use super::leaderless;
 use super::records::{
@@ -47,15 +49,15 @@ pub struct MetaState {
     pub cluster: Cluster,
     pub nodes: SharedMap<Node>,
     pub tables: SharedMap<Table>,
-    pub groups: SharedMap<GroupRecord>,
+    pub groups: Groups,
     pub regions: Arc<Regions>,
     pub archives: SharedMap<Archive>,
     pub jobs: SharedMap<Job>,
     pub tasks: SharedMap<Task>,
     replies: SharedMap<Reply>,
     /// Maps an account and a table name to the table id.
-    names: Arc<BTreeMap<(String, String), u64>>,
-    reply_numbers: Arc<BTreeMap<RequestId, u64>>,
+    names: ChunkedMap<(String, String), u64>,
+    reply_numbers: ChunkedMap<RequestId, u64>,
     /// Maps the keyspace of a global index to the id of its table.
     keyspaces: Arc<BTreeMap<u64, u64>>,
     /// The deleted tables whose streams remain.
@@ -162,7 +164,7 @@ impl MetaState {
         let from = (account.to_owned(), after.unwrap_or_default().to_owned());
         let skip = after.is_some().then(|| from.clone());
         self.names
-            .range(from..)
+            .iter_from(&from)
             .take_while(move |((a, _), _)| a == account)
             .map(|(key, _)| key)
             .filter(move |key| Some(*key) != skip.as_ref())
@@ -175,8 +177,10 @@ impl MetaState {
         self.tables.get(table)
     }
 
+    /// Returns the partitions of a table or global index, in the order of their ids.
     pub fn groups_of(&self, table: u64) -> impl Iterator<Item = &GroupRecord> {
-        self.groups.values().filter(move |g| g.table == table)
+        let ids = self.groups.ids_of(table);
+        ids.filter_map(|id| self.groups.get(&id))
     }
 
     /// Builds the ring from the nodes' tokens. A node with a reserved id is left out until its zone
@@ -285,7 +289,7 @@ impl MetaState {
                 } else {
                     let name = (table.account.clone(), table.name.clone());
                     if self.names.get(&name) != Some(&table.id) {
-                        Arc::make_mut(&mut self.names).insert(name, table.id);
+                        self.names.insert(name, table.id);
                     }
                 }
                 self.set_keyspaces(table.id, global_indexes(&table).collect());
@@ -298,7 +302,7 @@ impl MetaState {
             Record::Job(job) => self.jobs.insert(job.id, job),
             Record::Task(task) => self.tasks.insert(task.id, task),
             Record::Reply(number, reply) => {
-                Arc::make_mut(&mut self.reply_numbers).insert(reply.id, number);
+                self.reply_numbers.insert(reply.id, number);
                 self.replies.insert(number, reply);
             }
         }
@@ -321,7 +325,7 @@ impl MetaState {
     fn free_name(&mut self, table: &Table) {
         let name = (table.account.clone(), table.name.clone());
         if self.names.get(&name) == Some(&table.id) {
-            Arc::make_mut(&mut self.names).remove(&name);
+            self.names.remove(&name);
         }
     }
 
@@ -341,7 +345,7 @@ impl MetaState {
             b'k' => drop(self.tasks.remove(&key.id)),
             b'r' => {
                 if let Some(reply) = self.replies.remove(&key.id) {
-                    Arc::make_mut(&mut self.reply_numbers).remove(&reply.id);
+                    self.reply_numbers.remove(&reply.id);
                 }
             }
             _ => {}

@@ -367,6 +367,19 @@ pub struct BeginSplit {
     /// An administrator requested the split and gets the outcome.
     #[prost(bool, tag = "60")]
     pub manual: bool,
+    /// The reactor that should host the new partition, or `None` if any will do.
+    #[prost(message, optional, tag = "61")]
+    pub child_reactor: Option<ChildReactor>,
+}
+
+/// One of the reactors of a node. The child of a split gets a group ID that maps to it.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ChildReactor {
+    #[prost(uint32, tag = "1")]
+    pub reactor: u32,
+    /// The number of reactors of that node.
+    #[prost(uint32, tag = "2")]
+    pub reactors: u32,
 }
 
 /// Changes node tokens, node weights and placement tokens. It is rejected unless the ring is still
@@ -664,6 +677,12 @@ pub struct NodeReport {
     /// The node's CPU time, in µs per second.
     #[prost(uint64, tag = "11")]
     pub cpu_us: u64,
+    /// The number of cores that the node may use, or 0 if it is not known yet.
+    #[prost(uint32, tag = "80")]
+    pub cores: u32,
+    /// The time that the reporting reactor is busy, in µs per second.
+    #[prost(uint64, tag = "81")]
+    pub busy_us: u64,
     /// The node is low on space, or recently was. It accepts new replicas only for under-replicated
     /// partitions.
     #[prost(bool, tag = "13")]

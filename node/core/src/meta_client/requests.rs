@@ -18,6 +18,9 @@ const META_SILENT_US: u64 = 2_000_000;
 /// A node reports that the metadata has no leader after it has known none for this long, in µs.
 /// This outlasts an election, and a watcher's search for a replica that responds.
 const LEADER_LOST_US: u64 = 10_000_000;
+/// The known leader is in doubt after this long without a confirmation, in µs. A watcher gets one
+/// per second.
+const LEADER_SILENT_US: u64 = 1_500_000;
 const META_RETRY_US: u64 = 200_000;
 const META_TIMEOUT_US: u64 = 1_000_000;
 /// The largest change of the metadata, in bytes. It must fit into one frame and one log entry.
@@ -267,11 +270,17 @@ impl MetadataClient {
     }
 
     /// The metadata leader according to the local replica, or else the hint. A late response from a
-    /// node that knew no leader clears the hint, and that must not make a leader forget itself.
+    /// node that knew no leader clears the hint, and that must not make a leader forget itself. A
+    /// stale replica may name an old leader forever, so the hint goes first then.
     pub fn meta_leader(&self, cx: &Context) -> Option<NodeId> {
         let here = cx.replicas.get(&GroupId::META);
         let known = here.and_then(|replica| replica.group.leader());
-        known.map(|(_, node)| node).or(self.leader_hint)
+        let known = known.map(|(_, node)| node);
+        if has_live_metadata_replica(cx) {
+            known
+        } else {
+            self.leader_hint.or(known)
+        }
     }
 
     /// Records that the metadata has a leader now.
@@ -282,6 +291,21 @@ impl MetadataClient {
     /// Whether the metadata has had no known leader for `LEADER_LOST_US`.
     pub fn lacks_leader(&self, cx: &Context) -> bool {
         !has_live_metadata_replica(cx) && cx.now.mono_us >= self.leader_known_at_us + LEADER_LOST_US
+    }
+
+    /// Whether no replica has named a leader lately. Only reactor 0 can tell.
+    pub fn is_leader_silent(&self, cx: &Context) -> bool {
+        !has_live_metadata_replica(cx)
+            && cx.now.mono_us >= self.leader_known_at_us + LEADER_SILENT_US
+    }
+
+    /// The nodes that get the reports about partitions: the metadata leader, or all candidates
+    /// while it is in doubt.
+    pub fn report_receivers(&self, cx: &Context) -> BTreeSet<NodeId> {
+        match cx.view.meta_leader {
+            Some(leader) if !cx.view.is_meta_leader_silent => [leader].into(),
+            _ => self.leader_candidates(cx),
+        }
     }
 
     /// The nodes that may lead the metadata. The hint is included because a leader that is not yet

@@ -69,6 +69,14 @@ impl Metadata {
         }
     }
 
+    /// Forgets what was reported about a partition that has been deleted.
+    pub(super) fn forget_readiness(&mut self, group: u64) {
+        self.led.remove(&group);
+        let consumers = (group, 0)..=(group, u64::MAX);
+        let ready = self.ready_consumers.extract_if(consumers, |_| true);
+        ready.for_each(drop);
+    }
+
     /// Whether a change log consumer is ready in every partition of a table.
     fn is_consumer_ready(&self, table: u64, consumer: u64) -> bool {
         let mut groups = self.state.groups_of(table);
@@ -221,9 +229,6 @@ impl Metadata {
                 _ => {}
             }
         }
-        let groups = &self.state.groups;
-        self.led.retain(|g| groups.contains_key(g));
-        self.ready_consumers.retain(|(g, _)| groups.contains_key(g));
         // A phase ends without a new revision, so keep checking while any is running.
         if changes.is_empty() && drop_tables && self.phases.is_empty() {
             let streams = self.state.tables.values().flat_map(|table| &table.streams);
@@ -472,5 +477,15 @@ mod tests {
         assert!(!metadata.is_consumer_ready(1, 9));
         metadata.on_consumers_ready(&[report(8, 2)]);
         assert!(metadata.is_consumer_ready(1, 9));
+    }
+
+    #[test]
+    fn forgets_the_readiness_of_one_partition() {
+        let (mut metadata, _) = leading(Table::default());
+        metadata.led = [6, 7].into();
+        metadata.ready_consumers = [(6, 9), (7, 0), (7, 9), (8, 0)].into();
+        metadata.forget_readiness(7);
+        assert_eq!(metadata.led, [6].into());
+        assert_eq!(metadata.ready_consumers, [(6, 9), (8, 0)].into());
     }
 }

@@ -44,6 +44,7 @@ use crate::partition::ReplyTo;
 use crate::partition::command::{Command, CommandKind, ReplicaState, replica_key};
 use crate::scheduler::balance::{Balancer, PendingBalance};
 use crate::scheduler::load::LoadScheduler;
+use crate::scheduler::planner::Planner;
 use crate::scheduler::progress::Progress;
 use crate::scheduler::reports::{DOWN_US, Health, Reports};
 use crate::scheduler::restart_lock;
@@ -164,8 +165,12 @@ pub struct Metadata {
     /// The revision at which no table needed a lifecycle change, and the wall-clock time at which
     /// the next ended stream is dropped, in ms.
     housekept_at: Option<(u64, u64)>,
-    /// The revision and the time at which target replicas were last planned, in monotonic µs.
-    planned_at: (u64, u64),
+    planner: Planner,
+    /// The log index of the last targets that this leader has proposed.
+    targets_index: u64,
+    /// The moving groups whose reports are ahead of their records. The next tick proposes them
+    /// together, because every revision costs work on all nodes.
+    reported_moves: BTreeSet<u64>,
     scrub_times: ScrubTimes,
 }
 
@@ -206,7 +211,9 @@ impl Metadata {
             has_leader_from: 0,
             has_leader_at: 0,
             housekept_at: None,
-            planned_at: (0, 0),
+            planner: Planner::default(),
+            targets_index: 0,
+            reported_moves: BTreeSet::new(),
         }
     }
 
@@ -306,6 +313,8 @@ impl Metadata {
         self.reports.clear();
         self.load_balancer.clear();
         self.balance.clear();
+        (self.planner, self.targets_index) = (Planner::default(), 0);
+        self.reported_moves.clear();
         self.progress = Progress::default();
         self.builds = Builds::default();
         let leader = group.leader().map_or(0, |(_, n)| n.0);
@@ -350,7 +359,6 @@ impl Metadata {
         if group.is_leader() && last.term == group.term() && !self.serving {
             self.serving = true;
             self.served_from = now.mono_us;
-            self.planned_at = (0, 0);
             if active(Mutant::RestartLockForgotten)
                 && let Some(out) = self.state.cluster.restart_lock.clone()
             {
@@ -416,6 +424,11 @@ impl Metadata {
                 match &row.value {
                     Some(value) => batch.put(ColumnFamily::Meta, row.key.clone(), value.clone()),
                     None => batch.delete(ColumnFamily::Meta, row.key.clone()),
+                }
+                if let Some(key) = Key::decode(&row.key).filter(|_| row.value.is_none())
+                    && key == Key::group(key.id)
+                {
+                    self.forget_readiness(key.id);
                 }
             }
             if !rows.is_empty() {
@@ -550,12 +563,22 @@ impl Metadata {
                 self.led.insert(*group);
             }
         }
-        let groups = report
+        let mut groups = Vec::new();
+        for newer in report
             .groups
             .iter()
-            .filter(|report| self.state.is_newer_report(report))
-            .cloned()
-            .collect::<Vec<_>>();
+            .filter(|it| self.state.is_newer_report(it))
+        {
+            // Routes depend on the report of a split, so it does not wait.
+            let is_move = self.state.groups.get(&newer.group).is_some_and(|known| {
+                !known.target.is_empty() && known.range_version == newer.range_version
+            });
+            if is_move {
+                self.reported_moves.insert(newer.group);
+            } else {
+                groups.push(newer.clone());
+            }
+        }
         self.reports.record(report, &self.state, now.mono_us);
         if !groups.is_empty() {
             self.propose_own(group, Change::ApplyReports(ApplyReports { groups }));
@@ -574,6 +597,7 @@ impl Metadata {
         self.replica = replica;
         self.state = state;
         self.source.clear();
+        self.ready_consumers.clear();
         self.serving = false;
     }
 }

@@ -13,14 +13,16 @@ use crate::meta::wire::{
 };
 use crate::scheduler::load::Step;
 use crate::scheduler::reports::{DOWN_US, NodeStatus, health};
-use crate::scheduler::{plan, restart_lock};
+use crate::scheduler::restart_lock;
 use crate::time::Now;
 use crate::wire::{RequestId, TransferLeader};
 
 /// An election takes seconds, so the metadata lacks a leader for this long only if nodes are down,
 /// in µs.
 const LEADERLESS_US: u64 = 60_000_000;
-/// Membership and load are checked at this interval even if nothing has changed, in µs.
+/// The maximum number of reports of moves in one command.
+const REPORTS_PER_COMMAND: usize = 64;
+/// Load is checked at this interval even if nothing has changed, in µs.
 const RECHECK_US: u64 = 5_000_000;
 /// The interval between load checks, in µs. A check is a pass over all partitions, so the interval
 /// grows by this much for every `GROUPS_PER_LOAD_INTERVAL` partitions.
@@ -108,32 +110,54 @@ impl Metadata {
         if let Some(back) = self.finished_restart_lock(now) {
             self.propose_own(group, Change::ReleaseRestartLock(back));
         }
-        // Planning takes a pass over all groups. Repeat it only after a change, or periodically for
-        // conditions that depend on time.
-        let (revision, at_us) = self.planned_at;
-        if revision == self.state.revision() && now.mono_us < at_us + RECHECK_US {
+        self.propose_reported_moves(group);
+        self.propose_targets(group, now);
+        // The totals stay until the status shows that no move is left.
+        if self.planner.is_idle() && !self.load_balancer.is_following_moves() {
+            self.progress.reset();
+        }
+    }
+
+    /// Proposes the membership changes that moving groups have reported since the last tick.
+    fn propose_reported_moves(&mut self, group: &mut RaftGroup) {
+        let reported = std::mem::take(&mut self.reported_moves).into_iter();
+        let newer: Vec<_> = reported
+            .filter_map(|id| Some(self.reports.group(id)?.1))
+            .filter(|report| self.state.is_newer_report(report))
+            .cloned()
+            .collect();
+        for groups in newer.chunks(REPORTS_PER_COMMAND) {
+            let groups = groups.to_vec();
+            self.propose_own(group, Change::ApplyReports(ApplyReports { groups }));
+        }
+    }
+
+    /// Begins and cancels moves.
+    fn propose_targets(&mut self, group: &mut RaftGroup, now: Now) {
+        // The slots of the last targets look free until those are applied.
+        if self.replica.applied_index < self.targets_index {
             return;
         }
-        self.planned_at = (self.state.revision(), now.mono_us);
-        self.reports.retain(&self.state);
-        let Ok(ring) = self.state.ring() else {
-            return;
-        };
-        let planned: Vec<GroupTarget> = plan::next_targets(&self.state, &ring, &self.reports, now)
+        if self.planner.is_scan_due(&self.state, now) {
+            self.reports.retain(&self.state);
+        }
+        let is_held = |id| self.balance.holds(&self.state, id);
+        let targets: Vec<GroupTarget> = self
+            .planner
+            .next_targets(&self.state, &self.reports, is_held, now)
             .into_iter()
-            .filter(|target| !self.balance.holds(&self.state, target.group))
             .map(|target| GroupTarget {
                 group: target.group,
                 nodes: target.nodes,
                 member_version: target.member_version,
             })
             .collect();
-        let targets = || self.state.groups.values().any(|g| !g.target.is_empty());
-        if planned.is_empty() && !targets() {
-            self.progress.reset();
+        if targets.iter().any(|target| target.group != GroupId::META.0) {
+            self.load_balancer.on_move(now.mono_us);
         }
-        if !planned.is_empty() {
-            self.propose_own(group, Change::SetTargets(SetTargets { targets: planned }));
+        if !targets.is_empty() {
+            self.propose_own(group, Change::SetTargets(SetTargets { targets }));
+            self.targets_index = group.last_index();
         }
     }
 
@@ -197,6 +221,7 @@ impl Metadata {
                     group: id,
                     at,
                     placement_token: position,
+                    child_reactor,
                 } => {
                     let Some(record) = self.state.groups.get(&id.0) else {
                         continue;
@@ -210,6 +235,7 @@ impl Metadata {
                         range_version: record.range_version,
                         member_version: record.member_version,
                         manual: false,
+                        child_reactor,
                     };
                     self.propose_own(group, Change::BeginSplit(split.with_default_placement()));
                 }
@@ -241,7 +267,7 @@ impl Metadata {
             })
             .collect::<Vec<_>>();
         if was_holding && !self.balance.is_holding() {
-            self.planned_at = (0, 0);
+            self.planner.rescan();
         }
         let count = positions.len() as u64;
         if count > 0 {

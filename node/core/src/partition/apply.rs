@@ -5,9 +5,11 @@ use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::command::{
-    ChangeRecord, Command, CommandKind, DedupEntry, RowChange, RowWrite, change_key, replica_key,
+    ChangeRecord, Command, CommandKind, DedupEntry, Floors, RowChange, RowWrite, change_key,
+    replica_key,
 };
 use super::consumers::ConsumerUpdate;
+use super::dedup::{Known, LatestFloors};
 use super::responses::rejection;
 use super::writes::expires;
 use super::{Effects, Partition, Stage, counts};
@@ -81,6 +83,38 @@ impl Partition {
             && self.propose_consumer_update(group, ConsumerUpdate::default(), now)
     }
 
+    /// Proposes to drop the large outcomes that are below the floors in `latest`. Otherwise an
+    /// outcome stays until its origin writes to this partition again. Returns whether there are
+    /// such outcomes and the command was proposed.
+    pub fn propose_floors(&self, group: &mut RaftGroup, latest: &LatestFloors) -> bool {
+        if !self.serving || self.is_splitting() {
+            return false;
+        }
+        let unfinished = self.requests.floors_above_large_outcomes(latest);
+        if unfinished.is_empty() {
+            return false;
+        }
+        let command = Command {
+            kind: Some(CommandKind::RaiseFloors(Floors { unfinished })),
+            ..Default::default()
+        };
+        group.propose(command.encode_entry()).is_some()
+    }
+
+    fn evict_expired_requests(&mut self, fx: &mut Effects) {
+        let (group, time) = (self.state.group(), HlcTimestamp(self.state.timestamp));
+        self.requests.evict_expired(group, time, &mut fx.batch);
+    }
+
+    fn apply_floors(&mut self, floors: Floors, index: u64, fx: &mut Effects) {
+        self.evict_expired_requests(fx);
+        let unfinished = floors.unfinished.into_iter();
+        let row = unfinished.filter_map(|first| self.requests.record_floor(index, first));
+        let row = row.collect();
+        self.requests
+            .store(self.state.group(), index, row, &mut fx.batch);
+    }
+
     pub(super) fn apply_entry(&mut self, group: &RaftGroup, entry: &Entry, fx: &mut Effects) {
         if entry.get_entry_type() != EntryType::EntryNormal || entry.data.is_empty() {
             return;
@@ -100,9 +134,12 @@ impl Partition {
             }
             Some(command) if matches!(command.kind, Some(CommandKind::UpdateConsumers(_))) => {
                 self.apply_consumer_update(command, entry, fx);
-                let (group, time) = (self.state.group(), HlcTimestamp(self.state.timestamp));
-                self.requests.evict_expired(group, time, &mut fx.batch);
+                self.evict_expired_requests(fx);
             }
+            Some(Command {
+                kind: Some(CommandKind::RaiseFloors(floors)),
+                ..
+            }) => self.apply_floors(floors, entry.index, fx),
             Some(command) if matches!(command.kind, Some(CommandKind::Finish(_))) => {
                 self.apply_finish(command, entry, fx);
             }
@@ -128,19 +165,25 @@ impl Partition {
         entry: &Entry,
         fx: &mut Effects,
     ) {
-        let mut row = None;
+        self.evict_expired_requests(fx);
+        let mut row = Vec::new();
+        let mut was_applied = false;
         for (ordinal, command) in (0..).zip(commands) {
             let outcome = match command {
-                Some(command) => self.apply_command(command, entry, ordinal, &mut row, fx),
-                None => Applied::Skipped,
+                Some(command) if was_applied || !command.is_chained => {
+                    self.apply_command(command, entry, ordinal, &mut row, fx)
+                }
+                _ => {
+                    self.not_applied += 1;
+                    Applied::Skipped
+                }
             };
+            was_applied = matches!(outcome, Applied::Done);
             self.respond(entry, ordinal, outcome, fx);
         }
-        if let Some(row) = row {
-            let (group, time) = (self.state.group(), HlcTimestamp(self.state.timestamp));
-            self.requests.insert(group, entry.index, row, &mut fx.batch);
-            self.requests.evict_expired(group, time, &mut fx.batch);
-        }
+        self.requests
+            .store(self.state.group(), entry.index, row, &mut fx.batch);
+        self.evict_expired_requests(fx);
     }
 
     /// Responds to the request of a command, if this replica has proposed it.
@@ -177,7 +220,7 @@ impl Partition {
         command: Command,
         entry: &Entry,
         ordinal: u32,
-        row: &mut Option<DedupEntry>,
+        row: &mut Vec<DedupEntry>,
         fx: &mut Effects,
     ) -> Applied {
         let stale = command.term != entry.term && !active(Mutant::CommitsDeposedCommand);
@@ -193,11 +236,16 @@ impl Partition {
             self.not_applied += 1;
             return Applied::Skipped;
         }
-        let mut earlier = row.iter().chain(row.iter().flat_map(|first| &first.more));
-        let in_entry = earlier.find(|request| request.id == id);
-        if let Some(outcome) = self.requests.get(&id).or(in_entry.map(|r| &r.outcome)) {
-            self.duplicates += 1;
-            return Applied::Duplicate(outcome.clone());
+        match self.requests.get(&id, HlcTimestamp(self.state.timestamp)) {
+            Some(Known::Applied(outcome)) => {
+                self.duplicates += 1;
+                return Applied::Duplicate(outcome.clone());
+            }
+            Some(Known::BelowFloor) => {
+                self.not_applied += 1;
+                return Applied::Skipped;
+            }
+            None => {}
         }
         let group = self.state.group();
         let (write, outcome) = match command.kind {
@@ -229,20 +277,17 @@ impl Partition {
         }
         self.state.timestamp = self.state.timestamp.max(command.timestamp);
         // A region that catches up must not fill the dedup table that clients need.
-        if is_idempotent {
+        if is_idempotent || active(Mutant::BatchKeepsOneRequestId) && !row.is_empty() {
             return Applied::Done;
         }
         let request = DedupEntry {
             id,
             deadline: command.deadline,
+            floor: command.floor.min(id.number),
             outcome,
             more: Vec::new(),
         };
-        match row {
-            None => *row = Some(request),
-            Some(_) if active(Mutant::BatchKeepsOneRequestId) => {}
-            Some(first) => first.more.push(request),
-        }
+        row.push(self.requests.record(entry.index, request));
         Applied::Done
     }
 

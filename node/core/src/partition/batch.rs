@@ -4,7 +4,7 @@
 //! ```text
 //!   on_read ─► records ─► evaluate_writes ─► proposals ─► one entry ─► apply: one dedup row
 //! ```
-//! Each write remains a command of its own, with its own request ID, latch, timestamp and response.
+//! Each write remains a command of its own, with its own request ID, timestamp and response.
 //! The writes share Raft's work per entry and one row of the dedup table. No write waits for
 //! others, because the records are evaluated in the step in which they arrive.
 //!
@@ -47,6 +47,23 @@ pub(super) struct WriteBatch {
     bytes: usize,
 }
 
+impl WriteBatch {
+    /// Returns whether the next entry can take `commands` more commands of `bytes` bytes in total.
+    pub fn has_room_for(&self, commands: usize, bytes: usize) -> bool {
+        self.proposals.len() + commands <= COMMANDS_MAX && self.bytes + bytes <= BYTES_MAX
+    }
+
+    /// Returns the size of the last command, in bytes.
+    pub fn last_bytes(&self) -> usize {
+        self.proposals.last().map_or(0, |last| last.entry.len())
+    }
+
+    pub fn push(&mut self, proposal: Proposal) {
+        self.bytes += proposal.entry.len();
+        self.proposals.push(proposal);
+    }
+}
+
 impl Partition {
     /// Returns whether [`Partition::evaluate_writes`] has work to do.
     pub fn has_writes_to_evaluate(&self) -> bool {
@@ -72,12 +89,13 @@ impl Partition {
         proposal: Proposal,
         fx: &mut Effects,
     ) {
-        let bytes = proposal.entry.len();
-        if self.batch.proposals.len() >= COMMANDS_MAX || self.batch.bytes + bytes > BYTES_MAX {
+        // The writes that wait for the row can form a chain only within the same entry.
+        let commands = 1 + self.latches.queue_len(&proposal.row);
+        let bytes = commands * proposal.entry.len();
+        if !self.batch.has_room_for(commands, bytes) {
             self.propose_batch(group, fx);
         }
-        self.batch.bytes += bytes;
-        self.batch.proposals.push(proposal);
+        self.batch.push(proposal);
     }
 
     /// Proposes a command in an entry of its own, after the commands with earlier timestamps.

@@ -35,6 +35,10 @@ pub enum CommandKind {
     /// Several writes that share a log entry. The other fields of this command are not set.
     #[prost(message, tag = "14")]
     Batch(CommandBatch),
+    /// Drops outcomes that their origins no longer need. The other fields of this command are not
+    /// set.
+    #[prost(message, tag = "15")]
+    RaiseFloors(Floors),
     /// Writes entries of a global index. Each is newer than the entry that it replaces.
     #[prost(message, tag = "30")]
     WriteEntries(RowChanges),
@@ -61,7 +65,7 @@ pub enum CommandKind {
 /// Commands that are applied in order, each as if it had an entry of its own.
 #[derive(Clone, PartialEq, Message)]
 pub struct CommandBatch {
-    /// Each is a write of one item, encoded like the data of a log entry.
+    /// Each is a write of one item or a rejection, encoded like the data of a log entry.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub entries: Vec<Bytes>,
 }
@@ -71,6 +75,14 @@ impl CommandBatch {
     pub fn commands(&self) -> impl Iterator<Item = Option<Command>> {
         self.entries.iter().map(Command::decode_entry)
     }
+}
+
+/// The floors of several origins.
+#[derive(Clone, PartialEq, Message)]
+pub struct Floors {
+    /// The first write that each origin has not finished.
+    #[prost(message, repeated, tag = "1")]
+    pub unfinished: Vec<RequestId>,
 }
 
 /// A put or delete of one row.
@@ -165,9 +177,16 @@ pub struct Command {
     /// stays in the dedup table. 0 means none.
     #[prost(uint64, tag = "5")]
     pub deadline: u64,
+    /// The floor of the request's origin. See [`Forward::floor`](crate::wire::Forward::floor).
+    #[prost(uint64, tag = "6")]
+    pub floor: u64,
+    /// Whether the command was evaluated against the result of the previous command in its batch.
+    /// It is then applied only if that command was.
+    #[prost(bool, tag = "7")]
+    pub is_chained: bool,
     #[prost(
         oneof = "CommandKind",
-        tags = "10, 11, 12, 13, 14, 30, 31, 50, 51, 52, 80, 90"
+        tags = "10, 11, 12, 13, 14, 15, 30, 31, 50, 51, 52, 80, 90"
     )]
     pub kind: Option<CommandKind>,
 }
@@ -186,8 +205,13 @@ impl Command {
         data.starts_with(&[COMMAND_FORMAT, 0xd2, 0x05])
     }
 
+    /// Returns the size of the result of [`Command::encode_entry`], in bytes.
+    pub fn entry_len(&self) -> usize {
+        1 + self.encoded_len()
+    }
+
     pub fn encode_entry(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(1 + self.encoded_len());
+        let mut out = BytesMut::with_capacity(self.entry_len());
         out.put_u8(COMMAND_FORMAT);
         self.encode_raw(&mut out);
         out.freeze()
@@ -422,6 +446,7 @@ pub fn replica_ranges(state: &ReplicaState) -> Vec<KeyRange> {
 pub struct DedupEntry {
     #[prost(message, required, tag = "1")]
     pub id: RequestId,
+    /// The latest deadline of the request and of the requests that `floor` has replaced.
     #[prost(uint64, tag = "2")]
     pub deadline: u64,
     #[prost(bytes = "bytes", tag = "3")]
@@ -430,6 +455,10 @@ pub struct DedupEntry {
     /// do requests that were inherited in a split.
     #[prost(message, repeated, tag = "4")]
     pub more: Vec<DedupEntry>,
+    /// The origin's requests with lower numbers are finished, and must not be applied. It is 0 if
+    /// the entry has replaced none of them.
+    #[prost(uint64, tag = "5")]
+    pub floor: u64,
 }
 
 #[cfg(test)]

@@ -1,17 +1,27 @@
 //! The dedup table: the IDs and outcomes of applied requests. A retry gets the original response
 //! and is not applied again.
 //!
-//! An ID is evicted only after the partition's HLC has passed the request's deadline. No command of
-//! that request can be applied after that, so an `ADD` never counts twice. The table is part of the
-//! replicated state: it is stored in the engine, and snapshots and splits carry it.
+//! Each write carries the *floor* of its origin: the lowest number among the writes that the origin
+//! has not finished (Lee et al., "Implementing Linearizability at Large Scale and Low Latency",
+//! SOSP 2015). Nobody waits for an outcome below the floor, so the table drops it. The entry of the
+//! write then stands in for the dropped ones: it records the floor, and stays until their deadlines
+//! have passed too.
+//!
+//! Invariant: an applied request is in the table, below a floor in the table, or past its deadline.
+//! In none of these cases can it be applied again, so an `ADD` never counts twice.
+//!
+//! The table is part of the replicated state: it is stored in the engine, and snapshots and splits
+//! carry it. An engine row stays while any of its entries is needed, so a table that was loaded from
+//! the engine may have additional, expired entries. Replicas therefore evict before they apply.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 use prost::Message;
 
 use super::command::{DedupEntry, request_key};
-use crate::admission::{ClassBytes, MemoryKind};
+use crate::admission::{ClassBytes, MemoryKind, SizeClass};
 use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::store::{Batch, ColumnFamily};
@@ -21,40 +31,110 @@ use crate::wire::RequestId;
 /// The size of the table, in bytes, at which a leader throttles writes.
 const BYTES_MAX: usize = 64 << 20;
 /// The estimated memory overhead per ID, in bytes.
-const ID_BYTES: usize = 120;
+const ID_BYTES: usize = 160;
 /// The maximum number of inherited IDs that share one engine row.
 const IDS_PER_ROW: usize = 256;
+/// The maximum number of origins whose floors a reactor remembers.
+const ORIGINS_MAX: usize = 4096;
+
+/// What the table knows of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Known<'a> {
+    /// The request was applied, with this encoded outcome.
+    Applied(&'a Bytes),
+    /// The origin has finished the request, which may or may not have been applied.
+    BelowFloor,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    /// The number of the engine row.
+    row: u64,
+    deadline: HlcTimestamp,
+    floor: u64,
+    outcome: Bytes,
+}
+
+impl Entry {
+    fn bytes(&self) -> usize {
+        ID_BYTES + self.outcome.len()
+    }
+
+    fn class(&self) -> SizeClass {
+        MemoryKind::Dedup.class_of(self.outcome.len())
+    }
+}
+
+/// Returns the IDs of an origin whose numbers are below `floor`.
+fn below(origin: u64, floor: u64) -> Range<RequestId> {
+    let id = |number| RequestId { origin, number };
+    id(0)..id(floor)
+}
+
+/// The latest floors that have reached a reactor, in writes to any of its partitions.
+#[derive(Debug, Default)]
+pub struct LatestFloors(BTreeMap<u64, u64>);
+
+impl LatestFloors {
+    /// Records the floor that the write `id` carries.
+    pub fn note(&mut self, id: RequestId, floor: u64) {
+        // Origins end without notice. The others are known again after their next write.
+        if self.0.len() > ORIGINS_MAX {
+            self.0.clear();
+        }
+        let latest = self.0.entry(id.origin).or_default();
+        *latest = floor.min(id.number).max(*latest);
+    }
+}
 
 /// The dedup table of one partition.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct DedupTable {
-    by_id: BTreeMap<RequestId, (HlcTimestamp, Bytes)>,
-    /// The log index, ID and deadline of each request, in apply order.
-    order: VecDeque<(u64, RequestId, HlcTimestamp)>,
+    by_id: BTreeMap<RequestId, Entry>,
+    by_deadline: BTreeSet<(HlcTimestamp, RequestId)>,
+    /// The origin, floor and request number of each entry that has a floor.
+    floors: BTreeSet<(u64, u64, u64)>,
+    /// The number of entries in each engine row.
+    rows: BTreeMap<u64, usize>,
+    /// The engine rows that have no entries left and are not deleted yet.
+    unused_rows: Vec<u64>,
     bytes: ClassBytes,
-    /// The number and bytes of the oldest requests that the leader has found to be expired.
-    expired: (usize, usize),
 }
 
 impl DedupTable {
-    pub fn get(&self, id: &RequestId) -> Option<&Bytes> {
-        self.by_id.get(id).map(|(_, outcome)| outcome)
+    /// Looks up a request at `time`. `None` means that it was not applied, or has expired.
+    pub fn get(&self, id: &RequestId, time: HlcTimestamp) -> Option<Known<'_>> {
+        let RequestId { origin, number } = *id;
+        let above = (origin, number, u64::MAX)..=(origin, u64::MAX, u64::MAX);
+        let is_valid = |&(origin, _, number): &(u64, u64, u64)| {
+            self.by_id[&RequestId { origin, number }].deadline >= time
+        };
+        let mut floors = self.floors.range(above);
+        if floors.any(|floor| floor.1 > number && is_valid(floor)) {
+            return Some(Known::BelowFloor);
+        }
+        // An entry below its own floor only holds that floor, and has no outcome.
+        let entry = self.by_id.get(id).filter(|entry| entry.floor <= number)?;
+        Some(Known::Applied(&entry.outcome))
     }
 
-    /// Returns whether the table exceeds `bytes` bytes and both its oldest and its newest request
-    /// have expired.
+    /// Returns the ID of each entry, and the time until which it must stay.
+    pub fn deadlines(&self) -> impl Iterator<Item = (RequestId, HlcTimestamp)> {
+        self.by_id.iter().map(|(id, entry)| (*id, entry.deadline))
+    }
+
+    /// Returns whether the table exceeds `bytes` bytes and all its requests have expired.
     pub fn is_stale(&self, time: HlcTimestamp, bytes: usize) -> bool {
-        let ends = [self.order.front(), self.order.back()];
-        let mut ends = ends.into_iter().flatten();
+        let last = self.by_deadline.last();
         self.bytes.total() > bytes
-            && ends.all(|(.., deadline)| *deadline < time)
+            && last.is_some_and(|(deadline, _)| *deadline < time)
             && !active(Mutant::DedupTableStaysFull)
     }
 
-    /// Returns whether the oldest request has expired.
+    /// Returns whether any request has expired.
     pub fn has_expired(&self, time: HlcTimestamp) -> bool {
-        let oldest = self.order.front();
-        oldest.is_some_and(|(.., deadline)| *deadline < time)
+        let first = self.by_deadline.first();
+        first.is_some_and(|(deadline, _)| *deadline < time)
     }
 
     /// Returns the estimated memory of the table, in bytes.
@@ -64,77 +144,164 @@ impl DedupTable {
 
     /// Returns whether a leader must throttle writes at `time`. Expired IDs do not count, because
     /// it takes a write to evict them promptly.
-    pub fn is_full(&mut self, time: HlcTimestamp, ids_max: usize) -> bool {
-        let is_over = |ids: usize, bytes: usize| ids >= ids_max || bytes >= BYTES_MAX;
-        if !is_over(self.order.len(), self.bytes.total()) {
-            return false;
+    pub fn is_full(&self, time: HlcTimestamp, ids_max: usize) -> bool {
+        let (mut ids, mut bytes) = (self.len(), self.bytes.total());
+        let mut earliest = self.by_deadline.iter();
+        while ids >= ids_max || bytes >= BYTES_MAX {
+            match earliest.next() {
+                Some((deadline, id))
+                    if *deadline < time && !active(Mutant::DedupTableStaysFull) =>
+                {
+                    ids -= 1;
+                    bytes -= self.by_id[id].bytes();
+                }
+                _ => return true,
+            }
         }
-        while let Some((_, id, deadline)) = self.order.get(self.expired.0)
-            && *deadline < time
-            && !active(Mutant::DedupTableStaysFull)
-        {
-            self.expired.0 += 1;
-            self.expired.1 += self.bytes_of(id);
-        }
-        let (ids, bytes) = self.expired;
-        is_over(self.order.len() - ids, self.bytes.total() - bytes)
-    }
-
-    fn bytes_of(&self, id: &RequestId) -> usize {
-        self.get(id).map_or(0, |outcome| ID_BYTES + outcome.len())
+        false
     }
 
     pub fn len(&self) -> usize {
-        self.order.len()
+        self.by_id.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.order.is_empty()
+        self.by_id.is_empty()
     }
 
-    /// Records the requests that log entry `index` applied.
-    pub fn insert(&mut self, group: GroupId, index: u64, entry: DedupEntry, batch: &mut Batch) {
-        batch.put(
-            ColumnFamily::State,
-            request_key(group, index),
-            entry.encode_to_vec(),
-        );
-        self.load(index, entry);
+    /// Returns the floors in `latest` that would free a large outcome, each as the ID of its
+    /// origin's first unfinished write.
+    pub fn floors_above_large_outcomes(&self, latest: &LatestFloors) -> Vec<RequestId> {
+        if self.bytes.of(SizeClass::Large) == 0 {
+            return Vec::new();
+        }
+        let next_origin = |origin: &u64| {
+            let first = below(origin.checked_add(1)?, 0).start;
+            Some(self.by_id.range(first..).next()?.0.origin)
+        };
+        let origins =
+            std::iter::successors(self.by_id.keys().next().map(|id| id.origin), next_origin);
+        let useful = origins.filter_map(|origin| {
+            let ids = below(origin, *latest.0.get(&origin)?);
+            let mut entries = self.by_id.range(ids.clone());
+            let has_large = entries.any(|(_, entry)| entry.class() == SizeClass::Large);
+            has_large.then_some(ids.end)
+        });
+        useful.collect()
     }
 
-    /// Adds the requests of an engine row in memory only.
-    pub fn load(&mut self, index: u64, entry: DedupEntry) {
-        let DedupEntry {
-            id,
-            deadline,
-            outcome,
-            more,
-        } = entry;
-        // Copy the outcome. It is a slice of the command and would keep the whole command in
-        // memory.
-        let outcome = Bytes::copy_from_slice(&outcome);
-        let class = MemoryKind::Dedup.class_of(outcome.len());
-        self.bytes.add(class, ID_BYTES + outcome.len());
-        self.order.push_back((index, id, HlcTimestamp(deadline)));
-        self.by_id.insert(id, (HlcTimestamp(deadline), outcome));
-        for inherited in more {
-            self.load(index, inherited);
+    /// Records a request that log entry `index` has applied, and drops the outcomes below its
+    /// floor. Returns the entry for [`Self::store`].
+    pub fn record(&mut self, index: u64, mut request: DedupEntry) -> DedupEntry {
+        let dropped = self.by_id.range(below(request.id.origin, request.floor));
+        match dropped.map(|(_, entry)| entry.deadline.0).max() {
+            Some(_) if active(Mutant::FloorExpiresEarly) => {}
+            Some(deadline) => request.deadline = request.deadline.max(deadline),
+            None => request.floor = 0,
+        }
+        self.add(index, &request);
+        request
+    }
+
+    /// Like [`Self::record`], but for a floor that arrives without a write. `first` is the origin's
+    /// first unfinished write. Returns `None` if there is nothing to drop.
+    pub fn record_floor(&mut self, index: u64, first: RequestId) -> Option<DedupEntry> {
+        let mut dropped = self.by_id.range(below(first.origin, first.number));
+        let entry = DedupEntry {
+            id: *dropped.next_back()?.0,
+            floor: first.number,
+            ..Default::default()
+        };
+        Some(self.record(index, entry))
+    }
+
+    /// Writes the entries that log entry `index` has recorded as one engine row, and deletes the
+    /// rows that are no longer needed.
+    pub fn store(
+        &mut self,
+        group: GroupId,
+        index: u64,
+        entries: Vec<DedupEntry>,
+        batch: &mut Batch,
+    ) {
+        let mut entries = entries.into_iter();
+        if let Some(first) = entries.next() {
+            let row = DedupEntry {
+                more: entries.collect(),
+                ..first
+            };
+            let key = request_key(group, index);
+            batch.put(ColumnFamily::State, key, row.encode_to_vec());
+        }
+        self.delete_unused_rows(group, batch);
+    }
+
+    /// Adds the entries of an engine row in memory only. Rows must be loaded in order.
+    pub fn load(&mut self, index: u64, row: DedupEntry) {
+        for entry in std::iter::once(&row).chain(&row.more) {
+            self.add(index, entry);
         }
     }
 
-    /// Returns the dedup rows that the child of a split starts with: the unexpired requests, packed
+    fn add(&mut self, row: u64, request: &DedupEntry) {
+        let id = request.id;
+        *self.rows.entry(row).or_default() += 1;
+        while let Some((&dropped, _)) = self.by_id.range(below(id.origin, request.floor)).next() {
+            self.remove(dropped);
+        }
+        self.remove(id);
+        let entry = Entry {
+            row,
+            deadline: HlcTimestamp(request.deadline),
+            floor: request.floor,
+            // The outcome is a slice of the command, and would keep the whole command in memory.
+            outcome: Bytes::copy_from_slice(&request.outcome),
+        };
+        self.bytes.add(entry.class(), entry.bytes());
+        self.by_deadline.insert((entry.deadline, id));
+        if entry.floor > 0 {
+            self.floors.insert((id.origin, entry.floor, id.number));
+        }
+        self.by_id.insert(id, entry);
+    }
+
+    fn remove(&mut self, id: RequestId) {
+        let Some(entry) = self.by_id.remove(&id) else {
+            return;
+        };
+        self.bytes.subtract(entry.class(), entry.bytes());
+        self.by_deadline.remove(&(entry.deadline, id));
+        self.floors.remove(&(id.origin, entry.floor, id.number));
+        if let Some(entries) = self.rows.get_mut(&entry.row) {
+            *entries -= 1;
+            if *entries == 0 {
+                self.rows.remove(&entry.row);
+                self.unused_rows.push(entry.row);
+            }
+        }
+    }
+
+    fn delete_unused_rows(&mut self, group: GroupId, batch: &mut Batch) {
+        for row in self.unused_rows.drain(..) {
+            batch.delete(ColumnFamily::State, request_key(group, row));
+        }
+    }
+
+    /// Returns the dedup rows that the child of a split starts with: the unexpired entries, packed
     /// into few rows. The table does not record which item a request wrote, so both partitions keep
-    /// all requests.
+    /// all entries.
     pub fn inherited(&self, time: HlcTimestamp) -> Vec<(u64, DedupEntry)> {
         let mut rows: Vec<(u64, DedupEntry)> = Vec::new();
-        for (_, id, deadline) in &self.order {
-            let Some((_, outcome)) = self.by_id.get(id).filter(|_| *deadline >= time) else {
-                continue;
-            };
+        for (id, entry) in self.by_id.iter().filter(|(_, it)| it.deadline >= time) {
             let entry = DedupEntry {
                 id: *id,
-                deadline: deadline.0,
-                outcome: outcome.clone(),
+                deadline: entry.deadline.0,
+                floor: if active(Mutant::FloorsLostAtSplit) {
+                    0
+                } else {
+                    entry.floor
+                },
+                outcome: entry.outcome.clone(),
                 more: Vec::new(),
             };
             match rows.last_mut() {
@@ -148,98 +315,16 @@ impl DedupTable {
         rows
     }
 
-    /// Evicts the oldest IDs whose deadline is before `time`.
+    /// Evicts the entries whose deadline is before `time`.
     pub fn evict_expired(&mut self, group: GroupId, time: HlcTimestamp, batch: &mut Batch) {
-        while let Some(&(index, id, deadline)) = self.order.front() {
-            if deadline >= time && !active(Mutant::ForgetsRequestIds) {
-                break;
-            }
-            self.order.pop_front();
-            let bytes = self.bytes_of(&id);
-            self.by_id.remove(&id);
-            let class = MemoryKind::Dedup.class_of(bytes.saturating_sub(ID_BYTES));
-            self.bytes.subtract(class, bytes);
-            if self.expired.0 > 0 {
-                self.expired.0 -= 1;
-                self.expired.1 -= bytes;
-            }
-            if self.order.front().is_none_or(|(next, ..)| *next != index) {
-                batch.delete(ColumnFamily::State, request_key(group, index));
-            }
+        while let Some(&(deadline, id)) = self.by_deadline.first()
+            && (deadline < time || active(Mutant::ForgetsRequestIds))
+        {
+            self.remove(id);
         }
+        self.delete_unused_rows(group, batch);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const GROUP: GroupId = GroupId(7);
-
-    fn dedup_entry(number: u64, deadline: u64, outcome: &Bytes) -> DedupEntry {
-        DedupEntry {
-            id: RequestId { origin: 1, number },
-            deadline,
-            outcome: outcome.clone(),
-            more: Vec::new(),
-        }
-    }
-
-    /// Returns a table of requests with these deadlines.
-    fn table(deadlines: impl IntoIterator<Item = u64>, outcome: &Bytes) -> DedupTable {
-        let mut table = DedupTable::default();
-        for (number, deadline) in (1..).zip(deadlines) {
-            table.load(number, dedup_entry(number, deadline, outcome));
-        }
-        table
-    }
-
-    #[test]
-    fn expired_requests_do_not_count_as_full() {
-        let nothing = Bytes::new();
-        let mut table = table([5, 5, 9, 6], &nothing);
-        assert!(!table.is_full(HlcTimestamp(1), 5) && table.is_full(HlcTimestamp(5), 4));
-        assert!(
-            !table.is_full(HlcTimestamp(6), 4),
-            "two requests have expired"
-        );
-        assert!(table.is_full(HlcTimestamp(6), 2));
-        // Eviction stops at the third request, whose deadline has not passed.
-        assert!(table.is_full(HlcTimestamp(8), 2));
-        let mut batch = Batch::default();
-        table.insert(GROUP, 5, dedup_entry(5, 20, &nothing), &mut batch);
-        table.evict_expired(GROUP, HlcTimestamp(8), &mut batch);
-        assert_eq!(table.len(), 3);
-        assert!(table.is_full(HlcTimestamp(8), 3) && !table.is_full(HlcTimestamp(10), 3));
-        table.evict_expired(GROUP, HlcTimestamp(30), &mut batch);
-        assert!(table.is_empty() && table.bytes.total() == 0 && table.expired == (0, 0));
-    }
-
-    #[test]
-    fn stale_after_first_and_last_deadline() {
-        let table = table([5, 20, 9], &Bytes::new());
-        let is_stale = |time| table.is_stale(HlcTimestamp(time), 3 * ID_BYTES - 1);
-        assert!(!is_stale(5) && !is_stale(9) && is_stale(10));
-        assert!(!table.is_stale(HlcTimestamp(10), 3 * ID_BYTES));
-    }
-
-    #[test]
-    fn large_outcomes_fill_table_until_expiry() {
-        let large = Bytes::from(vec![0_u8; 1 << 20]);
-        let mut table = table([5; 64], &large);
-        assert!(table.is_full(HlcTimestamp(5), usize::MAX));
-        assert!(!table.is_full(HlcTimestamp(6), usize::MAX));
-    }
-
-    #[test]
-    fn outcome_does_not_retain_command_buffer() {
-        let command = Bytes::from(vec![0_u8; 1 << 20]);
-        let table = table([5], &command.slice(..8));
-        let kept = table.get(&RequestId {
-            origin: 1,
-            number: 1,
-        });
-        let within = command.as_ptr_range().contains(&kept.unwrap().as_ptr());
-        assert!(!within);
-    }
-}
+mod tests;

@@ -6,6 +6,7 @@
 //! | `apply` | Applies committed entries to the state machine. |
 //! | `archive` | Resolves timestamps and advances the checkpoints of backups. |
 //! | `batch` | Puts the writes of one step into one log entry. |
+//! | `chain` | Evaluates the writes that wait for one row together. |
 //! | [`collections`] | Enforces the size limit of item collections. |
 //! | [`command`] | Defines log commands, the replica state and their keys. |
 //! | [`counts`] | Counts items and index entries. |
@@ -39,7 +40,8 @@
 //! Invariants:
 //! - A leader evaluates writes only after it has applied an entry of its own term. By then it has
 //!   applied every acknowledged write.
-//! - Between the evaluation of a write and its application, no other write to the row is evaluated.
+//! - Between the evaluation of a write and its application, no other write to the row is evaluated,
+//!   except those of its chain.
 //! - A command is not applied (`NotApplied`) if it was evaluated in another term, under another
 //!   range version, or after its deadline.
 //! - A rejection that depends on stored data, such as a failed condition, is treated as a strong
@@ -72,6 +74,7 @@ use crate::wire::{Forward, ForwardResponse, Rejection, RequestId};
 mod apply;
 mod archive;
 mod batch;
+mod chain;
 pub mod collections;
 pub mod command;
 pub mod consumers;
@@ -194,6 +197,8 @@ pub struct Partition {
     pub clock_skew_rejections: u64,
     /// The number of writes throttled because the dedup table was full.
     pub dedup_table_full: u64,
+    /// The number of writes that were proposed behind another write to the same row.
+    pub chained_writes: u64,
 }
 
 /// Encodes a row's record: a header with the HLC timestamp, followed by the item.
@@ -247,6 +252,7 @@ impl Partition {
             duplicates: 0,
             clock_skew_rejections: 0,
             dedup_table_full: 0,
+            chained_writes: 0,
         }
     }
 

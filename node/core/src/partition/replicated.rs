@@ -272,6 +272,7 @@ impl Partition {
             id: Some(forward.id),
             deadline: forward.deadline,
             kind: Some(CommandKind::Write(write)),
+            ..Default::default()
         };
         Ok((command, reply))
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   on_write ─► latch ─► start: read the record ─► on_record: evaluate ─► propose
-//!            (batch.rs) ─► apply (apply.rs) ─► finish: respond, start the row's next write
+//!  (chain.rs, batch.rs) ─► apply (apply.rs) ─► finish: respond, start the row's next write
 //! ```
 
 use bytes::Bytes;
@@ -10,8 +10,10 @@ use kv_model::encoding::record;
 use prost::Message;
 
 use super::batch::Proposal;
+use super::chain::{chainable, record_after};
 use super::command::{Command, CommandKind, Outcome, RowChange, RowWrite};
 use super::counts::Count;
+use super::dedup::Known;
 use super::intents::ATTEMPT_TIMEOUT_MS;
 use super::intents::{Intent, PrepareRow};
 use super::logging::Needed;
@@ -51,9 +53,14 @@ impl Partition {
         fx: &mut Effects,
     ) {
         let id = forward.id;
-        if let Some(outcome) = self.requests.get(&id) {
+        let time = self.next_timestamp(now);
+        if let Some(known) = self.requests.get(&id, time) {
+            let reply = match known {
+                Known::Applied(outcome) => self.original_response(&forward, outcome.clone()),
+                Known::BelowFloor => rejection(&forward, Rejection::BelowFloor, ""),
+            };
             self.duplicates += 1;
-            return fx.reply(to, self.original_response(&forward, outcome.clone()));
+            return fx.reply(to, reply);
         }
         if let Some(writing) = self.writes.get_mut(&id) {
             // This is a retry of an in-flight request. The latest attempt gets the response. A
@@ -63,7 +70,6 @@ impl Partition {
             }
             return;
         }
-        let time = self.next_timestamp(now);
         if let Some(reply) = check_deadline(&forward, time) {
             self.clock_skew_rejections += 1;
             return fx.reply(to, reply);
@@ -202,8 +208,15 @@ impl Partition {
             )),
         };
         let row = write.row.clone();
+        let starts_chain = chainable(forward).is_some();
         match decided {
-            Ok((command, reply)) => self.propose(group, id, row, command, reply, now, fx),
+            Ok((command, reply)) => {
+                let is_proposed = self.propose(group, id, row.clone(), &command, reply, now, fx);
+                if let Some(record) = record_after(&command).filter(|_| is_proposed && starts_chain)
+                {
+                    self.extend_chain(group, &row, record, now, fx);
+                }
+            }
             Err(reply) => self.reject_write(group, id, row, reply, now, fx),
         }
     }
@@ -226,7 +239,7 @@ impl Partition {
             self.finish(id, &row, reply, fx);
         } else if writing.forward.attempt > 0 {
             let command = self.rejection_command(&writing.forward, &reply, group.term(), timestamp);
-            self.propose(group, id, row, command, reply, now, fx);
+            self.propose(group, id, row, &command, reply, now, fx);
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
         } else {
@@ -379,6 +392,8 @@ impl Partition {
             timestamp: timestamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
+            floor: forward.floor,
+            is_chained: false,
             kind: Some(what),
         };
         Ok((command, self.response(forward, Response::Write(written))))
@@ -410,20 +425,42 @@ impl Partition {
         Ok((entries.map_err(unreadable)?, counted.map_err(unreadable)?))
     }
 
-    pub(super) fn propose(
+    /// Proposes the command of a write that holds its row's latch. Returns `false` if the write was
+    /// throttled instead.
+    fn propose(
         &mut self,
         group: &mut RaftGroup,
         id: RequestId,
         row: Bytes,
-        command: Command,
+        command: &Command,
         reply: ForwardResponse,
         now: Now,
         fx: &mut Effects,
-    ) {
-        let has_backpressure = self.has_backpressure(now);
-        let Some(writing) = self.writes.get_mut(&id) else {
-            return;
+    ) -> bool {
+        let Some(proposal) = self.admit_command(id, row, command, reply, now, fx) else {
+            return false;
         };
+        match command.kind {
+            Some(CommandKind::Write(_)) => self.add_to_batch(group, proposal, fx),
+            // An intent refers to the bytes of its entry, and would keep a whole batch in memory.
+            _ => self.propose_alone(group, proposal, fx),
+        }
+        true
+    }
+
+    /// Reserves the memory for the command of a write that holds its row's latch. If there is none,
+    /// throttles the write and returns `None`.
+    pub(super) fn admit_command(
+        &mut self,
+        id: RequestId,
+        row: Bytes,
+        command: &Command,
+        reply: ForwardResponse,
+        now: Now,
+        fx: &mut Effects,
+    ) -> Option<Proposal> {
+        let has_backpressure = self.has_backpressure(now);
+        let writing = self.writes.get_mut(&id)?;
         let entry = command.encode_entry();
         let (outcome_bytes, intent_bytes) = match &command.kind {
             Some(CommandKind::Write(write)) => (write.outcome.len(), 0),
@@ -440,19 +477,15 @@ impl Partition {
         };
         if let Err(throttle) = self.admission.admit_proposal(load, &mut writing.memory) {
             let reply = throttled(&writing.forward, throttle);
-            return self.finish(id, &row, reply, fx);
+            self.finish(id, &row, reply, fx);
+            return None;
         }
-        let proposal = Proposal {
+        Some(Proposal {
             id,
             row,
             entry,
             reply,
-        };
-        match command.kind {
-            Some(CommandKind::Write(_)) => self.add_to_batch(group, proposal, fx),
-            // An intent refers to the bytes of its entry, and would keep a whole batch in memory.
-            _ => self.propose_alone(group, proposal, fx),
-        }
+        })
     }
 
     /// Continues a write after Raft has appended its entry with an index and a term, or has refused
@@ -500,7 +533,7 @@ impl Partition {
 
     /// Builds the command that records a rejection in the dedup table. An earlier attempt of the
     /// request may still arrive and must get the same rejection.
-    fn rejection_command(
+    pub(super) fn rejection_command(
         &self,
         forward: &Forward,
         reply: &ForwardResponse,
@@ -519,6 +552,8 @@ impl Partition {
             timestamp: timestamp.0,
             id: Some(forward.id),
             deadline: forward.deadline,
+            floor: forward.floor,
+            is_chained: false,
             kind: Some(CommandKind::Reject(outcome.encode_to_vec().into())),
         }
     }

@@ -149,6 +149,9 @@ impl Reactor {
             self.cx.counts.replays += 1;
             return;
         }
+        if forward.floor > 0 {
+            self.cx.floors.note(forward.id, forward.floor);
+        }
         let to = ReplyTo {
             node: from,
             reactor: forward.reply_reactor,
@@ -171,7 +174,7 @@ impl Reactor {
             };
             return self.cx.send_reply(to, reply);
         }
-        let admission = self.cx.admission;
+        let admission = self.cx.admission_of(group);
         meter(&self.cx, group, &forward);
         self.cx.refresh_definition(group);
         self.with_partition(group, |partition, group, now, fx| {

@@ -21,11 +21,13 @@
 //! | `ready` | The Raft ready loop. |
 //! | `views` | Publishes and applies metadata views. |
 //! | `capacity` | The messages and the periodic work of global admission control. |
+//! | [`jobs`] | The queue in which the runtime runs the reactors' flushes and installs. |
 //! | `status` | What metrics and invariant checks read. |
 
 mod capacity;
 #[cfg(test)]
 pub(crate) mod fixtures;
+pub mod jobs;
 mod messages;
 mod ready;
 mod status;
@@ -39,11 +41,11 @@ pub use crate::context::counts::Counts;
 pub use crate::context::io::{self, Fatal, Input, Lane, MetaError, Output, Request};
 pub use crate::context::log_batch::APPENDS_MAX;
 pub use crate::context::reservations::RangeReservations;
-pub use crate::gateway::GATEWAY_STEP_US;
+pub use crate::gateway::{BELOW_FLOOR, GATEWAY_STEP_US};
 pub use crate::meta_replica::{
     BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus, ScrubProgress,
 };
-pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX};
+pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX, SharedFlushes};
 pub use crate::replica::recover::Error as RecoverError;
 
 use crate::changefeed::ChangefeedWorker;
@@ -83,6 +85,8 @@ pub struct Reactor {
     replays: ReplayFilter,
     /// When the last tick ran, in monotonic µs.
     last_tick: u64,
+    /// Whether the replicas had served reads at the last poll, and the tick of the next poll.
+    served_reads: (bool, u64),
     /// Whether the committed entries found at startup have been replayed.
     has_replayed: bool,
 }
@@ -118,6 +122,7 @@ impl Reactor {
             scrubber: Scrubber::default(),
             replays: ReplayFilter::default(),
             last_tick: now.mono_us,
+            served_reads: (false, 0),
             has_replayed: false,
         };
         delete_catch_up_logs(&mut reactor.cx, store)?;

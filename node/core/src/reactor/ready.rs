@@ -12,6 +12,7 @@ use crate::ids::GroupId;
 use crate::mutants::{Mutant, active};
 use crate::partition::{Effects, Partition};
 use crate::replica::flush::truncate;
+use crate::replica::membership::continue_move;
 use crate::reporting::reports::report_new_leader;
 use crate::scrub::is_checksum;
 use crate::store::LogWrite;
@@ -27,7 +28,6 @@ impl Reactor {
             && id != GroupId::META
         {
             replica.group.wake(self.cx.ticks);
-            self.cx.tick_sets.is_stale = true;
         }
         self.cx.tick_sets.awake.insert(id);
         self.evaluate_writes(id);
@@ -39,7 +39,9 @@ impl Reactor {
         }
         // The catch-up log needs the new progress. The read delegate depends on all of these.
         self.snapshots.advance_catch_up(&mut self.cx, id);
+        continue_move(&mut self.cx, id);
         self.process_queued_requests(id);
+        self.cx.update_tick_sets(id);
         self.changefeed.start_jobs(&mut self.cx, id);
         self.regions.on_applied(&mut self.cx, id);
         let has_index_lag = self.changefeed.has_index_lag(&self.cx, id);
@@ -65,6 +67,7 @@ impl Reactor {
     /// Lets a partition start a ReadIndex and retry its queued requests. This may make the group
     /// dirty again.
     fn process_queued_requests(&mut self, id: GroupId) {
+        let admission = self.cx.admission_of(id);
         let mut fx = self.cx.new_effects();
         let Some(Replica {
             group,
@@ -80,7 +83,6 @@ impl Reactor {
         self.cx.counts.read_indexes += fx.next_read - before;
         let started_read_index = fx.next_read != before;
         let waiting = partition.take_waiting(group);
-        let admission = self.cx.admission;
         let again = started_read_index || !waiting.is_empty();
         for (forward, to) in waiting {
             partition.on_request(group, forward, to, admission, self.cx.now, &mut fx);
@@ -137,6 +139,7 @@ impl Reactor {
 
     fn on_role_change(&mut self, id: GroupId) {
         self.cx.emit_leader_change(id);
+        self.snapshots.senders.forget_moved_bytes(id);
         let mut fx = self.cx.new_effects();
         let mut sends = Vec::new();
         let Some(replica) = self.cx.replicas.get_mut(&id) else {
@@ -202,6 +205,7 @@ impl Reactor {
                 self.cx.counts.clock_skew_rejections +=
                     std::mem::take(&mut partition.clock_skew_rejections);
                 self.cx.counts.dedup_table_full += std::mem::take(&mut partition.dedup_table_full);
+                self.cx.counts.chained_writes += std::mem::take(&mut partition.chained_writes);
                 began_serving = partition.is_serving() && !served;
             }
             StateMachine::Metadata(metadata) => {

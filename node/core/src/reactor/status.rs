@@ -41,17 +41,16 @@ impl Reactor {
 
     /// Counts the local partition replicas: (all, leaders, replicas without a leader).
     pub fn replica_counts(&self) -> (u64, u64, u64) {
-        let partitions = || {
-            self.cx
-                .replicas
-                .values()
-                .filter(|r| r.group.id != GroupId::META)
-        };
-        let led = partitions().filter(|r| r.group.is_leader()).count();
-        let without_leader = partitions()
+        let (replicas, sets) = (&self.cx.replicas, &self.cx.tick_sets);
+        let led = sets.led.len();
+        // A quiesced group has a leader.
+        let awake = sets.awake.iter().filter(|id| **id != GroupId::META);
+        let without_leader = awake
+            .filter_map(|id| replicas.get(id))
             .filter(|r| r.group.lacks_leader(self.cx.now))
             .count();
-        let all = partitions().count() + self.leaderless.serving().count();
+        let partitions = replicas.len() - usize::from(replicas.contains_key(&GroupId::META));
+        let all = partitions + self.leaderless.serving().count();
         (all as u64, led as u64, without_leader as u64)
     }
 
@@ -108,9 +107,40 @@ impl Reactor {
             .count() as u64
     }
 
+    /// Compares the state that is updated change by change with a full rebuild, for invariant
+    /// checks.
+    ///
+    /// # Errors
+    /// Describes the first difference.
+    pub fn check_incremental_state(&self) -> Result<(), String> {
+        let cx = &self.cx;
+        if !cx.view.has_current_indexes() {
+            let revision = cx.view.revision();
+            return Err(format!("the view of revision {revision} has wrong indexes"));
+        }
+        let is_missed =
+            |id: &GroupId| !self.lifecycle.is_reconciled(cx, *id) && !cx.unreconciled.contains(id);
+        if cx.registered
+            && let Some(id) = self.lifecycle.all_groups(cx).into_iter().find(is_missed)
+        {
+            return Err(format!("no view would reconcile the replica of group {id}"));
+        }
+        // Before its first step, a reactor has not driven its groups.
+        if cx.dirty.is_empty() {
+            cx.check_tick_sets()?;
+        }
+        Ok(())
+    }
+
     /// The Raft state and the applied state of each replica, for invariant checks.
     pub fn inspect(&self) -> impl Iterator<Item = (&RaftGroup, &ReplicaState)> {
         self.cx.replicas.values().map(|r| (&r.group, r.state()))
+    }
+
+    /// The local replicas of partitions, for the simulator's invariants.
+    pub fn partitions(&self) -> impl Iterator<Item = (&RaftGroup, &crate::partition::Partition)> {
+        let replicas = self.cx.replicas.values();
+        replicas.filter_map(|r| Some((&r.group, r.partition()?)))
     }
 
     /// Until when each local partition may serve strong reads under its lease, in monotonic µs, or

@@ -1,6 +1,7 @@
 //! One step of the event loop, and the dispatch of its inputs.
 
 use super::Reactor;
+use crate::context::combine::combine_writes;
 use crate::context::io::{Input, Output};
 use crate::gateway::{GATEWAY_STEP_US, Requester};
 use crate::ids::{GroupId, NodeId};
@@ -38,6 +39,9 @@ impl Reactor {
                 self.drive(group);
             }
         }
+        if self.flush.maybe_join(&mut self.cx) {
+            self.on_flush_begun();
+        }
         for input in inputs {
             self.on_input(input);
         }
@@ -60,6 +64,7 @@ impl Reactor {
         self.leaderless.replicas.end_step(&mut self.cx);
         self.cx.outbox.send_raft_frames(now);
         self.cx.use_relays();
+        combine_writes(&mut self.cx.outbox.outputs);
         self.cx.outbox.outputs.extend(self.cx.log.finish());
         std::mem::take(&mut self.cx.outbox.outputs)
     }
@@ -232,7 +237,14 @@ impl Reactor {
                 self.regions.volume_bytes = bytes;
                 self.leaderless.replicas.volume_bytes = bytes;
             }
-            Input::CpuUsage(us) => self.reporter.cpu_us = us,
+            Input::CpuUsage {
+                node_us,
+                cores,
+                busy_us,
+            } => {
+                (self.reporter.cpu_us, self.reporter.cores) = (node_us, cores);
+                self.cx.counts.busy_us = busy_us;
+            }
             Input::Bootstrap(state) => bootstrap(&mut self.cx, *state),
             Input::SplitInit(split_init) => self.on_split_init(*split_init),
             Input::Measured {
@@ -253,6 +265,7 @@ impl Reactor {
     }
 
     pub(crate) fn on_installed(&mut self, id: GroupId) {
+        self.snapshots.receivers.on_installed(id);
         let Some(replica_id) = finish_install(&mut self.cx, id) else {
             return;
         };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::Reactor;
 use crate::admission::background::Work;
+use crate::context::tick_sets::poll_ticks;
 use crate::meta_client::requests::has_live_metadata_replica;
 use crate::mutants::{Mutant, active};
 use crate::replica::backpressure::tick_backpressure;
@@ -42,25 +43,24 @@ impl Reactor {
         self.cx.compare_clocks();
         if self.cx.admission.clock_ahead || self.cx.is_shutting_down || is_full {
             self.cx.transfer_all_leaders();
-        } else if self.cx.health.is_impaired() && !active(Mutant::UnhealthyNodeKeepsLeaders) {
+        } else if (self.cx.health.is_impaired() || self.cx.health.has_lagging_engine)
+            && !active(Mutant::UnhealthyNodeKeepsLeaders)
+        {
             self.cx.transfer_leaders_to_healthy_nodes();
         }
         if self.lifecycle.end_deferral(&self.cx) {
             self.reapply_view();
         }
         self.tick_meta();
-        // Applying a view makes the tick sets stale, and the work below reads them.
-        if self.cx.refresh_tick_sets() {
-            self.changefeed
-                .retain_groups(&self.cx.tick_sets.with_consumers);
-            self.reporter.refresh_led_partitions(&self.cx);
-        }
+        self.reporter.follow_leaders(&mut self.cx);
         self.changefeed.tick(&mut self.cx);
         self.regions.tick(&mut self.cx, &mut self.meta_client);
         self.leaderless.tick(&mut self.cx, &mut self.meta_client);
         self.coordinator.tick(&mut self.cx);
         self.cx.expire_dedup_entries();
         tick_backpressure(&mut self.cx);
+        self.reporter
+            .report_moves(&mut self.cx, &self.snapshots, &self.meta_client);
         drive_members(&mut self.cx);
         drive_splits(&mut self.cx);
         self.reporter.tick_sizes(&mut self.cx);
@@ -72,6 +72,11 @@ impl Reactor {
         self.cx.emit_raft_warnings();
         self.flush
             .maybe_flush(&mut self.cx, self.lifecycle.waits_for_flush());
+        self.on_flush_begun();
+    }
+
+    /// Lets the journals read their indexes for a flush that has just begun, if there is one.
+    pub(super) fn on_flush_begun(&mut self) {
         if let Some(number) = self.flush.running() {
             self.leaderless.replicas.on_flush(number);
         }
@@ -83,6 +88,9 @@ impl Reactor {
         monitor.on_reactor_tick(config.reactor, self.reporter.cpu_us, now_us);
         self.cx.health = Arc::clone(&monitor.assessment());
         self.cx.gateway.health = self.cx.health.clone();
+        if !active(Mutant::MeasuresBacklogAtFlush) {
+            self.cx.refresh_engine_pressure();
+        }
     }
 
     /// Runs the metadata client, the metadata leader's control loops and the reports.
@@ -98,11 +106,13 @@ impl Reactor {
             } else {
                 self.meta_client.tick_watch(&mut self.cx);
             }
+            let leader = self.meta_client.meta_leader(&self.cx);
+            self.publish_meta_leader(leader.or(self.cx.view.meta_leader));
             self.rollback.tick(&mut self.cx, &self.meta_client);
             self.meta_client.register(&mut self.cx);
         }
         report_pending_tables(&mut self.cx, &self.meta_client);
-        if self.cx.ticks % REPORT_TICKS == 1 {
+        if self.reporter.follow_meta_leader(&self.cx) || self.cx.ticks % REPORT_TICKS == 1 {
             self.lifecycle.expire_replica_tombstones(&mut self.cx);
             let marks = self.rollback.to_report(&self.cx);
             self.reporter
@@ -126,15 +136,13 @@ impl Reactor {
         let guaranteed = settings.map_or(0, |settings| settings.background_share_percent);
         // Followers count too, because they serve eventually consistent reads.
         let has_served_reads = || {
-            let delegates = self
-                .cx
-                .replicas
-                .keys()
-                .filter_map(|id| self.cx.view.read_delegate(*id));
-            delegates
-                .filter(|delegate| delegate.meter.take_served())
-                .count()
-                > 0
+            let (replicas, view, ticks) = (&self.cx.replicas, &self.cx.view, self.cx.ticks);
+            if ticks >= self.served_reads.1 {
+                let delegates = replicas.keys().filter_map(|id| view.read_delegate(*id));
+                let served = delegates.filter(|delegate| delegate.meter.take_served());
+                self.served_reads = (served.count() > 0, ticks + poll_ticks(replicas.len()));
+            }
+            self.served_reads.0
         };
         self.cx
             .background

@@ -7,9 +7,11 @@ use crate::context::io::{Fatal, Output};
 use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::records::NodeState;
+use crate::meta::view::ViewChanges;
 use crate::meta::watch::Received;
 use crate::meta::wire::MetaEvents;
 use crate::meta::{MetaState, View};
+use crate::mutants::{Mutant, active};
 use crate::replica::split::parent::drive_splits;
 
 impl Reactor {
@@ -40,12 +42,14 @@ impl Reactor {
         self.on_view(view);
     }
 
+    /// Tells all threads of the node who leads the metadata, if that has changed.
     pub(super) fn publish_meta_leader(&mut self, leader: Option<NodeId>) {
-        if self.cx.view.meta_leader != leader
+        let is_silent = self.meta_client.is_leader_silent(&self.cx);
+        if (self.cx.view.meta_leader, self.cx.view.is_meta_leader_silent) != (leader, is_silent)
             && self.cx.config.reactor == 0
             && self.cx.view.state.is_loaded()
         {
-            let view = Arc::new(self.cx.view.with_meta_leader(leader));
+            let view = Arc::new(self.cx.view.with_meta_leader(leader, is_silent));
             self.cx.outbox.push(Output::View(view.clone()));
             self.on_view(view);
         }
@@ -58,8 +62,9 @@ impl Reactor {
         {
             self.cx.counts.next_records += u64::from(view.state.cluster.changed_by > 0);
         }
+        let changes = view.changes_since(&self.cx.view);
+        let was_registered = self.cx.registered;
         self.cx.view = view.clone();
-        self.cx.tick_sets.is_stale = true;
         let me = self.cx.config.node;
         if let Some(node) = view.node(me) {
             let now_registered = (node.incarnation, node.nonce)
@@ -75,11 +80,39 @@ impl Reactor {
                 ))));
             }
         }
+        // What was recovered from the disk is in no set yet.
+        if !was_registered {
+            self.cx.unreconciled = self.lifecycle.all_groups(&self.cx);
+        }
+        let changed = changes.groups.iter().map(|id| GroupId(*id));
+        self.cx.unreconciled.extend(changed);
         self.lifecycle.reconcile(&mut self.cx, &mut self.snapshots);
+        self.update_tick_sets(&changes);
         self.cx.gateway.on_view(&view);
         self.regions.on_view(&mut self.cx);
-        self.leaderless.on_view(&self.cx);
+        if !was_registered || changes.has_leaderless || !changes.tables.is_empty() {
+            self.leaderless.on_view(&self.cx);
+        }
         drive_splits(&mut self.cx);
+    }
+
+    /// Passes the changes of a view on to the replicas that nothing else may drive.
+    fn update_tick_sets(&mut self, changes: &ViewChanges) {
+        let cx = &mut self.cx;
+        // A read delegate comes and goes with its group's record.
+        let changed = changes.groups.iter().map(|id| GroupId(*id));
+        let led = changed.filter(|id| cx.tick_sets.led.contains_key(id));
+        cx.tick_sets.led_changes.extend(led);
+        if changes.tables.is_empty() || active(Mutant::IdlePartitionMissesDefinition) {
+            return;
+        }
+        let tables = changes.tables.iter();
+        let recorded = tables.flat_map(|table| cx.view.state.groups.ids_of(*table));
+        // The others include the replicas without a record, such as the child of a recent split.
+        let others = cx.unreconciled.iter().copied();
+        for id in recorded.map(GroupId).chain(others).collect::<Vec<_>>() {
+            cx.update_tick_sets(id);
+        }
     }
 
     /// Applies the current view again, after an obstacle to creating or destroying a replica is

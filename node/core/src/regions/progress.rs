@@ -94,7 +94,7 @@ impl Resolver {
         // A node that leads nothing still holds replicas, so it reports its volume.
         let empty = (reports.is_empty() && cx.config.reactor == 0).then_some(&[][..]);
         for partitions in reports.chunks(REPORT_PARTITIONS_MAX).chain(empty) {
-            for to in meta_client.leader_candidates(cx) {
+            for to in meta_client.report_receivers(cx) {
                 let report = PeerMessage::RegionReport(RegionReport {
                     node: cx.config.node.0,
                     volume_bytes,

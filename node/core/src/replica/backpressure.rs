@@ -9,8 +9,23 @@ use crate::context::replicas::{Replica, StateMachine};
 use crate::ids::GroupId;
 use crate::wire::{Backpressure, PeerMessage, Target};
 
+/// Drops the large outcomes that no gateway needs, before their memory runs out.
+fn raise_floors(cx: &mut Context) {
+    if !cx.config.admission.has_many_large_outcomes() {
+        return;
+    }
+    for (id, Replica { group, machine, .. }) in &mut cx.replicas {
+        if let StateMachine::Partition(partition) = machine
+            && partition.propose_floors(group, &cx.floors)
+        {
+            cx.dirty.insert(*id);
+        }
+    }
+}
+
 /// Evicts expired outcomes and sends backpressure, while the node is short of memory.
 pub fn tick_backpressure(cx: &mut Context) {
+    raise_floors(cx);
     if !cx.config.admission.needs_dedup_eviction() {
         return;
     }
@@ -28,8 +43,8 @@ pub fn tick_backpressure(cx: &mut Context) {
             cx.dirty.insert(*id);
         }
     }
-    // A follower with a full disk applies nothing, so its memory can neither grow nor shrink.
-    if cx.admission.reject_entries {
+    // A follower that rejects entries applies nothing, so its memory can neither grow nor shrink.
+    if cx.admission.reject_entries || cx.engine_pressure.rejects_entries() {
         return;
     }
     for (id, leader) in leaders {
@@ -40,10 +55,13 @@ pub fn tick_backpressure(cx: &mut Context) {
 
 /// Handles a follower's backpressure at the leader.
 pub fn on_backpressure(cx: &mut Context, id: GroupId) {
+    let floors = std::mem::take(&mut cx.floors);
     cx.propose(id, |partition, group, now| {
         partition.on_backpressure(now);
+        partition.propose_floors(group, &floors);
         partition.propose_early_dedup_eviction(group, now);
     });
+    cx.floors = floors;
 }
 
 #[cfg(test)]

@@ -2,19 +2,26 @@
 //!
 //! A log is truncated only up to an index that a completed flush has made durable. Within that
 //! rule, logs are truncated far enough to bound their memory.
+//!
+//! A flush covers the writes of all reactors. When one reactor asks for a flush, the others join.
+//! Each reads its own applied indexes and asks too, and the engine thread serves them all at once.
+//!
+//! Invariant: a flush counts only for the indexes that were read before it began. A reactor that
+//! joins too late therefore gets a flush of its own.
 
 use std::cmp::Reverse;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::snapshot::Snapshots;
 use crate::context::Context;
 use crate::context::io::Output;
 use crate::context::replicas::Replica;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::store::LogWrite;
 use crate::time::Now;
 
-/// The engine is flushed after a reactor has written this many bytes to it. The engine would flush
+/// The engine is flushed after the reactors have written this many bytes. The engine would flush
 /// a column family by itself at a slightly larger size, but that allows no log truncation, so
 /// another flush would soon follow. The value is for the smallest write buffers; see
 /// [`Config::buffer_scale`](crate::context::config::Config::buffer_scale).
@@ -40,19 +47,35 @@ const SMALL_LOG_DIVISOR: usize = 4096;
 /// restarts catches up from the logs unless more than that was written in its absence.
 pub const LOGS_MAX: usize = 4;
 
+type AppliedIndexes = Vec<(GroupId, ReplicaId, u64)>;
+
+/// What the reactors of a node share to flush together. It decides only when they ask for flushes,
+/// so durability does not depend on it.
+#[derive(Debug, Default)]
+pub struct SharedFlushes {
+    /// The number of flushes that reactors have started, without those that they only joined.
+    started: AtomicU64,
+    /// The bytes that all reactors have written to the engine since then, as of their last ticks.
+    engine_bytes: AtomicUsize,
+}
+
 /// Decides when a reactor flushes the engine.
 #[derive(Debug, Default)]
 pub struct FlushPolicy {
     /// The number of the last flush that began.
     number: u64,
-    /// The running flush: its number, and each group's applied index when it began.
-    running: Option<(u64, Vec<(GroupId, u64)>)>,
+    /// The running flush: its number, and each replica's applied index when it began.
+    running: Option<(u64, AppliedIndexes)>,
     /// When the last flush began, in monotonic µs.
     flushed_at: u64,
     /// The number of applied entries when the last flush began.
     flushed_applied: u64,
     /// Whether the runtime has asked for a flush since then.
     is_requested: bool,
+    /// The last value of [`SharedFlushes::started`] that this reactor has seen.
+    seen: u64,
+    /// The bytes in the logs at the first tick. Counting them takes a pass over all replicas.
+    recovered: Option<usize>,
 }
 
 impl FlushPolicy {
@@ -76,6 +99,9 @@ impl FlushPolicy {
     /// Starts a flush if one is due. `is_awaited` is set if a replica cannot be destroyed before
     /// the next flush.
     pub fn maybe_flush(&mut self, cx: &mut Context, is_awaited: bool) {
+        let written = std::mem::take(&mut cx.outbox.unflushed_engine_bytes);
+        let shared = &cx.config.flushes;
+        let engine_bytes = shared.engine_bytes.fetch_add(written, Ordering::Relaxed) + written;
         if self.running.is_some() {
             return;
         }
@@ -85,40 +111,46 @@ impl FlushPolicy {
         // Count only new bytes, because another flush would not free the entries that are retained
         // for other replicas. Before the first flush, the recovered entries count too.
         let appended_bytes = match self.number {
-            0 => cx.log_bytes(),
+            0 => *self.recovered.get_or_insert_with(|| cx.log_bytes()) + cx.log.unflushed_bytes,
             _ => cx.log.unflushed_bytes,
         };
         let is_wanted =
             is_awaited || self.is_requested && appended_bytes >= limit / REQUESTED_FLUSH_DIVISOR;
         let scale = cx.config.buffer_scale;
-        let is_full = appended_bytes >= limit * scale
-            || cx.outbox.unflushed_engine_bytes >= self.engine_limit(cx) * scale;
+        let log_bytes_max = cx
+            .config
+            .admission
+            .unflushed_log_bytes_max(cx.config.reactors);
+        let is_full = appended_bytes >= (limit * scale).min(log_bytes_max)
+            || engine_bytes >= engine_limit(cx) * scale;
         if !is_wanted && !due && !is_full {
             return;
         }
+        shared.engine_bytes.store(0, Ordering::Relaxed);
+        self.seen = shared.started.fetch_add(1, Ordering::Relaxed) + 1;
+        self.begin(cx);
+    }
+
+    /// Joins the flush that another reactor has started, unless one of its own is running. Returns
+    /// whether it did. Call this in every step, because that flush waits only briefly.
+    pub fn maybe_join(&mut self, cx: &mut Context) -> bool {
+        let started = cx.config.flushes.started.load(Ordering::Relaxed);
+        let joins = std::mem::replace(&mut self.seen, started) != started && self.running.is_none();
+        if joins {
+            self.begin(cx);
+        }
+        joins
+    }
+
+    fn begin(&mut self, cx: &mut Context) {
         cx.log.unflushed_bytes = 0;
         cx.outbox.unflushed_engine_bytes = 0;
         self.flushed_applied = cx.counts.applied;
         self.is_requested = false;
         self.number += 1;
         self.flushed_at = cx.now.mono_us;
-        let applied = cx
-            .replicas
-            .iter()
-            .map(|(id, r)| (*id, r.state().applied_index))
-            .collect();
-        self.running = Some((self.number, applied));
+        self.running = Some((self.number, applied_indexes(cx)));
         cx.outbox.push(Output::Flush(self.number));
-    }
-
-    /// A flush covers the writes of all reactors, so they take turns. The lower a reactor's index,
-    /// the earlier its first flush.
-    fn engine_limit(&self, cx: &Context) -> usize {
-        let limit = FLUSH_ENGINE_BYTES - (cx.config.node.0 % 3) as usize * FLUSH_STAGGER_BYTES;
-        match self.number {
-            0 => limit * (cx.config.reactor as usize + 1) / cx.config.reactors as usize,
-            _ => limit,
-        }
     }
 
     /// Truncates the logs after a flush. Returns the applied indexes that it has made durable.
@@ -128,7 +160,19 @@ impl FlushPolicy {
         snapshots: &Snapshots,
         number: u64,
     ) -> Option<Vec<(GroupId, u64)>> {
-        let (_, applied) = self.running.take_if(|(running, _)| *running == number)?;
+        let (_, mut applied) = self.running.take_if(|(running, _)| *running == number)?;
+        if active(Mutant::SharedFlushCountsForLaterIndexes) {
+            applied = applied_indexes(cx);
+        }
+        // A replica may have moved away meanwhile. Its index says nothing about its successor.
+        let remaining = applied.into_iter().filter(|(id, replica, _)| {
+            let current = cx.replicas.get(id);
+            current.is_some_and(|current| current.group.replica == *replica)
+        });
+        let applied: Vec<(GroupId, u64)> = remaining.map(|(id, _, index)| (id, index)).collect();
+        if active(Mutant::MeasuresBacklogAtFlush) {
+            cx.refresh_engine_pressure();
+        }
         cx.counts.flushes += 1;
         for (group, index) in &applied {
             truncate(cx, snapshots, *group, *index);
@@ -136,6 +180,17 @@ impl FlushPolicy {
         enforce_log_limit(cx, &applied);
         Some(applied)
     }
+}
+
+fn applied_indexes(cx: &Context) -> AppliedIndexes {
+    let replicas = cx.replicas.iter();
+    let applied = replicas.map(|(id, r)| (*id, r.group.replica, r.state().applied_index));
+    applied.collect()
+}
+
+/// The bytes after which this node flushes the smallest write buffers.
+fn engine_limit(cx: &Context) -> usize {
+    FLUSH_ENGINE_BYTES - (cx.config.node.0 % 3) as usize * FLUSH_STAGGER_BYTES
 }
 
 /// Truncates a log up to the index that is durable in the engine, but retains the entries that
@@ -218,7 +273,7 @@ mod tests {
     use crate::context::config::Config;
     use crate::context::io::Input;
     use crate::context::replicas::StateMachine;
-    use crate::ids::{NodeId, ReplicaId, RequestId};
+    use crate::ids::{NodeId, RequestId};
     use crate::partition::Partition;
     use crate::partition::command::{DedupEntry, ReplicaState};
     use crate::reactor::{Reactor, fixtures};
@@ -328,33 +383,87 @@ mod tests {
     }
 
     #[test]
-    fn staggers_flushes_across_reactors_and_nodes() {
-        let flushes_at = |node, reactor, buffer_scale| {
+    fn memory_limits_the_logs_between_flushes() {
+        let [mut reactor, _] = start_node(3, 1000);
+        reactor.flush.number = 1;
+        // Each of the two reactors gets half of an eighth of 512 MiB.
+        reactor.cx.log.unflushed_bytes = (32 << 20) - 1;
+        assert!(!flushes(&mut reactor));
+        reactor.cx.log.unflushed_bytes += 1;
+        assert!(flushes(&mut reactor));
+    }
+
+    /// Starts the two reactors of a node.
+    fn start_node(node: u64, buffer_scale: usize) -> [Reactor; 2] {
+        let config = Config {
+            node: NodeId(node),
+            reactors: 2,
+            buffer_scale,
+            ..fixtures::config()
+        };
+        [0, 1].map(|reactor| {
             let config = Config {
-                node: NodeId(node),
                 reactor,
-                reactors: 2,
-                buffer_scale,
-                ..fixtures::config()
+                ..config.clone()
             };
-            let mut reactor = Reactor::start(config, &MemoryStore::default(), &[], NOW).unwrap();
-            [1, 2].map(|flush| {
-                let mut mib = 0;
-                while !flushes(&mut reactor) {
-                    reactor.cx.outbox.unflushed_engine_bytes += 1 << 20;
-                    mib += 1;
-                }
-                reactor
-                    .flush
-                    .on_flushed(&mut reactor.cx, &reactor.snapshots, flush);
-                mib
+            Reactor::start(config, &MemoryStore::default(), &[], NOW).unwrap()
+        })
+    }
+
+    #[test]
+    fn engine_limit_counts_all_reactors_and_differs_between_nodes() {
+        let flushes_at = |node, buffer_scale| {
+            let mut reactors = start_node(node, buffer_scale);
+            (1..100).find(|mib: &usize| {
+                let reactor = &mut reactors[mib % 2];
+                reactor.cx.outbox.unflushed_engine_bytes += 1 << 20;
+                flushes(reactor)
             })
         };
-        assert_eq!(flushes_at(3, 0, 1), [11, 22]);
-        assert_eq!(flushes_at(3, 1, 1), [22, 22]);
-        assert_eq!(flushes_at(1, 0, 1), [10, 20]);
-        assert_eq!(flushes_at(2, 1, 1), [18, 18]);
-        assert_eq!(flushes_at(1, 0, 3), [30, 60]);
+        assert_eq!(flushes_at(3, 1), Some(22));
+        assert_eq!(flushes_at(1, 1), Some(20));
+        assert_eq!(flushes_at(2, 1), Some(18));
+        assert_eq!(flushes_at(1, 3), Some(60));
+    }
+
+    #[test]
+    fn joined_flush_counts_only_for_the_indexes_read_before_it() {
+        let [mut first, mut second] = start_node(3, 1);
+        add(&mut second, 1, 60, false);
+        let joins = |reactor: &mut Reactor| reactor.flush.maybe_join(&mut reactor.cx);
+        assert!(!joins(&mut second));
+        first.cx.outbox.unflushed_engine_bytes = FLUSH_ENGINE_BYTES;
+        assert!(flushes(&mut first));
+        assert!(joins(&mut second));
+        assert!(matches!(
+            second.cx.outbox.outputs[..],
+            [.., Output::Flush(1)]
+        ));
+        assert_eq!(base(&second, 1), 1, "the flush has not completed");
+        let replica = second.cx.replicas.get_mut(&GroupId(1)).unwrap();
+        replica.partition_mut().unwrap().state.applied_index += 1;
+        let durable = second
+            .flush
+            .on_flushed(&mut second.cx, &second.snapshots, 1);
+        assert_eq!(durable, Some(vec![(GroupId(1), 60)]));
+        assert!(base(&second, 1) > 1);
+        first.flush.on_flushed(&mut first.cx, &first.snapshots, 1);
+        for reactor in [&mut first, &mut second] {
+            assert!(!joins(reactor) && !flushes(reactor), "one flush is enough");
+        }
+    }
+
+    #[test]
+    fn flush_does_not_count_for_a_later_replica_of_the_group() {
+        let mut reactor = start();
+        add(&mut reactor, 1, 200, false);
+        assert!(flushes(&mut reactor));
+        let replica = reactor.cx.replicas.get_mut(&GroupId(1)).unwrap();
+        replica.group.replica = ReplicaId(9);
+        reactor
+            .flush
+            .on_flushed(&mut reactor.cx, &reactor.snapshots, 1);
+        assert_eq!(base(&reactor, 1), 1);
     }
 
     #[test]
@@ -421,7 +530,7 @@ mod tests {
             },
             deadline: 1,
             outcome: vec![0; LIMIT / 100].into(),
-            more: Vec::new(),
+            ..Default::default()
         };
         let replica = reactor.cx.replicas.get_mut(&GroupId(1)).unwrap();
         let requests = &mut replica.partition_mut().unwrap().requests;

@@ -16,6 +16,7 @@ use crate::changefeed::ChangefeedWorker;
 use crate::context::Context;
 use crate::context::io::Lane;
 use crate::ids::{GroupId, NodeId};
+use crate::store::backlog::Pressure;
 use crate::time::TICK_US;
 use crate::wire::{FollowerLeaseGrant, FollowerLeaseRequest, PeerMessage, Target};
 
@@ -88,7 +89,8 @@ impl FollowerLeases {
         let index = replica.group.last_index();
         let is_still = std::mem::replace(&mut candidate.index, index) == index;
         // Writes wait for the holder of a lease.
-        let may_delay = cx.is_shutting_down || cx.health.is_impaired();
+        let may_delay =
+            cx.is_shutting_down || cx.health.is_impaired() || cx.engine_pressure >= Pressure::FULL;
         let is_wanted = candidate.busy_samples == BUSY_SAMPLES_MIN && is_still && !may_delay;
         // A read that meets an intent must query the transaction record, which only a leader does.
         if !is_wanted || replica.partition()?.has_intents() {

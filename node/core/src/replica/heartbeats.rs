@@ -11,11 +11,14 @@
 //! This makes a thousand idle groups cheap. A quiesced group detects the loss of its leader, and
 //! accepts a write, as quickly as an awake one. See `consensus::group::quiesce`.
 
+use std::collections::BTreeMap;
+
 use super::lifecycle::Lifecycle;
 use crate::changefeed::ChangefeedWorker;
 use crate::consensus::Tick;
 use crate::context::Context;
 use crate::context::io::{Lane, Output};
+use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId};
 use crate::wire::{Heartbeat, HeartbeatFrame, Heartbeats};
 
@@ -23,27 +26,30 @@ use crate::wire::{Heartbeat, HeartbeatFrame, Heartbeats};
 const HEARTBEATS_PER_FRAME: usize = 5000;
 
 pub fn tick_groups(cx: &mut Context) {
-    let tick = current_tick(cx);
+    let (tick, is_registered) = (current_tick(cx), cx.registered);
     let awake = std::mem::take(&mut cx.tick_sets.awake);
-    let ids: Vec<GroupId> = if tick.is_heartbeat() {
-        cx.replicas.keys().copied().collect()
-    } else {
-        awake.into_iter().collect()
-    };
-    let mut heartbeats = Vec::new();
-    for id in ids {
-        let is_active = cx.is_active(id);
-        let replica = cx.replicas.get_mut(&id).filter(|_| is_active);
-        let Some(replica) = replica else {
-            continue;
-        };
-        if replica.tick(tick) {
+    let mut heartbeats: BTreeMap<NodeId, Vec<Heartbeat>> = BTreeMap::new();
+    let mut visit = |id: GroupId, replica: &mut Replica| {
+        if (is_registered || id == GroupId::META) && replica.tick(tick) {
             cx.dirty.insert(id);
         }
         if !replica.group.is_quiesced() {
             cx.tick_sets.awake.insert(id);
         } else if tick.is_heartbeat() && replica.group.is_leader() {
-            heartbeats.extend(replica.group.heartbeats());
+            for (to, heartbeat) in replica.group.heartbeats() {
+                heartbeats.entry(to).or_default().push(heartbeat);
+            }
+        }
+    };
+    if tick.is_heartbeat() {
+        for (id, replica) in &mut cx.replicas {
+            visit(*id, replica);
+        }
+    } else {
+        for id in awake {
+            if let Some(replica) = cx.replicas.get_mut(&id) {
+                visit(id, replica);
+            }
         }
     }
     send_heartbeats(cx, heartbeats);
@@ -56,13 +62,12 @@ fn current_tick(cx: &Context) -> Tick {
     }
 }
 
-fn send_heartbeats(cx: &mut Context, mut heartbeats: Vec<(NodeId, Heartbeat)>) {
-    heartbeats.sort_by_key(|(to, _)| *to);
-    for heartbeats in heartbeats.chunk_by(|a, b| a.0 == b.0) {
+fn send_heartbeats(cx: &mut Context, heartbeats: BTreeMap<NodeId, Vec<Heartbeat>>) {
+    for (to, heartbeats) in heartbeats {
         for part in heartbeats.chunks(HEARTBEATS_PER_FRAME) {
             let mut frame = HeartbeatFrame::new(cx.now.wall_ms, cx.now.mono_us, 0);
-            part.iter().for_each(|(_, heartbeat)| frame.push(heartbeat));
-            send_heartbeat_frame(cx, part[0].0, frame);
+            part.iter().for_each(|heartbeat| frame.push(heartbeat));
+            send_heartbeat_frame(cx, to, frame);
         }
     }
 }

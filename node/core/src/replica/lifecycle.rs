@@ -134,7 +134,7 @@ impl Lifecycle {
         let Some(replica) = cx.replicas.remove(&id) else {
             return;
         };
-        cx.tick_sets.is_stale = true;
+        cx.tick_sets.remove(id);
         let mut batch = Batch::default();
         // An uninitialized replica has no range.
         if replica.state().applied_index > 0 {
@@ -170,6 +170,7 @@ impl Lifecycle {
             delegate.close();
         }
         snapshots.receivers.forget(id, &mut cx.outbox.outputs);
+        snapshots.senders.forget_moved_bytes(id);
         cx.dirty.remove(&id);
     }
 

@@ -11,7 +11,8 @@ use crate::partition::membership::{can_add_learner, context};
 use crate::scheduler::step::{Step, next_step};
 use crate::wire::TransferLeader;
 
-/// Takes the next step towards the target replicas in each group that this reactor leads.
+/// Takes the next step towards the target replicas in each group that this reactor leads. This
+/// begins the moves of a tick together, and repeats the steps that were dropped.
 pub fn drive_members(cx: &mut Context) {
     let view = cx.view.clone();
     for id in &view.moving {
@@ -21,8 +22,17 @@ pub fn drive_members(cx: &mut Context) {
     }
 }
 
+/// Takes a group's next step, if it is moving. Call this whenever the group has been driven, so
+/// that a step follows the previous one without waiting for a tick.
+pub fn continue_move(cx: &mut Context, id: GroupId) {
+    if !cx.view.moving.is_empty() && cx.leads(id) {
+        drive_group_members(cx, id);
+    }
+}
+
 fn drive_group_members(cx: &mut Context, id: GroupId) {
-    let Some(record) = cx.view.state.groups.get(&id.0) else {
+    let record = cx.view.state.groups.get(&id.0);
+    let Some(record) = record.filter(|record| !record.target.is_empty()) else {
         return;
     };
     let Some(replica) = cx.replicas.get_mut(&id) else {
@@ -45,6 +55,8 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
     if record.member_version > member_version
         || group.is_changing_membership()
         || !group.may_propose()
+        // A new leader changes the membership only after it has committed an entry of its own.
+        || group.log().applied().1 != group.term()
     {
         return;
     }
@@ -78,7 +90,10 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
             }
         }
     }
-    cx.dirty.insert(id);
+    // A step without any effect must not drive the group again, or it would repeat forever.
+    if group.has_ready() || group.is_transferring_leader() {
+        cx.dirty.insert(id);
+    }
 }
 
 /// Handles the metadata leader's request for a leader transfer.

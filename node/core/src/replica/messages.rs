@@ -30,6 +30,7 @@ impl Lifecycle {
         if !cx.replicas.contains_key(&id) && !self.create_metadata_replica(cx, &message) {
             return self.buffer_early_vote(cx, from, message);
         }
+        let is_full = cx.rejects_entries_of(id);
         let Some(replica) = cx.replicas.get_mut(&id) else {
             return;
         };
@@ -40,7 +41,6 @@ impl Lifecycle {
             // Snapshots arrive only as chunks.
             return;
         }
-        let is_full = cx.admission.reject_entries && id != GroupId::META;
         if (is_full || cx.log.is_backlogged()) && carries_entries(&message) {
             return;
         }

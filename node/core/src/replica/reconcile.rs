@@ -1,8 +1,12 @@
 //! Creates the replicas that the metadata places on this node, and destroys those that it removes.
+//!
+//! Invariant: a group whose local replica does not match the view is in
+//! [`Context::unreconciled`]. A view therefore needs no pass over all groups.
+
+use std::collections::BTreeSet;
 
 use super::lifecycle::Lifecycle;
 use super::snapshot::Snapshots;
-use super::split::child::is_pending_child;
 use crate::context::Context;
 use crate::context::io::{Fatal, Output};
 use crate::ids::{GroupId, ReplicaId};
@@ -13,25 +17,51 @@ use crate::wire::reactor_of;
 /// longer than applying the committed entries takes.
 const REPLAY_US: u64 = 5_000_000;
 
+/// Returns the replica of a Raft partition that the view places on this reactor.
+fn assigned_replica(cx: &Context, group: &GroupRecord) -> Option<ReplicaId> {
+    let (id, me) = (group.group(), cx.config.node);
+    if id == GroupId::META || group.is_leaderless() || !cx.owns(id) {
+        return None;
+    }
+    group.replica_on(me).or_else(|| group.target_replica_on(me))
+}
+
 impl Lifecycle {
-    /// Creates and destroys replicas until they match the current view.
+    /// Returns all groups that the view or this reactor knows.
+    pub fn all_groups(&self, cx: &Context) -> BTreeSet<GroupId> {
+        let recorded = cx.view.state.groups.keys().map(|id| GroupId(*id));
+        let local = cx.replicas.keys().chain(self.leftover_states.keys());
+        recorded.chain(local.copied()).collect()
+    }
+
+    /// Whether nothing remains to be created or destroyed for a group until its record changes.
+    pub fn is_reconciled(&self, cx: &Context, id: GroupId) -> bool {
+        let record = cx.view.group(id);
+        let matches_record = match cx.replicas.get(&id) {
+            Some(replica) => record.is_some_and(|record| {
+                let mut named = record.members.iter().chain(&record.target);
+                named.any(|member| member.replica == replica.group.replica.0)
+            }),
+            None => record.is_none_or(|record| assigned_replica(cx, record).is_none()),
+        };
+        matches_record && !self.leftover_states.contains_key(&id)
+    }
+
+    /// Creates and destroys the replicas of [`Context::unreconciled`] until they match the current
+    /// view. The groups for which that has to wait stay in the set.
     pub fn reconcile(&mut self, cx: &mut Context, snapshots: &mut Snapshots) {
-        let (view, me) = (cx.view.clone(), cx.config.node);
-        self.destroy_removed_replicas(cx, snapshots);
+        let view = cx.view.clone();
+        let mut ids = std::mem::take(&mut cx.unreconciled);
+        self.destroy_removed_replicas(cx, snapshots, &ids);
         if cx.registered {
             self.drop_unclaimed_logs(cx);
         }
-        for group in view.state.groups.values() {
+        for group in ids.iter().filter_map(|id| view.group(*id)) {
             let id = group.group();
-            if id == GroupId::META
-                || group.is_leaderless()
-                || !cx.owns(id)
-                || cx.replicas.contains_key(&id)
-                || self.destroying.contains_key(&id)
-            {
+            if cx.replicas.contains_key(&id) || self.destroying.contains_key(&id) {
                 continue;
             }
-            let Some(replica) = group.replica_on(me).or_else(|| group.target_replica_on(me)) else {
+            let Some(replica) = assigned_replica(cx, group) else {
                 continue;
             };
             if self.replica_tombstones.contains_key(&replica) {
@@ -44,16 +74,15 @@ impl Lifecycle {
                 self.create_assigned_replica(cx, group, replica);
             }
         }
-        let gone: Vec<GroupId> = cx
-            .replicas
-            .keys()
-            .chain(self.leftover_states.keys())
+        let gone: Vec<GroupId> = ids
+            .iter()
             .copied()
             .filter(|id| {
                 *id != GroupId::META
+                    && (cx.replicas.contains_key(id) || self.leftover_states.contains_key(id))
                     && id.0 < view.state.cluster.next_group
                     && !view.state.groups.contains_key(&id.0)
-                    && !is_pending_child(cx, *id)
+                    && !view.is_pending_child(*id)
                     // A snapshot in progress would write its rows after they were deleted.
                     // `on_installed` checks again.
                     && { cx.replicas.get(id) }.is_none_or(|r| !r.group.is_installing())
@@ -65,17 +94,24 @@ impl Lifecycle {
                 self.destroy_replica(cx, snapshots, id);
             }
         }
+        ids.retain(|id| !self.is_reconciled(cx, *id));
+        cx.unreconciled = ids;
     }
 
-    /// Destroys the replicas that were removed from their groups.
-    fn destroy_removed_replicas(&mut self, cx: &mut Context, snapshots: &mut Snapshots) {
+    /// Destroys the replicas among `ids` that were removed from their groups.
+    fn destroy_removed_replicas(
+        &mut self,
+        cx: &mut Context,
+        snapshots: &mut Snapshots,
+        ids: &BTreeSet<GroupId>,
+    ) {
         if !cx.registered {
             return;
         }
         let view = cx.view.clone();
-        let removed: Vec<GroupId> = cx
-            .replicas
+        let removed: Vec<GroupId> = ids
             .iter()
+            .filter_map(|id| cx.replicas.get_key_value(id))
             .filter(|(id, replica)| {
                 let Some(record) = view.group(**id) else {
                     return false;
@@ -204,6 +240,40 @@ impl Lifecycle {
                 .map(|t| t.consumers.clone())
                 .unwrap_or_default();
             self.create_replica(cx, group, replica, consumers);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::meta::MetaState;
+    use crate::meta::records::Member;
+    use crate::reactor::fixtures;
+
+    #[test]
+    fn destroys_a_replica_whose_record_was_in_no_view() {
+        let mut reactor = fixtures::sole_leader_of(5..7);
+        let mut state = MetaState::default();
+        let record = GroupRecord {
+            id: 5,
+            members: vec![Member {
+                node: 1,
+                replica: 1,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        state.groups.insert(5, record);
+        // Group 6 is newer than the first view, and was deleted before the second.
+        for (next_group, left) in [(6, &[5, 6][..]), (7, &[5])] {
+            state.cluster.next_group = next_group;
+            reactor.on_view(Arc::new(reactor.cx.view.next(state.clone(), None)));
+            assert!(reactor.cx.replicas.keys().map(|id| &id.0).eq(left));
+            assert_eq!(reactor.cx.unreconciled.len(), left.len() - 1);
+            assert_eq!(reactor.check_incremental_state(), Ok(()));
         }
     }
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::Reporter;
 use crate::api::{Operation, Response};
 use crate::context::Context;
+use crate::context::tick_sets::poll_ticks;
 use crate::heat::{LoadDistribution, Rates, divides_load};
 use crate::ids::GroupId;
 use crate::lease_read::ReadDelegate;
@@ -26,7 +27,8 @@ const GROWTH_FACTOR: f64 = 1.5;
 /// A split key is reported once it has divided the load for this long, in µs. Sequential writes and
 /// scans have moved past the key by then.
 const STEADY_US: u64 = 1_500_000;
-/// A partition with fewer requests per second is updated only every `IDLE_TICKS` ticks.
+/// A partition with fewer requests per second is updated only every `IDLE_TICKS` ticks, or less
+/// often on a reactor that leads many.
 const IDLE_REQUESTS: f64 = 1.0;
 const IDLE_TICKS: u64 = 2;
 /// The maximum number of immediate reports per tick.
@@ -50,27 +52,25 @@ pub(super) struct HeatTracker {
     led: BTreeMap<GroupId, LedPartition>,
 }
 
-impl Reporter {
-    /// Updates the set of tracked partitions after leaders or terms may have changed.
-    pub fn refresh_led_partitions(&mut self, cx: &Context) {
-        let mut known = std::mem::take(&mut self.heats.led);
-        for (id, replica) in &cx.replicas {
-            let leads = replica.group.is_leader() && replica.partition().is_some();
-            let Some(delegate) = cx.view.read_delegate(*id).filter(|_| leads) else {
-                continue;
-            };
-            let term = replica.group.term();
-            let led = known.remove(id).filter(|led| led.term == term);
-            let led = led.unwrap_or_else(|| LedPartition {
-                term,
-                delegate: delegate.clone(),
-                rates: Rates::new(&delegate.meter, cx.now.mono_us),
-                ..LedPartition::default()
-            });
-            self.heats.led.insert(*id, led);
-        }
+impl HeatTracker {
+    /// Tracks a partition that is led in `term`, or stops tracking it if that is `None`.
+    pub(super) fn set_led(&mut self, cx: &Context, id: GroupId, term: Option<u64>) {
+        let known = self.led.remove(&id);
+        let Some((term, delegate)) = term.zip(cx.view.read_delegate(id)) else {
+            return;
+        };
+        let led = known.filter(|led| led.term == term);
+        let led = led.unwrap_or_else(|| LedPartition {
+            term,
+            delegate: delegate.clone(),
+            rates: Rates::new(&delegate.meter, cx.now.mono_us),
+            ..LedPartition::default()
+        });
+        self.led.insert(id, led);
     }
+}
 
+impl Reporter {
     pub fn tick_heat(
         &mut self,
         cx: &mut Context,
@@ -81,7 +81,8 @@ impl Reporter {
         let sampling_threshold = sampling_threshold(cx);
         let mut grown = Vec::new();
         let mut led = std::mem::take(&mut self.heats.led);
-        let all = cx.ticks.is_multiple_of(IDLE_TICKS);
+        let idle_ticks = IDLE_TICKS.max(poll_ticks(led.len()));
+        let all = cx.ticks.is_multiple_of(idle_ticks) || cx.ticks.is_multiple_of(DECAY_TICKS);
         for (id, known) in &mut led {
             if !all && known.rates.cost() < IDLE_REQUESTS {
                 continue;

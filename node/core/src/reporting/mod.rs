@@ -10,6 +10,8 @@ pub mod sizes;
 
 use self::load::HeatTracker;
 use self::sizes::Sizes;
+use crate::context::Context;
+use crate::ids::NodeId;
 
 /// The measurements of one reactor.
 #[derive(Debug, Default)]
@@ -18,4 +20,19 @@ pub struct Reporter {
     pub sizes: Sizes,
     /// The node's CPU time per second, in µs.
     pub cpu_us: u64,
+    /// The number of cores that the node may use, or 0 before the first measurement.
+    pub cores: u32,
+    /// The metadata leader as of the last tick.
+    meta_leader: Option<NodeId>,
+}
+
+impl Reporter {
+    /// Begins or ends the measurements of the partitions whose leader has changed.
+    pub fn follow_leaders(&mut self, cx: &mut Context) {
+        for id in std::mem::take(&mut cx.tick_sets.led_changes) {
+            let term = cx.tick_sets.led.get(&id).copied();
+            self.heats.set_led(cx, id, term);
+            self.sizes.set_led(id, term.is_some());
+        }
+    }
 }

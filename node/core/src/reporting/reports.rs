@@ -1,13 +1,15 @@
 //! The periodic reports about the node and the groups that it leads, and the reports about tables
 //! that are being created or updated.
 
+use std::collections::BTreeSet;
+
 use super::Reporter;
 use crate::changefeed::checkpoints::ready_consumers;
 use crate::changefeed::index::backfill::backfill_reports;
 use crate::context::Context;
 use crate::context::io::Lane;
 use crate::context::replicas::Replica;
-use crate::ids::{GroupId, ReplicaId};
+use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::TableState;
 use crate::meta::wire::{ConsumerReport, DiskMark, GroupReport, NodeReport};
 use crate::meta_client::MetadataClient;
@@ -37,8 +39,20 @@ fn report_pages(groups: &[GroupReport]) -> Vec<&[GroupReport]> {
 }
 
 impl Reporter {
-    /// Reports to the metadata leader that this node is alive, with the state of the groups that
-    /// this reactor leads.
+    /// Returns whether the view names another metadata leader than in the last tick. That leader
+    /// cannot schedule before it has the reports.
+    pub fn follow_meta_leader(&mut self, cx: &Context) -> bool {
+        let is_new = self.meta_leader != cx.view.meta_leader
+            && !(self.meta_leader.is_some() && active(Mutant::ReportsToDeposedLeader));
+        if is_new {
+            self.meta_leader = cx.view.meta_leader;
+        }
+        is_new
+    }
+
+    /// Reports to every node that may lead the metadata that this node is alive, so that no leader
+    /// takes it for down. Only the known leader gets the state of the groups that this reactor
+    /// leads.
     pub fn report(
         &mut self,
         cx: &mut Context,
@@ -49,13 +63,38 @@ impl Reporter {
         if !cx.registered {
             return;
         }
-        let led = cx.replicas.values().filter(|r| r.group.is_leader());
+        let ids = [&GroupId::META].into_iter().chain(cx.tick_sets.led.keys());
+        let replicas = ids.filter_map(|id| cx.replicas.get(id));
+        let led = replicas.filter(|r| r.group.is_leader());
         let groups: Vec<GroupReport> = led.map(|r| self.report_of(cx, snapshots, r)).collect();
         for group in &groups {
             self.note_heat_reported(GroupId(group.group));
         }
+        let others = &meta_client.leader_candidates(cx) - &self.receivers(cx, meta_client);
+        self.send_report_to(cx, others, &[], &marks);
         for page in report_pages(&groups) {
             self.send_report(cx, meta_client, page, &std::mem::take(&mut marks));
+        }
+    }
+
+    /// Reports the moving groups whose membership is ahead of their record, so that the scheduler
+    /// can reuse their slots without waiting for the next periodic report.
+    pub fn report_moves(
+        &mut self,
+        cx: &mut Context,
+        snapshots: &Snapshots,
+        meta_client: &MetadataClient,
+    ) {
+        let ahead = cx.view.moving.iter().filter_map(|id| {
+            let replica = cx.replicas.get(id).filter(|r| r.group.is_leader())?;
+            let is_ahead = replica.state().member_version > cx.view.group(*id)?.member_version;
+            is_ahead.then(|| self.report_of(cx, snapshots, replica))
+        });
+        let groups: Vec<GroupReport> = ahead.collect();
+        if cx.registered && !groups.is_empty() {
+            for page in report_pages(&groups) {
+                self.send_report(cx, meta_client, page, &[]);
+            }
         }
     }
 
@@ -109,12 +148,28 @@ impl Reporter {
         }
     }
 
-    /// Sends to every node that may lead the metadata, so the report arrives even if the leader is
-    /// not known here.
+    fn receivers(&self, cx: &Context, meta_client: &MetadataClient) -> BTreeSet<NodeId> {
+        match self.meta_leader {
+            Some(leader) if active(Mutant::ReportsToDeposedLeader) => [leader].into(),
+            _ => meta_client.report_receivers(cx),
+        }
+    }
+
     fn send_report(
         &mut self,
         cx: &mut Context,
         meta_client: &MetadataClient,
+        groups: &[GroupReport],
+        marks: &[DiskMark],
+    ) {
+        let receivers = self.receivers(cx, meta_client);
+        self.send_report_to(cx, receivers, groups, marks);
+    }
+
+    fn send_report_to(
+        &mut self,
+        cx: &mut Context,
+        receivers: BTreeSet<NodeId>,
         groups: &[GroupReport],
         marks: &[DiskMark],
     ) {
@@ -124,7 +179,7 @@ impl Reporter {
         let node = cx.view.node(cx.config.node);
         let is_news = cx.config.reactor == 0 && node.is_some_and(|node| node.damage.is_none());
         let damage = cx.health.damage.clone().filter(|_| is_news);
-        for to in meta_client.leader_candidates(cx) {
+        for to in receivers {
             let report = NodeReport {
                 damage: damage.as_deref().unwrap_or_default().to_owned(),
                 node: cx.config.node.0,
@@ -134,6 +189,8 @@ impl Reporter {
                 groups: groups.to_vec(),
                 marks: marks.to_vec(),
                 cpu_us: self.cpu_us,
+                cores: self.cores,
+                busy_us: cx.counts.busy_us,
                 evicts_leaders: cx.is_shutting_down
                     || cx.admission.reject_writes
                     || cx.admission.clock_ahead
@@ -229,7 +286,51 @@ fn send_readiness(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::context::io::Output;
+    use crate::meta::records::{GroupRecord, Member};
+    use crate::meta::{MetaState, View};
+    use crate::reactor::fixtures;
+    use crate::wire::{self, Frame};
+
+    #[test]
+    fn only_a_confirmed_leader_gets_the_groups() {
+        let mut state = MetaState::default();
+        let voter = |node| Member {
+            node,
+            ..Default::default()
+        };
+        let metadata = GroupRecord {
+            id: GroupId::META.0,
+            members: [2, 3, 4].map(voter).into(),
+            ..Default::default()
+        };
+        state.groups.insert(metadata.id, metadata);
+        let view = View::default().next(state, None);
+        let mut reactor = fixtures::sole_leader_of(5..7);
+        // Returns the number of groups that each of the voters gets.
+        let mut report = |leader: Option<u64>, is_silent| {
+            let cx = &mut reactor.cx;
+            cx.view = Arc::new(view.with_meta_leader(leader.map(NodeId), is_silent));
+            let (snapshots, meta_client) = (&reactor.snapshots, &reactor.meta_client);
+            reactor.reporter.report(cx, snapshots, meta_client, vec![]);
+            let mut groups = [None; 3];
+            for output in std::mem::take(&mut cx.outbox.outputs) {
+                if let Output::Send { to, frame, .. } = output
+                    && let Ok(Frame::Message { kind, .. }) = wire::decode(&frame, |_| true)
+                    && let PeerMessage::NodeReport(report) = kind
+                {
+                    groups[to.0 as usize - 2] = Some(report.groups.len());
+                }
+            }
+            groups
+        };
+        assert_eq!(report(Some(3), false), [0, 2, 0].map(Some));
+        assert_eq!(report(Some(3), true), [Some(2); 3]);
+        assert_eq!(report(None, false), [Some(2); 3]);
+    }
 
     #[test]
     fn reports_are_divided_by_size() {

@@ -1,18 +1,19 @@
 //! Measures the partitions that this reactor leads, and requests a split in the middle of any that
 //! is too large.
 //!
-//! One partition is measured at a time, and each is measured periodically. Sizes are the engine's
+//! The partitions wait in a queue, by the time at which they are due. Sizes are the engine's
 //! estimates, so a partition is split somewhat late rather than twice. The change log that a stream
 //! retains for a day counts towards a node's data, but not towards a split, which would not shrink
 //! it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use super::Reporter;
 use crate::context::Context;
 use crate::context::io::Output;
+use crate::context::tick_sets::poll_ticks;
 use crate::ids::GroupId;
 use crate::meta::capacity::ReplicaCounts;
 use crate::meta::records::GroupRecord;
@@ -27,9 +28,15 @@ use crate::store::{ColumnFamily, KeyRange};
 const INTERVAL_US: u64 = 10_000_000;
 /// The interval for an unchanged partition, in µs. Compactions change the estimate too.
 const IDLE_INTERVAL_US: u64 = 120_000_000;
-/// The pause after a tick in which no measurement was due, in µs. Finding that out takes a pass
-/// over all replicas.
-const SCAN_PAUSE_US: u64 = 1_000_000;
+/// The interval between the checks whether an unchanged partition has changed, in µs. It is longer
+/// on a reactor that leads many.
+const CHECK_INTERVAL_US: u64 = 1_000_000;
+/// The maximum number of measurements in flight. First measurements use all of them, because the
+/// balancer and the moves wait for the sizes.
+const MEASURING_MAX: usize = 16;
+/// Later measurements start at the rate that visits all led partitions in this many ticks, but at
+/// least one per tick.
+const ROUND_TICKS: usize = 600;
 /// The timeout of a measurement, in µs.
 const MEASURE_TIMEOUT_US: u64 = 60_000_000;
 /// The timeout of a split request to the metadata, in µs.
@@ -38,10 +45,12 @@ const SPLIT_TIMEOUT_US: u64 = 3_000_000;
 /// The measured sizes of the partitions that this reactor leads.
 #[derive(Debug, Default)]
 pub struct Sizes {
-    /// The partition that is being measured, and since when, in monotonic µs.
-    measuring: Option<(GroupId, u64)>,
-    /// No measurement is due before this time, in monotonic µs.
-    paused_until: u64,
+    /// The partitions that are being measured, and since when, in monotonic µs.
+    measuring: BTreeMap<GroupId, u64>,
+    /// When each led partition is due, in monotonic µs. An unmeasured one is due at 0.
+    due_us: BTreeMap<GroupId, u64>,
+    /// The entries of `due_us`, in the order of their times.
+    queue: BTreeSet<(u64, GroupId)>,
     /// The last measurement of each led partition.
     known: BTreeMap<GroupId, Size>,
 }
@@ -72,49 +81,81 @@ impl Sizes {
 
     /// Discards the size of a partition whose range has changed.
     pub fn forget(&mut self, group: GroupId) {
-        self.known.remove(&group);
+        if self.known.remove(&group).is_some() {
+            self.schedule(group, 0);
+        }
+    }
+
+    /// Notes whether this reactor leads a partition.
+    pub(super) fn set_led(&mut self, group: GroupId, leads: bool) {
+        if !leads {
+            self.known.remove(&group);
+            if let Some(due_us) = self.due_us.remove(&group) {
+                self.queue.remove(&(due_us, group));
+            }
+        } else if !self.due_us.contains_key(&group) {
+            self.schedule(group, 0);
+        }
+    }
+
+    fn schedule(&mut self, group: GroupId, due_us: u64) {
+        if let Some(old_us) = self.due_us.insert(group, due_us) {
+            self.queue.remove(&(old_us, group));
+        }
+        self.queue.insert((due_us, group));
     }
 }
 
 impl Reporter {
-    /// Starts measuring the partition that is most overdue.
+    /// Starts measuring the partitions that are most overdue.
     pub fn tick_sizes(&mut self, cx: &mut Context) {
-        let now = cx.now.mono_us;
-        if !cx.registered
-            || now < self.sizes.paused_until
-            || self
-                .sizes
-                .measuring
-                .is_some_and(|(_, at)| now < at + MEASURE_TIMEOUT_US)
-        {
+        if !cx.registered {
             return;
         }
-        let replicas = &cx.replicas;
-        let leads = |id: &GroupId| replicas.get(id).is_some_and(|r| r.group.is_leader());
-        self.sizes.known.retain(|id, _| leads(id));
-        let led = cx.replicas.iter().filter(|(_, r)| r.group.is_leader());
-        let led = led.filter_map(|(id, r)| Some((*id, r.partition()?)));
-        let split_size = SplitSize::of(&cx.view.state);
-        let due_us = |id, partition: &Partition| {
-            self.sizes.known.get(&id).map_or(0, |size| {
-                // A partition that is too large is waiting for its split, or the threshold has
-                // fallen.
-                let is_settled = (size.applied, size.flushes)
-                    == (partition.state.applied_index, cx.counts.flushes)
-                    && size.bytes <= split_size.bytes(size.siblings);
-                size.at_us
-                    + if is_settled {
-                        IDLE_INTERVAL_US
-                    } else {
-                        INTERVAL_US
-                    }
-            })
-        };
-        let next = led.min_by_key(|(id, partition)| (due_us(*id, partition), *id));
-        let Some((id, partition)) = next.filter(|(id, p)| due_us(*id, p) <= now) else {
-            self.sizes.paused_until = now + SCAN_PAUSE_US;
-            return;
-        };
+        let (sizes, now) = (&mut self.sizes, cx.now.mono_us);
+        sizes
+            .measuring
+            .retain(|_, at_us| now < *at_us + MEASURE_TIMEOUT_US);
+        let (led, split_size) = (sizes.due_us.len(), SplitSize::of(&cx.view.state));
+        while let Some(&(due_us, id)) = sizes.queue.first()
+            && due_us <= now
+        {
+            let replica = cx.replicas.get(&id).filter(|r| r.group.is_leader());
+            let Some(partition) = replica.and_then(|r| r.partition()) else {
+                sizes.set_led(id, false);
+                continue;
+            };
+            // A partition that is too large is waiting for its split, or the threshold has fallen.
+            let is_current = |size: &Size| {
+                (size.applied, size.flushes) == (partition.state.applied_index, cx.counts.flushes)
+                    && size.bytes <= split_size.bytes(size.siblings)
+                    && now < size.at_us + IDLE_INTERVAL_US
+            };
+            let measuring_max = match sizes.known.get(&id) {
+                Some(size) if is_current(size) => {
+                    sizes.schedule(id, now + CHECK_INTERVAL_US * poll_ticks(led));
+                    continue;
+                }
+                Some(_) => led.div_ceil(ROUND_TICKS).min(MEASURING_MAX),
+                None => MEASURING_MAX,
+            };
+            if sizes.measuring.len() >= measuring_max {
+                break;
+            }
+            sizes.measuring.insert(id, now);
+            sizes.schedule(id, now + MEASURE_TIMEOUT_US);
+            let measure = Self::measurement(cx, id, partition, split_size);
+            cx.outbox.push(measure);
+        }
+    }
+
+    /// Returns the output that measures a partition.
+    fn measurement(
+        cx: &Context,
+        id: GroupId,
+        partition: &Partition,
+        split_size: SplitSize,
+    ) -> Output {
         let range = KeyRange {
             column_family: ColumnFamily::Data,
             start: partition.state.start.clone(),
@@ -135,13 +176,12 @@ impl Reporter {
         } else {
             threshold.min(collections::CHECKED_FROM_BYTES)
         };
-        self.sizes.measuring = Some((id, now));
-        cx.outbox.push(Output::Measure {
+        Output::Measure {
             group: id,
             range,
             log,
             cut_above,
-        });
+        }
     }
 
     /// Handles a measurement. If the partition is too large, `cuts` divides it into roughly equal
@@ -156,9 +196,8 @@ impl Reporter {
         cuts: &[Bytes],
     ) -> Option<(Change, u64)> {
         let now = cx.now.mono_us;
-        self.sizes
-            .measuring
-            .take_if(|(measuring, _)| *measuring == id);
+        self.sizes.measuring.remove(&id);
+        self.sizes.schedule(id, now + INTERVAL_US);
         let siblings = siblings(cx, id);
         let partition = cx.replicas.get_mut(&id).and_then(|r| r.partition_mut());
         let size = Size {
@@ -213,7 +252,7 @@ impl Reporter {
 
 /// The number of partitions in the table or global index that a partition belongs to.
 fn siblings(cx: &Context, id: GroupId) -> usize {
-    let count = |group: &GroupRecord| cx.view.state.groups_of(group.table).count();
+    let count = |group: &GroupRecord| cx.view.state.groups.ids_of(group.table).count();
     cx.view.group(id).map_or(0, count)
 }
 
@@ -236,5 +275,33 @@ mod tests {
             None
         );
         assert_eq!(reactor.reporter.sizes.bytes(GroupId(3)), 75);
+    }
+
+    #[test]
+    fn measures_many_at_first_and_then_only_after_a_change() {
+        let mut reactor = fixtures::sole_leader_of(2..42);
+        // Returns the partitions that a tick at this time measures.
+        let tick = |reactor: &mut Reactor, seconds: u64| -> Vec<u64> {
+            reactor.cx.now.mono_us = seconds * 1_000_000;
+            reactor.reporter.follow_leaders(&mut reactor.cx);
+            reactor.reporter.tick_sizes(&mut reactor.cx);
+            let mut measured = Vec::new();
+            for output in std::mem::take(&mut reactor.cx.outbox.outputs) {
+                if let Output::Measure { group, .. } = output {
+                    let cx = &mut reactor.cx;
+                    assert_eq!(reactor.reporter.on_measured(cx, group, 1, 0, &[]), None);
+                    measured.push(group.0);
+                }
+            }
+            measured
+        };
+        let counts = [0, 0, 0, 0, 20].map(|seconds| tick(&mut reactor, seconds).len());
+        assert_eq!(counts, [16, 16, 8, 0, 0]);
+        let replica = reactor.cx.replicas.get_mut(&GroupId(9)).unwrap();
+        replica.partition_mut().unwrap().state.applied_index += 1;
+        assert_eq!(tick(&mut reactor, 21), [9]);
+        reactor.reporter.sizes.forget(GroupId(30));
+        assert_eq!(tick(&mut reactor, 21), [30]);
+        assert_eq!(tick(&mut reactor, 125).len(), 1, "all are due again");
     }
 }

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use kv_ring::{NodeSpec, Token};
 
-use super::plan::{self, Target};
+use super::plan::Target;
+use super::planner::Planner;
 use super::reports::Reports;
 use crate::ids::NodeId;
 use crate::meta::MetaState;
@@ -98,8 +99,13 @@ pub fn reports_with_leaders(state: &MetaState) -> Reports {
     reports
 }
 
+/// Returns the targets that a new metadata leader would set.
+pub fn next_targets(state: &MetaState, reports: &Reports, now: Now) -> Vec<Target> {
+    Planner::default().next_targets(state, reports, |_| false, now)
+}
+
 /// Makes a group's members equal to the target, as if the move had completed.
-fn carry_out(state: &mut MetaState, target: &Target) {
+pub fn carry_out(state: &mut MetaState, target: &Target) {
     let mut next = state.cluster.next_replica;
     let group = state.groups.get_mut(&target.group).unwrap();
     let members = target
@@ -126,12 +132,11 @@ fn carry_out(state: &mut MetaState, target: &Target) {
 pub fn settle(state: &mut MetaState) -> usize {
     let mut moves = 0;
     for _ in 0..1000 {
-        let ring = state.ring().unwrap();
         let now = Now {
             mono_us: 0,
             wall_ms: 1_000_000,
         };
-        let targets = plan::next_targets(state, &ring, &reports_with_leaders(state), now);
+        let targets = next_targets(state, &reports_with_leaders(state), now);
         if targets.is_empty() {
             return moves;
         }

@@ -38,6 +38,41 @@ impl Count {
     }
 }
 
+/// Up to `count_max` transfers, each from a node that keeps at least its share of the leaders to a
+/// node that gets at most its share. `may_move` selects among the groups of `possible`.
+pub fn direct(
+    counts: &BTreeMap<u64, Count>,
+    possible: &BTreeMap<u64, Vec<Transfer>>,
+    may_move: impl Fn(u64) -> bool,
+    count_max: usize,
+) -> Vec<Transfer> {
+    let leaders: u64 = counts.values().map(|count| count.leaders).sum();
+    let weight: u64 = counts.values().map(|count| count.weight).sum();
+    // By node: how many leaders it has above its share, and how many it lacks.
+    let (mut excess, mut room) = (BTreeMap::new(), BTreeMap::new());
+    for (node, count) in counts {
+        let share = leaders * count.weight;
+        excess.insert(*node, count.leaders.saturating_sub(share.div_ceil(weight)));
+        room.insert(*node, (share / weight).saturating_sub(count.leaders));
+    }
+    let mut chosen: Vec<Transfer> = Vec::new();
+    for (from, mut excess) in excess {
+        for transfer in possible.get(&from).into_iter().flatten() {
+            if excess == 0 || chosen.len() == count_max {
+                break;
+            }
+            if let Some(room) = room.get_mut(&transfer.to.node).filter(|room| **room > 0)
+                && may_move(transfer.group)
+                && chosen.iter().all(|other| other.group != transfer.group)
+            {
+                (*room, excess) = (*room - 1, excess - 1);
+                chosen.push(*transfer);
+            }
+        }
+    }
+    chosen
+}
+
 /// The shortest chain of transfers that takes one leader from a node with too many to a node with
 /// too few, or `None` if there is no such chain. `possible` lists the transfers by their source.
 pub fn chain(

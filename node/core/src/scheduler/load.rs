@@ -6,6 +6,9 @@
 //! the gap between two nodes by more than the noise in the measured rates, so steady load causes no
 //! lasting movement. Finally, the number of leaders per node is evened out with transfers that do
 //! not make the load less even.
+//!
+//! A partition runs on one reactor, so it is also split if it saturates that reactor while another
+//! one is idle. Its child then gets an ID that maps to the idle reactor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +24,8 @@ use crate::heat::cost;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::MetaState;
 use crate::meta::records::{GroupRecord, Member, Node, NodeState, Role};
-use crate::meta::wire::{GroupReport, Heat};
+use crate::meta::wire::{ChildReactor, GroupReport, Heat};
+use crate::wire::reactor_of;
 
 /// The cooldown after a leader transfer, in microseconds.
 const TRANSFER_COOLDOWN_US: u64 = 20_000_000;
@@ -37,12 +41,18 @@ const BUSY: f64 = 0.04;
 const QUIET: f64 = 0.004;
 /// The number of steps after which a scheduling pass stops.
 const STEPS_MAX: usize = 8;
+/// The maximum number of quiet leaders that one pass transfers together.
+const QUIET_TRANSFERS_MAX: usize = 64;
 /// How long a partition must be hot before it is split, in microseconds.
 const HOT_US: u64 = 2_000_000;
 /// The load of an idle leader, in requests per second.
 const IDLE_LEADER_LOAD: f64 = 1.0;
 /// A node is hot if its load exceeds this multiple of the mean.
 const HOT_RATIO: f64 = 1.25;
+/// A split relieves a reactor only if the partition has this fraction of the load that it leads.
+const REACTOR_SHARE_MIN: f64 = 0.125;
+/// A split shows in the reported busy times of a node's reactors within this time, in microseconds.
+const RELIEF_US: u64 = 5_000_000;
 
 /// An action of the load-based scheduler.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,6 +73,8 @@ pub enum Step {
         at: Bytes,
         /// The child's placement token, which selects the coldest nodes.
         placement_token: Option<Token>,
+        /// The idle reactor for the child, if the partition's own reactor is saturated.
+        child_reactor: Option<ChildReactor>,
     },
 }
 
@@ -85,6 +97,8 @@ pub struct LoadScheduler {
     moved_at_us: Option<u64>,
     /// The time since which each hot partition has overloaded its node, in microseconds.
     hot: BTreeMap<u64, u64>,
+    /// The nodes on which a reactor was relieved in the last [`RELIEF_US`], with that time.
+    relieved: BTreeMap<u64, u64>,
     /// The cooldowns of recently split partitions.
     split_cooldowns: SplitCooldowns,
     /// The hot keys that no split can relieve, as a row per partition.
@@ -180,6 +194,11 @@ impl LoadScheduler {
         *self = LoadScheduler::default();
     }
 
+    /// Notes that a replica begins to move. A small one may arrive before the next pass.
+    pub fn on_move(&mut self, now_us: u64) {
+        self.moved_at_us = Some(now_us);
+    }
+
     /// Whether replicas have just moved and their leaders may still have to be spread.
     pub fn is_following_moves(&self) -> bool {
         self.moved_at_us.is_some()
@@ -268,7 +287,7 @@ impl LoadScheduler {
         self.follow_moves(state, now_us);
         let may_split =
             |group: u64, partition_load: f64| partition_load >= hot && !moved.contains(&group);
-        self.split_hot(state, &led, &loads, may_split, now_us, &mut steps);
+        self.split_hot(state, reports, &led, &loads, may_split, now_us, &mut steps);
         steps
     }
 
@@ -309,6 +328,7 @@ impl LoadScheduler {
         let none = |(node, &weight): (&u64, &u64)| (*node, Count { leaders: 0, weight });
         let mut counts: BTreeMap<u64, Count> = weights.iter().map(none).collect();
         let mut possible: BTreeMap<u64, Vec<Transfer>> = BTreeMap::new();
+        let mut busy = BTreeSet::new();
         let load_of = |node: u64| loads.get(&node).map_or(0.0, |node_load| node_load.load);
         for &(group, from, report) in led {
             let recent = self.transfers.get(&group.id);
@@ -318,6 +338,9 @@ impl LoadScheduler {
                 count.leaders += 1;
             }
             let is_quiet = request_load(report).1 < hot * QUIET;
+            if !is_quiet {
+                busy.insert(group.id);
+            }
             // A quiet leader may move again soon, unless its last transfer failed.
             if recent
                 .is_some_and(|recent| !is_quiet || recent.term == report.term || is_recent(recent))
@@ -345,6 +368,12 @@ impl LoadScheduler {
                 });
             possible.entry(from).or_default().extend(transfers);
         }
+        // Quiet leaders hardly change the loads, so many can move without another pass.
+        let is_quiet = |group| !busy.contains(&group);
+        let direct = leaders::direct(&counts, &possible, is_quiet, QUIET_TRANSFERS_MAX);
+        if direct.len() > STEPS_MAX {
+            return Some(direct);
+        }
         leaders::chain(&counts, &possible)
     }
 
@@ -361,10 +390,11 @@ impl LoadScheduler {
         });
     }
 
-    /// Splits the partitions that overload their leader's node on their own, and records hot keys.
+    /// Splits the partitions that overload their leader's node or reactor, and records hot keys.
     fn split_hot(
         &mut self,
         state: &MetaState,
+        reports: &Reports,
         led: &[(&GroupRecord, u64, &GroupReport)],
         loads: &NodeLoads,
         may_split: impl Fn(u64, f64) -> bool,
@@ -376,15 +406,24 @@ impl LoadScheduler {
         let mut hot = BTreeMap::new();
         let mut projected = None;
         self.hot_keys.clear();
+        self.relieved.retain(|_, at_us| now_us < *at_us + RELIEF_US);
         let mut heaviest = led.to_vec();
         heaviest.retain(|(group, _, report)| may_split(group.id, load(report)));
         heaviest.sort_by(|a, b| load(b.2).total_cmp(&load(a.2)));
         let mut splitting_nodes = BTreeSet::new();
         for (group, node, report) in &heaviest {
             let (partition_load, all) = (load(report), loads.get(node).map_or(0.0, |w| w.load));
-            let is_hot = all > mean * HOT_RATIO && partition_load > (all - mean) / 2.0;
+            let overloads_node = all > mean * HOT_RATIO && partition_load > (all - mean) / 2.0;
+            let child_reactor = relief_for(group, *node, partition_load, reports, led, now_us)
+                .filter(|_| !self.relieved.contains_key(node));
+            let is_hot = overloads_node || child_reactor.is_some();
             let heat = report.heat.as_ref();
-            let cut = heat.and_then(|heat| split_point(heat, partition_load / mean));
+            let nodes = if overloads_node {
+                partition_load / mean
+            } else {
+                1.0
+            };
+            let cut = heat.and_then(|heat| split_point(heat, nodes));
             let is_unsplittable =
                 cut.is_none() || self.split_cooldowns.ineffective_splits(group.id) > 0;
             // One split may be enough for a node, and splits cannot be undone, so its other
@@ -411,6 +450,7 @@ impl LoadScheduler {
                 && !self.split_cooldowns.is_cooling_down(group.id, now_us);
             if free && steps.len() < STEPS_MAX && splitting_nodes.insert(*node) {
                 self.split_cooldowns.begin(group.id, at.clone(), now_us);
+                self.relieved.extend(child_reactor.map(|_| (*node, now_us)));
                 let projected = projected.get_or_insert_with(|| projected_loads(state, led, loads));
                 let position = projected
                     .as_mut()
@@ -420,11 +460,31 @@ impl LoadScheduler {
                     group,
                     at,
                     placement_token: position,
+                    child_reactor,
                 });
             }
         }
         self.hot = hot;
     }
+}
+
+/// Returns the idle reactor of `node` that should get half of a partition, if the partition has a
+/// considerable part in saturating its own.
+fn relief_for(
+    group: &GroupRecord,
+    node: u64,
+    partition_load: f64,
+    reports: &Reports,
+    led: &[(&GroupRecord, u64, &GroupReport)],
+    now_us: u64,
+) -> Option<ChildReactor> {
+    let idle = reports.reactors(node)?.relief_for(group.group(), now_us)?;
+    let reactor = |group: &GroupRecord| reactor_of(group.group(), idle.reactors);
+    let neighbours = led
+        .iter()
+        .filter(|(other, leader, _)| *leader == node && reactor(other) == reactor(group));
+    let reactor_load: f64 = neighbours.map(|(_, _, report)| load(report)).sum();
+    (partition_load >= reactor_load * REACTOR_SHARE_MIN).then_some(idle)
 }
 
 /// Returns the split row for a partition that has the mean load of `nodes` nodes, and the divisor
@@ -519,6 +579,8 @@ mod tests {
         hot_key_group: Option<u64>,
         /// The size of a request in bytes.
         bytes: f64,
+        /// The number of reactors of each node, or 0 if the nodes do not report on them.
+        reactors: u32,
     }
 
     impl Cluster {
@@ -552,7 +614,64 @@ mod tests {
                 third: Bytes::new(),
                 hot_key_group: None,
                 bytes: 0.0,
+                reactors: 0,
             }
+        }
+
+        /// Reports each reactor of a node with one core per reactor. A request takes 100 µs.
+        fn report_reactors(&mut self, node: u64) {
+            let busy_us = |reactor| {
+                let own = self.led.iter().filter(|(id, led)| {
+                    led.0 == node && reactor_of(GroupId(**id), self.reactors) == reactor
+                });
+                (own.map(|(_, led)| led.1 as u64).sum::<u64>() * 100).min(SECOND)
+            };
+            let busy: Vec<u64> = (0..self.reactors).map(busy_us).collect();
+            for (reactor, busy_us) in (0..).zip(&busy) {
+                let report = NodeReport {
+                    node,
+                    reactor,
+                    reactors: self.reactors,
+                    cores: self.reactors,
+                    cpu_us: busy.iter().sum(),
+                    busy_us: *busy_us,
+                    ..Default::default()
+                };
+                self.reports.record(report, &self.state, self.now_us);
+            }
+        }
+
+        /// Runs for two minutes, and halves each partition that the scheduler splits. Returns the
+        /// number of splits.
+        fn split_for_reactors(&mut self) -> u64 {
+            let mut splits = 0;
+            for round in 0..240 {
+                self.cut = Bytes::from(format!("{round:04}"));
+                for step in self.schedule(|load| load) {
+                    let Step::Split {
+                        group,
+                        at,
+                        child_reactor: Some(idle),
+                        ..
+                    } = step
+                    else {
+                        continue;
+                    };
+                    splits += 1;
+                    let child = GroupRecord {
+                        id: 100 * splits * u64::from(idle.reactors) + u64::from(idle.reactor),
+                        table: 1,
+                        start: at,
+                        ..Default::default()
+                    };
+                    let parent = self.led.get_mut(&group.0).unwrap();
+                    parent.1 /= 2.0;
+                    let half = *parent;
+                    self.led.insert(child.id, half);
+                    self.state.groups.insert(child.id, child);
+                }
+            }
+            splits
         }
 
         /// Runs one scheduling pass: sends reports, computes the steps and applies the leader
@@ -597,6 +716,7 @@ mod tests {
                 };
                 self.reports.record(report, &self.state, self.now_us);
             }
+            (1..=3).for_each(|node| self.report_reactors(node));
             let steps = self
                 .scheduler
                 .steps(&self.state, &self.reports, 500.0, self.now_us);
@@ -632,6 +752,21 @@ mod tests {
             assert!((3..=5).contains(&led), "{:?}", cluster.led);
         }
         assert_eq!(leads(&cluster.schedule(|load| load)), 0);
+    }
+
+    #[test]
+    fn spreads_many_idle_leaders_in_few_passes() {
+        let mut cluster = Cluster::new(&[(1, 0.0); 300]);
+        let transfers: Vec<usize> = (0..5)
+            .map(|_| leads(&cluster.schedule(|load| load)))
+            .collect();
+        assert_eq!(transfers, [64, 64, 64, 8, 0], "no leader moves twice");
+        for node in 1..=3 {
+            assert_eq!(
+                cluster.led.values().filter(|led| led.0 == node).count(),
+                100
+            );
+        }
     }
 
     #[test]
@@ -730,7 +865,8 @@ mod tests {
             [Step::Split {
                 group,
                 at,
-                placement_token: position
+                placement_token: position,
+                child_reactor: None,
             }]
         );
         let mut cluster = Cluster::new(&[(1, 3000.0), (2, 10.0), (3, 10.0)]);
@@ -738,6 +874,23 @@ mod tests {
             assert_eq!(cluster.schedule(|load| load), []);
         }
         assert_eq!(cluster.scheduler.hot_keys[&10], "key");
+    }
+
+    #[test]
+    fn splits_even_load_until_no_reactor_is_idle_or_none_is_saturated() {
+        for (reactors, load, splits_per_node) in [
+            (1, 100_000.0, 0),
+            (4, 7_000.0, 0),
+            (4, 12_000.0, 1),
+            (4, 1_000_000.0, 3),
+        ] {
+            let mut cluster = Cluster::new(&[(1, load), (2, load), (3, load)]);
+            cluster.reactors = reactors;
+            assert_eq!(cluster.split_for_reactors(), 3 * splits_per_node, "{load}");
+            let places = cluster.led.iter();
+            let places = places.map(|(id, led)| (led.0, reactor_of(GroupId(*id), reactors)));
+            assert_eq!(places.collect::<BTreeSet<_>>().len(), cluster.led.len());
+        }
     }
 
     #[test]

@@ -2,15 +2,15 @@
 //! time.
 //!
 //! A group's target differs from its members by one replica, or by two that are added or removed
-//! together. Replicas on lost or draining nodes move first, and rebalancing comes last. A group
-//! without a leader is skipped and does not count against the move limits.
+//! together. Replicas on lost or draining nodes move first, and rebalancing comes last. The
+//! [`planner`](super::planner) decides when each move begins.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use kv_ring::{Ring, Token};
 
-use super::fallback::{fallback_nodes, ring_with_space};
+use super::fallback::fallback_nodes;
 use super::reports::Reports;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::MetaState;
@@ -18,10 +18,6 @@ use crate::meta::records::{GroupRecord, Member, Node, NodeState, Role};
 use crate::meta::voters;
 use crate::time::Now;
 
-/// The default number of replicas that may be moving to one node at a time.
-const MOVES_PER_NODE: u32 = 2;
-/// The maximum number of targets that one planning pass sets.
-const TARGETS_MAX: usize = 64;
 /// How long a metadata voter may be down before it is replaced, in milliseconds.
 const META_VOTER_DOWN_MS: u64 = 30_000;
 /// How long a move waits for an added learner whose node is down, in milliseconds, because a
@@ -37,64 +33,6 @@ pub struct Target {
     pub nodes: Vec<u64>,
     /// The member version that the target was planned for.
     pub member_version: u64,
-}
-
-/// Returns the next targets, most urgent first, or none if all groups are placed as desired. A move
-/// waits while its destination is low on space, unless it repairs a group that has too few replicas
-/// or one on a lost node.
-pub fn next_targets(state: &MetaState, ring: &Ring, reports: &Reports, now: Now) -> Vec<Target> {
-    let mut load: BTreeMap<u64, u32> = BTreeMap::new();
-    let is_led = |group: &&GroupRecord| {
-        group.id == GroupId::META.0 || reports.fresh(group.id, now.mono_us).is_some()
-    };
-    let led = || state.groups.values().filter(is_led);
-    for group in led().filter(|g| !g.target.is_empty()) {
-        // A learner that has caught up only waits for another learner, so it does not count.
-        let copying = incoming(group).filter(|new| !is_caught_up(reports, group, new, now));
-        for new in copying {
-            *load.entry(new.node).or_default() += 1;
-        }
-    }
-    let per_node = match state
-        .cluster
-        .settings
-        .as_ref()
-        .map_or(0, |s| s.moves_per_node)
-    {
-        0 => MOVES_PER_NODE,
-        set => set,
-    };
-    let mut wanted: Vec<(u32, Target)> = Vec::new();
-    wanted.extend(meta_target(state, now.wall_ms).map(|target| (0, target)));
-    let fallback_ring = ring_with_space(ring, reports);
-    for group in led().filter(|g| g.id != GroupId::META.0) {
-        let target = partition_target(state, ring, fallback_ring.as_ref(), group, reports, now);
-        wanted.extend(target);
-    }
-    wanted.sort_by_key(|(priority, target)| (*priority, target.group));
-    let mut targets = Vec::new();
-    for (_, target) in wanted {
-        let Some(group) = state.groups.get(&target.group) else {
-            continue;
-        };
-        let is_member = |node: &&u64| group.members.iter().any(|m| m.node == **node);
-        let new: Vec<u64> = { target.nodes.iter() }
-            .filter(|node| !is_member(node))
-            .copied()
-            .collect();
-        let is_busy = |node: &u64| load.get(node).is_some_and(|load| *load >= per_node);
-        if new.iter().any(is_busy) {
-            continue;
-        }
-        for node in new {
-            *load.entry(node).or_default() += 1;
-        }
-        targets.push(target);
-        if targets.len() == TARGETS_MAX {
-            break;
-        }
-    }
-    targets
 }
 
 /// Returns the number of partitions that are moving or are not placed as desired.
@@ -119,14 +57,6 @@ pub fn pending<'a>(state: &'a MetaState, ring: &'a Ring) -> impl Iterator<Item =
         .filter(off)
 }
 
-/// Returns the groups that have a move in progress.
-pub fn in_progress(state: &MetaState) -> impl Iterator<Item = &GroupRecord> {
-    state
-        .groups
-        .values()
-        .filter(|group| !group.target.is_empty())
-}
-
 /// Returns whether a group needs repair: it has too few replicas, or one on a lost node.
 pub fn needs_repair(state: &MetaState, group: &GroupRecord) -> bool {
     let nodes: Vec<u64> = group.members.iter().map(|member| member.node).collect();
@@ -134,7 +64,7 @@ pub fn needs_repair(state: &MetaState, group: &GroupRecord) -> bool {
 }
 
 /// Returns the target replicas that are not voters yet.
-fn incoming(group: &GroupRecord) -> impl Iterator<Item = &Member> {
+pub(super) fn incoming(group: &GroupRecord) -> impl Iterator<Item = &Member> {
     let votes = |m: &Member| {
         group
             .members
@@ -145,7 +75,7 @@ fn incoming(group: &GroupRecord) -> impl Iterator<Item = &Member> {
 }
 
 /// Returns whether a new replica has caught up, according to its leader.
-fn is_caught_up(reports: &Reports, group: &GroupRecord, new: &Member, now: Now) -> bool {
+pub(super) fn is_caught_up(reports: &Reports, group: &GroupRecord, new: &Member, now: Now) -> bool {
     let report = reports.fresh(group.id, now.mono_us);
     report.is_some_and(|(_, report)| report.healthy.contains(&new.replica))
 }
@@ -198,7 +128,10 @@ fn change_priority(state: &MetaState, group: &GroupRecord, out: &[u64]) -> u32 {
     priorities.min().unwrap_or(3)
 }
 
-fn partition_target(
+/// Returns the next target of a partition with its priority, or `None` if it needs no new target. A
+/// move waits while its destination is low on space, unless it repairs a group that has too few
+/// replicas or one on a lost node.
+pub(super) fn partition_target(
     state: &MetaState,
     ring: &Ring,
     fallback_ring: Option<&Ring>,
@@ -431,7 +364,7 @@ fn partition_swap(
 }
 
 /// Returns the next target of the metadata group.
-fn meta_target(state: &MetaState, now_ms: u64) -> Option<Target> {
+pub(super) fn meta_target(state: &MetaState, now_ms: u64) -> Option<Target> {
     let group = state.groups.get(&GroupId::META.0)?;
     let votes = voters_of(group);
     let fit = |node: &Node| match node.state() {

@@ -36,6 +36,11 @@ impl Progress {
                 continue;
             };
             let (term, moved) = (report.term, report.moved_bytes);
+            // Most groups have never moved, and need no entry.
+            if moved == 0 {
+                self.known.remove(id);
+                continue;
+            }
             match self.known.insert(*id, (term, moved)) {
                 Some((known, before)) if known == term => gained += moved.saturating_sub(before),
                 // A new leader counts from zero.

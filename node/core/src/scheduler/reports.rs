@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::load::request_load;
+use super::reactors::NodeReactors;
 use crate::ids::GroupId;
 use crate::meta::records::{GroupRecord, Member, Role};
 use crate::meta::scrub::ScrubState;
@@ -39,6 +40,7 @@ pub struct NodeStatus {
 #[derive(Debug, Default)]
 pub struct Reports {
     nodes: BTreeMap<u64, NodeStatus>,
+    reactors: BTreeMap<u64, NodeReactors>,
     /// For each group, the time of its report in microseconds, the leader's node and the report.
     groups: BTreeMap<u64, (u64, u64, GroupReport)>,
     /// The time of the last report that may justify a leader transfer or a split, in microseconds.
@@ -78,13 +80,15 @@ impl Reports {
     pub fn record(&mut self, report: NodeReport, state: &MetaState, now_us: u64) {
         let node = report.node;
         if state.nodes.contains_key(&node) {
+            let reactors = self.reactors.entry(node).or_default();
+            reactors.record(&report, now_us);
             self.broken_links.insert(node, report.broken_links);
             self.nodes.insert(
                 node,
                 NodeStatus {
                     at_us: now_us,
                     incarnation: report.incarnation,
-                    evicts_leaders: report.evicts_leaders,
+                    evicts_leaders: reactors.evict_leaders(now_us),
                     is_unhealthy: report.is_unhealthy,
                     low_space: report.low_space,
                     full: report.full,
@@ -184,6 +188,7 @@ impl Reports {
     /// Drops the reports of groups and nodes that no longer exist.
     pub fn retain(&mut self, state: &MetaState) {
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
+        self.reactors.retain(|id, _| state.nodes.contains_key(id));
         self.broken_links
             .retain(|id, _| state.nodes.contains_key(id));
         self.groups.retain(|id, _| state.groups.contains_key(id));
@@ -197,6 +202,11 @@ impl Reports {
 
     pub fn node(&self, node: u64) -> Option<NodeStatus> {
         self.nodes.get(&node).copied()
+    }
+
+    /// Returns what the reactors of a node have reported.
+    pub fn reactors(&self, node: u64) -> Option<&NodeReactors> {
+        self.reactors.get(&node)
     }
 
     /// Returns whether a node rejects leaders. A node that has not reported does.

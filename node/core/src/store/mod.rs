@@ -11,11 +11,13 @@
 //! invariant: **a log is truncated only below an applied index that a completed flush has made
 //! durable.**
 //!
+//! - [`backlog`]: how far flushes and compactions are behind.
 //! - [`memory`]: in-memory implementations for simulation.
 //! - [`span`]: the rules for applying a [`LogWrite`].
 //! - `suite` (with the feature `suite`): conformance tests that check any implementation against a
 //!   model, including crashes.
 
+pub mod backlog;
 pub mod memory;
 pub mod span;
 #[cfg(any(test, feature = "suite"))]
@@ -195,6 +197,11 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
         0
     }
 
+    /// Measures how far flushes and compactions are behind. This may wait for the disk.
+    fn sample_backlog(&self) -> backlog::EngineBacklog {
+        backlog::EngineBacklog::default()
+    }
+
     /// Durably records that the store holds corrupt data, and stops background work that would fail
     /// on it.
     fn record_damage(&self, _detail: &str) {}
@@ -227,6 +234,11 @@ pub trait Store: Reader + Send + Sync + fmt::Debug {
     /// has either all of the change or none of it. The caller must ensure that no other replica
     /// overlaps `clear`.
     fn install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<()>;
+
+    /// Like [`install`](Store::install), but as a single write that is durable only once a
+    /// subsequent [`flush`](Store::flush) has completed. Returns false, and does nothing, if the
+    /// staged data is too large for that.
+    fn write_small_install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<bool>;
 
     /// Discards staged data.
     fn unstage(&self, stage: u64) -> Result<()>;

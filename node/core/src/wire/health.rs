@@ -45,6 +45,9 @@ pub struct Measures {
     /// How often most of the node's links have recently fallen silent or turned late.
     #[prost(uint32, tag = "4")]
     pub link_failures: u32,
+    /// The share of writes that the backlog of the node's engine throttles, in percent.
+    #[prost(uint32, tag = "5")]
+    pub engine_pressure: u32,
 }
 
 impl Measures {

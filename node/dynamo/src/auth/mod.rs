@@ -16,6 +16,7 @@ mod canonical;
 mod parameters;
 mod skew;
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -23,7 +24,6 @@ use hmac::{Hmac, KeyInit, Mac};
 use http::request::Parts;
 use kv_access::{Access, Grant, Key, Role};
 use kv_frontend::Client;
-use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -34,8 +34,8 @@ const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const SERVICE: &str = "dynamodb";
 const TERMINATOR: &str = "aws4_request";
 
-/// The maximum number of cached signing keys. Each access key needs one per day and region.
-const SIGNING_KEYS_MAX: usize = 1024;
+/// The most signing keys that a thread caches. Each access key needs one per day and region.
+const SIGNING_KEYS_MAX: usize = 512;
 
 /// The most headers that a signature may cover. An HTTP/1 request has at most 100.
 const SIGNED_HEADERS_MAX: usize = 100;
@@ -69,13 +69,17 @@ pub struct Verifier {
     default_account: String,
     default_region: String,
     isolate_keys: bool,
-    /// The keys by [`Scope::credential`].
-    signing_keys: Mutex<HashMap<String, SigningKey>>,
 }
 
 /// An HMAC that is initialized with a signing key, and the key that this was derived from, because
 /// the secret of an access key ID can change.
 type SigningKey = (Arc<Key>, Hmac<Sha256>);
+
+thread_local! {
+    /// The keys by [`Scope::credential`]. An entry is used only for the access key that a request
+    /// has found in the current configuration, so a revocation does not have to reach this cache.
+    static SIGNING_KEYS: RefCell<HashMap<String, SigningKey>> = RefCell::default();
+}
 
 /// The inputs from which a signing key is derived.
 #[derive(Debug)]
@@ -102,7 +106,6 @@ impl Verifier {
             default_account,
             default_region,
             isolate_keys,
-            signing_keys: Mutex::default(),
         }
     }
 
@@ -153,7 +156,7 @@ impl Verifier {
             .key(scope.access_key)
             .ok_or(Error::UnrecognizedClient)?;
         let canonical = canonical::request(parts, digest(), &parameters.signed_headers, &names);
-        self.check_signature(&canonical, &parameters.signature, &date, &scope, key)?;
+        Self::check_signature(&canonical, &parameters.signature, &date, &scope, key)?;
         Ok(Principal {
             user: key.user.clone(),
             account: key.account.clone(),
@@ -163,7 +166,6 @@ impl Verifier {
     }
 
     fn check_signature(
-        &self,
         canonical: &str,
         signature: &str,
         date: &str,
@@ -171,7 +173,7 @@ impl Verifier {
         key: &Arc<Key>,
     ) -> Result<(), Error> {
         let to_sign = string_to_sign(date, scope, canonical);
-        let expected = sign(self.signing_key(scope, key), to_sign.as_bytes());
+        let expected = sign(signing_key(scope, key), to_sign.as_bytes());
         let mut given = [0; 32];
         let is_hex = hex::decode_to_slice(signature, &mut given).is_ok();
         if are_equal(expected, given) && is_hex {
@@ -184,10 +186,12 @@ impl Verifier {
              this request should have been\n'{canonical}'\n\nThe String-to-Sign should have been\n'{to_sign}'\n"
         )))
     }
+}
 
-    /// Returns the signing key for a date and region, from the cache if possible.
-    fn signing_key(&self, scope: &Scope<'_>, access_key: &Arc<Key>) -> Hmac<Sha256> {
-        if let Some((source, key)) = self.signing_keys.lock().get(scope.credential)
+/// Returns the signing key for a date and region, from the thread's cache if possible.
+fn signing_key(scope: &Scope<'_>, access_key: &Arc<Key>) -> Hmac<Sha256> {
+    SIGNING_KEYS.with_borrow_mut(|cache| {
+        if let Some((source, key)) = cache.get(scope.credential)
             && Arc::ptr_eq(source, access_key)
         {
             return key.clone();
@@ -197,16 +201,13 @@ impl Verifier {
         for part in [scope.date, scope.region, SERVICE, TERMINATOR] {
             key = hmac(&sign(key, part.as_bytes()));
         }
-        let mut signing_keys = self.signing_keys.lock();
-        if signing_keys.len() >= SIGNING_KEYS_MAX {
-            signing_keys.clear();
+        if cache.len() >= SIGNING_KEYS_MAX {
+            cache.clear();
         }
-        signing_keys.insert(
-            scope.credential.to_owned(),
-            (access_key.clone(), key.clone()),
-        );
+        let entry = (access_key.clone(), key.clone());
+        cache.insert(scope.credential.to_owned(), entry);
         key
-    }
+    })
 }
 
 /// Returns the text whose HMAC is the signature of the canonical request `request`.
@@ -374,6 +375,20 @@ mod tests {
             other[at] = 6;
             assert!(!are_equal([7; 32], other), "{at}");
         }
+    }
+
+    #[test]
+    fn a_cached_signing_key_is_not_used_for_another_secret() {
+        let scope = check_scope("key/20260101/eu/dynamodb/aws4_request", "20260101").unwrap();
+        let signature = |secret: &str| {
+            let user = kv_access::config::User::admin("key", secret, crate::DEFAULT_ACCOUNT);
+            let access = Access::new(&kv_access::Config::with_users(vec![user])).unwrap();
+            let key = access.current().key("key").unwrap().clone();
+            let [derived, cached] = [(); 2].map(|()| sign(signing_key(&scope, &key), b"text"));
+            assert_eq!(derived, cached);
+            cached
+        };
+        assert_ne!(signature("old"), signature("new"));
     }
 
     #[test]

@@ -130,6 +130,7 @@ pub async fn read_page(
             fetch: page_request.fetch,
             quorum: page_request.quorum.clone(),
             tombstones: u32::try_from(whole.tombstones).unwrap_or(u32::MAX),
+            nearest: None,
         };
         let page = match context.page(page).await {
             // The earlier parts have been charged, and could use up the capacity of every retry.
@@ -165,7 +166,7 @@ pub async fn read_page(
 }
 
 /// Returns the smallest key that is greater than `key`.
-pub(super) fn after(key: &[u8]) -> Bytes {
+fn after(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
     next.extend_from_slice(key);
     next.push(0);

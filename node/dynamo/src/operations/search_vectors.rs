@@ -1,29 +1,33 @@
 //! `SearchVectors`: finds the items whose vectors are nearest to a search vector.
 //!
 //! ```text
-//!   request ─► shape ─► expressions ─► index ─► pages of entries ─► best TopK ─► response
+//!   request ─► shape ─► expressions ─► index ─► best of each page ─► best TopK ─► response
 //! ```
 //!
 //! The search is exact, whereas DynamoDB's is approximate. It scans every entry of one hash value
-//! if the search schema has a `HASH` element, and the whole index otherwise. Memory is bounded by
-//! one page plus `TopK` entries, and time by the request's deadline.
+//! if the search schema has a `HASH` element, and the whole index otherwise. The partitions score
+//! the entries ([`kv_api::vectors`]). Memory is bounded by the pages in flight plus `TopK` entries,
+//! and time by the request's deadline.
 //!
 //! paritysuite/dynamodb-conformance recorded the error messages from DynamoDB
 //! (`error-messages/searchVectors`, 2026).
 
-use std::collections::BinaryHeap;
 use std::fmt;
 
 use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use kv_api::tables::{Index, Table, TableStatus};
+use kv_api::vectors::{self, Candidate, PAGE_BYTES_MAX, TOP_K_MAX, VectorQuery};
 use kv_api::{Consistency, Expression, Page};
 use kv_model::encoding::item;
-use kv_model::encoding::key::{Part, Range, partition_key, partition_rows, token, token_rows};
+use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, partition_rows, token, token_rows};
 use kv_model::expression::{Comparator, Condition, Expr, Limits, Operand};
 use kv_model::index::Place;
 use kv_model::schema::KeyAttribute;
-use kv_model::value::AttributeValue;
+use kv_model::value::{AttributeValue, ITEM_SIZE_MAX};
 use kv_model::vector::{self, VectorSchema};
+use prost::Message as _;
 use serde::de::{IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -38,12 +42,12 @@ use crate::values::Layer;
 use crate::{output, values};
 use kv_frontend::Reservation;
 
-/// The maximum `TopK`.
-const TOP_MAX: i32 = 100;
 /// The maximum total size of the results, as for `BatchGetItem`.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// The size of the pages in which entries are read.
-const PAGE_BYTES: u64 = 1 << 20;
+/// The maximum number of pages in flight. Each is of another partition.
+const PAGES_MAX: usize = 8;
+/// The entries that a page can return, in bytes. The last one may exceed the page's limit.
+const PAGE_RESPONSE_BYTES: usize = PAGE_BYTES_MAX as usize + ITEM_SIZE_MAX;
 /// The minimum charge for a search, as for a write to a vector index.
 const SEARCH_BYTES_MIN: u64 = 1024;
 
@@ -99,7 +103,7 @@ fn elements<'de: 'a, 'a, D: Deserializer<'de>>(from: D) -> Result<Vec<&'a RawVal
 /// A validated search.
 struct Search {
     vector: Vec<f32>,
-    top: usize,
+    top: u32,
     /// The equality conditions. `filter` holds the same conditions as an expression.
     equal: Vec<Equal>,
     filter: Option<Expression>,
@@ -115,12 +119,12 @@ pub async fn run(context: &Context<'_>, body: &[u8], out: &mut Vec<u8>) -> Resul
         .await?;
     let (index, schema) = searchable(&table, index_name)?;
     let hash = check(&search, schema)?;
-    let range = rows(index, hash)?;
+    let page = whole_page(index, hash, &search)?;
     let database = context.database;
     database
         .wait_for_indexes(table.id.0, context.deadline)
         .await;
-    let (nearest, bytes) = nearest(context, index, schema, range, &search).await?;
+    let (nearest, bytes) = nearest(context, page, schema, &search).await?;
     let report = Report::parse(request.return_consumed_capacity.as_deref());
     write_response(context.memory, nearest, bytes, schema, &search, report, out)
 }
@@ -159,10 +163,10 @@ fn parse(request: &mut Request<'_>) -> Result<Search, Error> {
         request.expression_attribute_names.is_some(),
         request.expression_attribute_values.is_some(),
     )?;
-    let top = usize::try_from(request.top_k).ok();
-    let Some(top) = top.filter(|_| request.top_k <= TOP_MAX) else {
+    let top = u32::try_from(request.top_k).ok();
+    let Some(top) = top.filter(|top| *top <= TOP_K_MAX) else {
         return Err(Error::validation(format!(
-            "Provided TopK value '{}' is out of valid range. The value must be between 1 and {TOP_MAX} inclusive",
+            "Provided TopK value '{}' is out of valid range. The value must be between 1 and {TOP_K_MAX} inclusive",
             request.top_k
         )));
     };
@@ -329,151 +333,93 @@ fn check_value(hash: &KeyAttribute, value: &AttributeValue) -> Result<(), Error>
     Ok(hash.check_not_empty(value)?)
 }
 
-/// Returns the index rows to scan.
-fn rows(index: &Index, hash: Option<&AttributeValue>) -> Result<Range, Error> {
+/// Returns a page whose range has all index rows to scan.
+fn whole_page(
+    index: &Index,
+    hash: Option<&AttributeValue>,
+    search: &Search,
+) -> Result<Page, Error> {
     let Place::Global(keyspace) = index.schema.place else {
         return Err(Error::Internal(
             "a vector index must have its own keyspace".into(),
         ));
     };
-    Ok(match hash.and_then(Part::new) {
+    let range = match hash.and_then(Part::new) {
         None => token_rows(keyspace, 0, None),
         Some(part) => {
             let partition = partition_key(&[part]);
-            partition_rows(
-                keyspace,
-                token(&partition),
-                &partition,
-                kv_model::encoding::key::ITEM_INDEX,
-            )
+            partition_rows(keyspace, token(&partition), &partition, ITEM_INDEX)
         }
+    };
+    Ok(Page {
+        table: keyspace,
+        start: pages::start_of(range.start),
+        end: pages::end_of(range.end),
+        max_bytes: PAGE_BYTES_MAX,
+        filter: search.filter.clone(),
+        consistency: Consistency::Eventual.into(),
+        ..Default::default()
     })
 }
 
-/// A scanned entry, ordered from nearest to farthest. Ties are broken by content, so that the
-/// result does not depend on the scan order.
-struct Candidate {
-    rank: f32,
-    score: f32,
-    item: Bytes,
-}
-
-impl Ord for Candidate {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let by_rank = self.rank.total_cmp(&other.rank);
-        by_rank.then_with(|| self.item.cmp(&other.item))
-    }
-}
-
-impl PartialOrd for Candidate {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Candidate {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Candidate {}
-
-/// The nearest candidates so far.
-struct Best {
-    top_k: usize,
-    heap: BinaryHeap<Candidate>,
-    /// The total size of the candidates.
-    bytes: usize,
-}
-
-impl Best {
-    fn new(top_k: usize) -> Self {
-        Best {
-            top_k,
-            heap: BinaryHeap::with_capacity(top_k + 1),
-            bytes: 0,
-        }
-    }
-
-    /// Adds an entry if it is among the nearest so far.
-    ///
-    /// # Errors
-    /// [`Error::Validation`] if the candidates exceed the size limit of a response.
-    fn offer(&mut self, rank: f32, score: f32, item: &Bytes) -> Result<(), Error> {
-        let full = self.heap.len() >= self.top_k;
-        if full && self.heap.peek().is_none_or(|worst| rank > worst.rank) {
-            return Ok(());
-        }
-        // Copy the item, because a slice would keep the buffer of the whole page alive.
-        let item = Bytes::copy_from_slice(item);
-        self.bytes += item.len();
-        self.heap.push(Candidate { rank, score, item });
-        if full && let Some(out) = self.heap.pop() {
-            self.bytes -= out.item.len();
-        }
-        if self.bytes > RESPONSE_BYTES_MAX {
-            return Err(Error::validation(
-                "Response size exceeds 16 MB. Use a smaller TopK, or an index that projects fewer attributes",
-            ));
-        }
-        Ok(())
-    }
-
-    fn into_sorted(self) -> Vec<Candidate> {
-        self.heap.into_sorted_vec()
-    }
-}
-
-/// Returns the nearest entries in a range, nearest first, and the number of bytes scanned.
+/// Returns the nearest entries in the range of `whole`, nearest first, and the number of bytes
+/// scanned. Only the first page in flight is essential. The search does without the others if
+/// memory is short or if one of them is throttled.
 async fn nearest(
     context: &Context<'_>,
-    index: &Index,
+    whole: Page,
     schema: &VectorSchema,
-    range: Range,
     search: &Search,
 ) -> Result<(Vec<Candidate>, u64), Error> {
-    let Place::Global(keyspace) = index.schema.place else {
-        return Ok((Vec::new(), 0));
+    let query = VectorQuery {
+        attribute: schema.attribute.clone(),
+        vector: vector::pack(&search.vector),
+        distance: schema.distance.name().into(),
+        top_k: search.top,
+        rank_max: None,
     };
-    let mut best = Best::new(search.top);
-    let (mut bytes, mut reserved) = (0, 0);
-    let mut start = pages::start_of(range.start);
-    let end = pages::end_of(range.end);
-    // An empty end key means that the range is unbounded.
-    while end.is_empty() || start < end {
-        let page = Page {
-            table: keyspace,
-            start,
-            end: end.clone(),
-            max_bytes: PAGE_BYTES,
-            filter: search.filter.clone(),
-            consistency: Consistency::Eventual.into(),
-            ..Default::default()
-        };
-        let page = context.page(page).await?;
-        bytes += page.bytes;
-        for entry in &page.items {
-            let value = item::get(entry, &schema.attribute).map_err(decode_error)?;
-            // Every entry of a vector index has a vector.
-            let Some(other) = value.as_ref().and_then(|value| schema.stored(value)) else {
-                continue;
-            };
-            let score = schema.distance.score(&search.vector, other);
-            best.offer(schema.distance.rank(score), score, entry)?;
+    let (memory, request_bytes) = (context.memory, context.memory.bytes());
+    let page_bytes = whole.encoded_len() + query.encoded_len() + PAGE_RESPONSE_BYTES;
+    let mut scan = vectors::Search::new(whole, &query)?;
+    let mut in_flight = FuturesUnordered::new();
+    let (mut pages_max, mut pages_reserved, mut entry_bytes) = (PAGES_MAX, 1, 0);
+    loop {
+        while in_flight.len() < pages_max && scan.has_next_page() {
+            if in_flight.len() == pages_reserved {
+                if !memory.try_grow_optional(page_bytes) {
+                    break;
+                }
+                pages_reserved += 1;
+            }
+            let page = scan.next_page(|row| context.database.partition_end(row));
+            let Some(page) = page else { break };
+            let (rows, is_extra) = (page.start.clone()..page.end.clone(), !in_flight.is_empty());
+            in_flight.push(async move { (rows, is_extra, context.page(page).await) });
         }
-        // Reserve the candidates, and the later copies of them without the vectors.
-        context
-            .memory
-            .try_grow(2 * best.bytes.saturating_sub(reserved))?;
-        reserved = reserved.max(best.bytes);
-        let Some(last) = page.last else { break };
-        start = pages::after(&last);
-        drop(page.items);
-        // A local read does not suspend. This lets the server notice that the client has left.
-        tokio::task::yield_now().await;
+        let Some((rows, is_extra, result)) = in_flight.next().await else {
+            break;
+        };
+        match result {
+            Err(Error::Throttling(_) | Error::WriteThrottled(_)) if is_extra => {
+                pages_max = 1;
+                scan.put_back(rows);
+            }
+            result => scan.on_response(rows, result?).map_err(decode_error)?,
+        }
+        let grown = scan.nearest.bytes().saturating_sub(entry_bytes);
+        memory.try_grow(grown)?;
+        entry_bytes += grown;
     }
-    Ok((best.into_sorted(), bytes))
+    // Only the final entries count, because the earlier ones depend on the order of the responses.
+    let entry_bytes = scan.nearest.bytes();
+    if entry_bytes > RESPONSE_BYTES_MAX {
+        return Err(Error::validation(
+            "Response size exceeds 16 MB. Use a smaller TopK, or an index that projects fewer attributes",
+        ));
+    }
+    // Release the pages, and reserve the copies of the entries without their vectors.
+    memory.resize(request_bytes + 2 * entry_bytes).await?;
+    Ok((scan.nearest.into_sorted(), scan.scanned_bytes))
 }
 
 fn decode_error(error: kv_model::encoding::Error) -> Error {
@@ -533,40 +479,4 @@ fn project(
         item.insert(schema.attribute.clone(), vector::list(floats));
     }
     Ok(item::encode(&selection.projection.apply(&item)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use kv_model::vector::Distance;
-    use proptest::prelude::*;
-
-    proptest! {
-        /// For any input in any order, the heap keeps the same entries as a full sort.
-        #[test]
-        fn top_k_matches_a_full_sort(
-            vectors in prop::collection::vec(prop::collection::vec(-2i8..=2, 3), 0..60),
-            query in prop::collection::vec(-2i8..=2, 3),
-            top_k in 1usize..20,
-        ) {
-            let floats = |v: &[i8]| v.iter().map(|n| f32::from(*n)).collect::<Vec<f32>>();
-            let query = floats(&query);
-            for distance in [Distance::Cosine, Distance::Euclidean, Distance::DotProduct] {
-                let mut best = Best::new(top_k);
-                let mut all = Vec::new();
-                for (number, vector) in vectors.iter().enumerate() {
-                    let score = distance.score(&query, floats(vector).into_iter());
-                    let rank = distance.rank(score);
-                    let item = Bytes::from(number.to_be_bytes().to_vec());
-                    best.offer(rank, score, &item).expect("within the size limit");
-                    all.push((rank, item));
-                }
-                all.sort_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-                all.truncate(top_k);
-                let found = best.into_sorted();
-                let found: Vec<(f32, Bytes)> = found.into_iter().map(|c| (c.rank, c.item)).collect();
-                prop_assert_eq!(found, all);
-            }
-        }
-    }
 }

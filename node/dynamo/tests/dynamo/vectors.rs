@@ -1,6 +1,8 @@
 //! Vector indexes: definitions, searches, capacity and errors. paritysuite/dynamodb-conformance
 //! recorded the error messages from DynamoDB in 2026.
 
+use std::sync::atomic::Ordering;
+
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
@@ -152,6 +154,34 @@ async fn the_nearest_come_first_by_each_distance() {
     let item = &response["SearchResults"][0]["Item"];
     assert_eq!(item.get("embedding"), None, "{item}");
     assert_eq!(item["label"]["S"], "a");
+}
+
+/// Both partitions of the index have several pages, and most scores tie.
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_pages_equal_a_serial_scan() {
+    const ITEMS: usize = 60;
+    const PADDING_BYTES: usize = 100_000;
+    let server = Server::start().await;
+    let indexes = [index("dot", json!({"DistanceFunction": "DOT_PRODUCT"}))];
+    server
+        .call("CreateTable", table("t_vectors", false, &indexes))
+        .await;
+    let padding = json!({"x": {"S": "x".repeat(PADDING_BYTES)}});
+    for n in 0..ITEMS {
+        let numbers = [(n % 10) as f64, 0.0, 0.0];
+        put(&server, &format!("{n:02}"), &numbers, padding.clone()).await;
+    }
+    let more = json!({"TopK": 8, "ProjectionExpression": "pk", "ReturnConsumedCapacity": "TOTAL"});
+    let search = search("dot", more);
+    let concurrent = server.call("SearchVectors", search.clone()).await;
+    assert!(server.database.concurrent_pages.load(Ordering::Relaxed) > 0);
+    let bytes = concurrent["ConsumedCapacity"]["VectorSearchRequestBytes"].as_f64();
+    assert_eq!(bytes.expect("a size") as usize / PADDING_BYTES, ITEMS);
+    let nearest = found(&server, search.clone()).await;
+    assert_eq!(keys(&nearest), "0919293949590818");
+    // A search that is throttled for its concurrency reads one page at a time.
+    server.database.throttles.store(true, Ordering::Relaxed);
+    assert_eq!(server.call("SearchVectors", search).await, concurrent);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -166,14 +166,30 @@ pub fn decode(bytes: &[u8]) -> Result<Item, Error> {
 /// # Errors
 /// Returns an [`Error`] if the part of `bytes` that was read is malformed.
 pub fn get(bytes: &[u8], name: &str) -> Result<Option<AttributeValue>, Error> {
+    let value = find(bytes, name)?.map(|mut reader| decode_value(&mut reader, 1));
+    value.transpose()
+}
+
+/// Returns one attribute of an encoded item without copying it, if it is a binary.
+///
+/// # Errors
+/// As [`get`].
+pub fn get_binary<'a>(bytes: &'a [u8], name: &str) -> Result<Option<&'a [u8]>, Error> {
+    let value = find(bytes, name)?.map(|mut reader| RawValue::read(&mut reader));
+    Ok(match value.transpose()? {
+        Some(RawValue::B(binary)) => Some(binary),
+        _ => None,
+    })
+}
+
+/// Returns a reader that is at the value of an attribute.
+fn find<'a>(bytes: &'a [u8], name: &str) -> Result<Option<Reader<'a>>, Error> {
     let mut attributes = attributes(bytes)?;
     while attributes.next() {
         let found = attributes.reader.length_prefixed()?;
         match found.cmp(name.as_bytes()) {
             std::cmp::Ordering::Less => raw::skip(&mut attributes.reader)?,
-            std::cmp::Ordering::Equal => {
-                return decode_value(&mut attributes.reader, 1).map(Some);
-            }
+            std::cmp::Ordering::Equal => return Ok(Some(attributes.reader)),
             std::cmp::Ordering::Greater => return Ok(None),
         }
     }

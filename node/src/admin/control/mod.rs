@@ -53,8 +53,10 @@ use crate::transport::{Gossip, Hint, Transport};
 /// How long a bootstrap waits for the metadata to become visible on this node.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the scheduler's status is cached.
+/// How long the scheduler's status is cached, for each thousand groups and at most. The operator
+/// asks several times per second during a rebalancing.
 const SCHEDULER_STATUS_TTL: Duration = Duration::from_millis(100);
+const SCHEDULER_STATUS_TTL_MAX: Duration = Duration::from_secs(1);
 
 /// The node's state that the admin operations use.
 #[derive(Debug)]
@@ -85,11 +87,10 @@ impl NodeControl {
     /// leader. It is cached because it takes a pass over all groups, and callers make several calls
     /// in a row.
     async fn scheduler_status(&self) -> Option<Arc<SchedulerStatus>> {
+        let thousands = self.mailboxes.view().state.groups.len().div_ceil(1000);
+        let ttl = (SCHEDULER_STATUS_TTL * thousands as u32).min(SCHEDULER_STATUS_TTL_MAX);
         let mut cached = self.scheduler_status.lock().await;
-        if let Some((_, scheduler_status)) = cached
-            .as_ref()
-            .filter(|(at, _)| at.elapsed() < SCHEDULER_STATUS_TTL)
-        {
+        if let Some((_, scheduler_status)) = cached.as_ref().filter(|(at, _)| at.elapsed() < ttl) {
             return Some(scheduler_status.clone());
         }
         let found = self

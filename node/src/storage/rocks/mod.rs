@@ -4,7 +4,7 @@
 //!   write          memtables ─► atomic flush of all column families ─► engine/*.sst
 //!   large install  staging/<id>/*.sst ─► write the record, flush ─► clear the ranges, flush ─►
 //!                  ingest, write the batch, delete the record, flush ─► remove staging/<id>
-//!   small install  staged in memory ─► clear, data and batch in one write ─► flush
+//!   small install  staged in memory ─► clear, data and batch in one write ─► a shared flush
 //! ```
 //!
 //! - `options`: RocksDB options and memory budgets.
@@ -15,6 +15,7 @@
 //! - `stage` and `job`: staged data, and the durable record of an install.
 //! - `damage`: keeps an engine with a bad block writable.
 //! - `headroom`: the free space check before writes and flushes.
+//! - `backlog`: how far flushes and compactions are behind.
 //! - `pace`: compaction throttling.
 //! - `sample`: the choice of split keys.
 //!
@@ -29,6 +30,7 @@
 //! a memtable overlaps the file's range. Small installs, which include most partition moves,
 //! therefore use no files, and large installs flush their range deletes before ingesting.
 
+mod backlog;
 mod damage;
 mod headroom;
 mod options;
@@ -44,6 +46,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kv_core::store::backlog::EngineBacklog;
 use kv_core::store::{
     Batch, ColumnFamily, Error, KeyRange, Op, Reader, Result, Snapshot, Space, Store, Visitor,
 };
@@ -55,6 +58,7 @@ use rocksdb::{
     WriteBatch, WriteOptions,
 };
 
+use self::backlog::BacklogMeter;
 use self::damage::Damage;
 use self::headroom::Headroom;
 pub use self::options::RocksConfig;
@@ -129,6 +133,7 @@ pub struct RocksStore {
     staging: Staging,
     options: Options,
     headroom: Headroom,
+    backlog: BacklogMeter,
     pace: Pace,
     damage: Damage,
     /// Held during an install. A checkpoint taken between its steps would also need the staged
@@ -196,6 +201,7 @@ impl RocksStore {
             staging,
             options,
             headroom,
+            backlog: BacklogMeter::new(config.write_buffer_bytes),
             pace,
             damage,
             installing: Mutex::default(),
@@ -280,9 +286,8 @@ impl RocksStore {
         Ok(())
     }
 
-    /// Installs in-memory staged data with one write and a flush. Can be retried if it fails for
-    /// lack of space.
-    fn install_small(&self, stage: &Stage, clear: &[KeyRange], batch: &Batch) -> Result<()> {
+    /// Installs in-memory staged data with one write. Can be retried if it fails for lack of space.
+    fn write_staged(&self, stage: &Stage, clear: &[KeyRange], batch: &Batch) -> Result<()> {
         let mut all = WriteBatch::default();
         self.clear(&mut all, clear)?;
         for (column_family, key, value) in stage.buffered() {
@@ -291,8 +296,7 @@ impl RocksStore {
         self.append(&mut all, batch)?;
         // Check for space before any of the data becomes visible.
         self.headroom.check(&self.db, all.size_in_bytes() as u64)?;
-        self.write_batch(all)?;
-        self.flush()
+        self.write_batch(all)
     }
 
     fn translate(&self, batch: &Batch) -> Result<WriteBatch> {
@@ -377,9 +381,12 @@ impl Store for RocksStore {
     }
 
     fn flush(&self) -> Result<()> {
-        self.headroom.check(&self.db, 0)?;
         // Update the pacing first, because a flush waits for compactions that are far behind.
         self.pace.update(&self.db);
+        if self.damage.detail().is_none() {
+            self.backlog.delay_small_flush(&self.db);
+        }
+        self.headroom.check(&self.db, 0)?;
         let [a, b, c, d] = ColumnFamily::ALL.map(|column_family| family(&self.db, column_family));
         let all = [&a, &b, &c, &d, &jobs(&self.db)];
         self.db
@@ -397,6 +404,12 @@ impl Store for RocksStore {
 
     fn damage(&self) -> Option<String> {
         self.damage.detail()
+    }
+
+    fn sample_backlog(&self) -> EngineBacklog {
+        self.pace.update(&self.db);
+        let compacts = self.damage.detail().is_none();
+        self.backlog.sample(&self.db, compacts)
     }
 
     fn sample_reads(&self) -> u64 {
@@ -420,7 +433,8 @@ impl Store for RocksStore {
         self.translate(batch)?; // Reject an invalid batch before the install commits.
         let _guard = self.row_cache.begin_bulk_write();
         if let Some(small) = self.staging.take_small(stage, SMALL_INSTALL_BYTES_MAX) {
-            let installed = self.install_small(&small, clear, batch);
+            let installed = self.write_staged(&small, clear, batch);
+            let installed = installed.and_then(|()| self.flush());
             if installed.is_err() {
                 self.staging.put_back(stage, small);
             }
@@ -449,6 +463,18 @@ impl Store for RocksStore {
                 "an install failed partway; a restart will finish it: {error}"
             ))
         })
+    }
+
+    fn write_small_install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<bool> {
+        let Some(small) = self.staging.take_small(stage, SMALL_INSTALL_BYTES_MAX) else {
+            return Ok(false);
+        };
+        let _guard = self.row_cache.begin_bulk_write();
+        let written = self.write_staged(&small, clear, batch);
+        if written.is_err() {
+            self.staging.put_back(stage, small);
+        }
+        written.map(|()| true)
     }
 
     fn unstage(&self, stage: u64) -> Result<()> {

@@ -31,8 +31,23 @@ const MACHINE_DIVISOR: u64 = 16;
 /// growing the map of a stripe does not noticeably delay requests.
 const ROW_CACHE_DIVISOR: usize = 16;
 const ROW_CACHE_BYTES_MAX: usize = 256 << 20;
-/// The maximum number of open SST files.
-const TABLES_MAX: usize = 512;
+/// One SST file may be open for this many bytes of block cache. Its reader and its pinned blocks
+/// take a fraction of that.
+const CACHE_BYTES_PER_TABLE: usize = 64 << 10;
+/// The bounds on the number of open SST files.
+const TABLES_MIN: usize = 512;
+const TABLES_MAX: usize = 1 << 18;
+/// The number of level 0 files at which RocksDB stalls writers. This is a last resort, because
+/// [throttling](kv_core::store::backlog) begins far below it.
+const LEVEL0_STALL_FILES: i32 = 1000;
+/// RocksDB stalls writers when this many memtables wait for a flush, and delays them at one less.
+/// Throttling is complete before the stall.
+const MEMTABLES_MAX: i32 = 5;
+/// The base level holds this many times the budget of the memtables, and at least the minimum.
+const BASE_LEVEL_FACTOR: u64 = 4;
+const BASE_LEVEL_BYTES_MIN: u64 = 128 << 20;
+/// The most threads that share one compaction of level 0.
+const SUBCOMPACTIONS_MAX: i32 = 4;
 /// SST files get a quarter of the process's open file limit. The rest is for connections and the
 /// log.
 const OPEN_FILES_DIVISOR: usize = 4;
@@ -96,8 +111,9 @@ fn cache_bytes(memory: Memory) -> usize {
     usize::try_from(share).map_or(CACHE_BYTES_MIN, |share| share.max(CACHE_BYTES_MIN))
 }
 
-fn tables_open(open_files: usize) -> i32 {
-    (open_files / OPEN_FILES_DIVISOR).min(TABLES_MAX) as i32
+fn tables_open(open_files: usize, cache_bytes: usize) -> i32 {
+    let by_memory = (cache_bytes / CACHE_BYTES_PER_TABLE).clamp(TABLES_MIN, TABLES_MAX);
+    (open_files / OPEN_FILES_DIVISOR).min(by_memory) as i32
 }
 
 pub fn cache(config: &RocksConfig) -> Cache {
@@ -117,8 +133,11 @@ pub fn database(config: &RocksConfig, cache: &Cache) -> Result<Options, rocksdb:
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
     options.set_paranoid_checks(true);
-    options.set_max_open_files(tables_open(machine::open_files()));
+    options.set_max_open_files(tables_open(machine::open_files(), config.cache_bytes));
     options.set_max_background_jobs(config.background_jobs);
+    // All files of level 0 overlap, so further jobs cannot help with its compaction.
+    options
+        .set_max_subcompactions((config.background_jobs / 2).clamp(1, SUBCOMPACTIONS_MAX) as u32);
     options.set_db_write_buffer_size(config.write_buffer_bytes);
     options.set_bytes_per_sync(1 << 20);
     options.set_avoid_unnecessary_blocking_io(true);
@@ -153,13 +172,20 @@ pub fn items(options: &Options) -> Options {
 /// Adds the per-column-family options. Staged files are written with them too.
 fn family(config: &RocksConfig, cache: &Cache, options: &mut Options) {
     options.set_write_buffer_size(config.family_buffer_bytes());
-    options.set_max_write_buffer_number(3);
+    options.set_max_write_buffer_number(MEMTABLES_MAX);
     // Keys are hashes, so each compaction rewrites the entire next level, which is much larger than
     // one flush.
     options.set_level_zero_file_num_compaction_trigger(8);
+    options.set_level_zero_slowdown_writes_trigger(LEVEL0_STALL_FILES);
+    options.set_level_zero_stop_writes_trigger(LEVEL0_STALL_FILES);
+    // Pending compactions never stall writers. Without a soft limit, RocksDB also uses all its jobs
+    // before it is far behind.
+    options.set_soft_pending_compaction_bytes_limit(0);
+    options.set_hard_pending_compaction_bytes_limit(0);
     options.set_level_compaction_dynamic_level_bytes(true);
     options.set_target_file_size_base(32 << 20);
-    options.set_max_bytes_for_level_base(128 << 20);
+    let base_bytes = BASE_LEVEL_FACTOR * config.write_buffer_bytes as u64;
+    options.set_max_bytes_for_level_base(base_bytes.max(BASE_LEVEL_BYTES_MIN));
     // Use LZ4 on all levels. With blocks this small, Zstd took nearly two thirds of the compaction
     // time, at the expense of requests.
     options.set_compression_type(DBCompressionType::Lz4);
@@ -234,8 +260,9 @@ mod tests {
     }
 
     #[test]
-    fn sst_files_use_part_of_open_file_limit() {
-        assert_eq!(tables_open(1024), 256);
-        assert_eq!(tables_open(usize::MAX), 512);
+    fn open_sst_files_follow_file_limit_and_memory() {
+        assert_eq!(tables_open(1024, 2 << 30), 256);
+        assert_eq!(tables_open(usize::MAX, CACHE_BYTES_MIN), 512);
+        assert_eq!(tables_open(usize::MAX, 2 << 30), 32_768);
     }
 }

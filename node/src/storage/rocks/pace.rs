@@ -1,15 +1,15 @@
 //! Limits the CPU usage of compactions, and relaxes the limit as their backlog grows.
 //!
-//! A compaction works for one time slice and then sleeps for 0 to 5 slices. After each flush, that
-//! number is computed from the level 0 files and the pending compaction bytes. The idea comes from
-//! ScyllaDB's backlog controller.
+//! A compaction works for one time slice and then sleeps for 0 to 5 slices. That number follows
+//! the level 0 files and the pending compaction bytes. The idea comes from ScyllaDB's backlog
+//! controller.
 //!
 //! An unpaced compaction uses a whole core for seconds, which dominates the tail latency of
 //! requests. A lower thread priority does not help under a container's CPU quota, because all
 //! threads stop once a compaction has used up the quota. RocksDB's rate limiter counts compressed
 //! bytes, whose CPU cost is not known in advance.
 //!
-//! Invariant: compactions stop sleeping before RocksDB would slow down writers (20 files, 64 GiB).
+//! Invariant: compactions stop sleeping before their backlog throttles writes (20 files, 64 GiB).
 
 use std::ffi::CStr;
 use std::sync::Arc;
@@ -35,13 +35,12 @@ const BYTES_PER_SLICE: u64 = 512 << 20;
 const ROWS_PER_CHECK: u32 = 16;
 
 /// The number of slices for which an engine's compactions sleep after each slice of work. It is
-/// zero until the first flush.
+/// zero until the first update.
 #[derive(Clone, Debug, Default)]
 pub struct Pace(Arc<AtomicU32>);
 
 impl Pace {
-    /// Recomputes the pace from the backlog, which grows only through flushes and ingests. A
-    /// backlog that cannot be read counts as infinite.
+    /// Recomputes the pace from the backlog. A backlog that cannot be read counts as infinite.
     pub fn update(&self, db: &Db) {
         let max_of = |property: &PropName| {
             let of = |column_family| db.property_int_value_cf(family(db, column_family), property);

@@ -145,6 +145,58 @@ fn compactions_pause_only_with_small_backlog() {
 }
 
 #[test]
+fn backlog_grows_without_a_stall_and_ends_without_a_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let items = family(&store.db, ColumnFamily::Data);
+    let set = |name, value| store.db.set_options_cf(items, &[(name, value)]).unwrap();
+    // Unlike `disable_auto_compactions`, this keeps RocksDB's stalls in force.
+    set("level0_file_num_compaction_trigger", "900");
+    let add_file = |key: String| {
+        let mut batch = Batch::default();
+        batch.put(ColumnFamily::Data, key, "v");
+        assert!(store.write_at_once(&batch).unwrap());
+        store.db.flush_cf(items).unwrap();
+    };
+    (0..25).for_each(|n| add_file(format!("disjoint {n}")));
+    assert_eq!(store.sample_backlog().level0_depth, 1);
+    (0..35).for_each(|_| add_file("same".to_owned()));
+    assert!(store.sample_backlog().pressure().rejects_entries());
+    store
+        .db
+        .compact_range_cf(items, None::<&[u8]>, None::<&[u8]>);
+    assert_eq!(store.sample_backlog().level0_depth, 0);
+}
+
+#[test]
+fn small_flush_waits_for_compactions_and_large_flush_does_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path());
+    let items = family(&store.db, ColumnFamily::Data);
+    let never = [("disable_auto_compactions", "true")];
+    store.db.set_options_cf(items, &never).unwrap();
+    let put = |bytes| {
+        let mut batch = Batch::default();
+        batch.put(ColumnFamily::Data, "k", vec![0; bytes]);
+        store.write(&batch).unwrap();
+    };
+    for _ in 0..18 {
+        put(1);
+        store.flush().unwrap();
+    }
+    put(1);
+    std::thread::scope(|scope| {
+        let flush = scope.spawn(|| store.flush().unwrap());
+        std::thread::sleep(Duration::from_millis(300));
+        assert_eq!(store.sample_backlog().level0_depth, 18);
+        let began = Instant::now();
+        put(SMALL.write_buffer_bytes / 2);
+        flush.join().unwrap();
+        assert!(began.elapsed() < Duration::from_secs(8));
+    });
+}
+
+#[test]
 fn rocksdb_conforms() {
     all(
         &mut CrashHarness {

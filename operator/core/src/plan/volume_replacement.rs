@@ -15,6 +15,8 @@ use crate::model::volume::{self, Claim, MEBIBYTE};
 
 /// The space that a node needs beside its data: the log, the ballast and the reserve.
 const OVERHEAD_BYTES: u64 = 512 * MEBIBYTE;
+/// On a large volume, they grow to about 3% of its size.
+const OVERHEAD_DIVISOR: u64 = 32;
 
 /// The state of the replacement.
 #[derive(Debug, Default)]
@@ -94,7 +96,7 @@ fn lack_of_space(
         return Some(why.to_owned());
     }
     let needed = (fullest.bytes / 2).saturating_mul(3);
-    let needed = needed.saturating_add(OVERHEAD_BYTES);
+    let needed = needed.saturating_add(OVERHEAD_BYTES.max(needed / OVERHEAD_DIVISOR));
     (needed > size).then(|| {
         format!(
             "the volumes are not replaced, because the fullest node needs about {}Gi for its data, \

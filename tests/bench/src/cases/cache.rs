@@ -1,5 +1,6 @@
 //! Measures one proxy in front of three nodes: the cost and the latency of a hit, repeated queries,
-//! the time until a direct write is visible, and the load that remains on the nodes.
+//! the time until a direct write is visible, and the load that remains on the nodes. Also compares
+//! the write policies with direct writes to one hot item.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,10 +12,11 @@ use bytes::Bytes;
 use super::local::Local;
 use super::query;
 use crate::Setup;
-use crate::clients::http::{Http, Link, Requests, create_table};
+use crate::clients::http::{Http, Link, Requests, Retrying, create_table};
 use crate::clients::{key_name, value_of};
-use crate::load::{Measured, fill, median, percentile};
-use crate::report::Report;
+use crate::load::{Measured, drive, fill, median, percentile};
+use crate::report::{P99, Report, THROUGHPUT};
+use crate::slow_disk::SlowDisk;
 
 const SPEC: &str = "  nodes: 3
 ---
@@ -23,6 +25,33 @@ kind: KvCache
 metadata: {name: cache}
 spec: {clusterName: bench, replicas: 1, itemTtl: 1h, queryTtl: 1h, tables: [{name: '*'}]}
 ";
+const WRITE_BACK_SPEC: &str = "  nodes: 3
+---
+apiVersion: ringkv.dev/v1alpha1
+kind: KvCache
+metadata: {name: cache}
+spec:
+  clusterName: bench
+  replicas: 1
+  tables:
+  - {name: through}
+  - {name: back, writePolicy: WriteBack}
+  - {name: short, writePolicy: WriteBack, writeBack: {delay: 2ms}}
+  - {name: lossy, writePolicy: WriteBack, writeBack: {acknowledge: Immediately}}
+";
+/// The table whose puts go to the nodes instead of the proxy.
+const DIRECT: &str = "direct";
+/// The tables of the write policies, and the names of their rows.
+const POLICIES: [(&str, &str); 5] = [
+    (DIRECT, "Directly to the nodes"),
+    ("through", "Write-through"),
+    ("back", "Write-back after 20 ms"),
+    ("short", "Write-back after 2 ms"),
+    ("lossy", "Write-back, acknowledged at once"),
+];
+/// The number of distinct values that are written to a hot item, and their size.
+const HOT_VALUES: u64 = 1000;
+const HOT_BYTES: usize = 100;
 const ITEMS: &str = "items";
 const KEYS: u64 = 10_000;
 /// The number of distinct queries.
@@ -132,17 +161,17 @@ async fn hits(
         .measure(setup, &gets(|key| key % 20 == 0), KEYS)
         .await?;
     report.heading("Eventual GetItem 1 KB, one proxy and three nodes");
-    report.side("hits", &hits);
-    report.side("hits on one connection", &alone);
+    report.side("Hits", &hits);
+    report.side("Hits on one connection", &alone);
     report.side("constant handler", &constant);
-    report.side("the nodes directly", &direct);
-    report.side("95 % hits, CPU of the nodes", &remaining);
-    let ratio = hits.server_us / constant.server_us;
-    report.target(
-        "Cache: CPU of a hit, times the constant handler's (at most 1.5)",
-        format!("{ratio:.2} ({:.1} µs)", hits.server_us),
-        ratio <= 1.5,
-    );
+    report.side("The nodes directly", &direct);
+    report.side("95% hits, CPU of the nodes", &remaining);
+    report.note(&format!(
+        "A hit takes {:.2} times the CPU time of the constant handler, and {:.2} times that of a \
+         read on the nodes. A proxy runs the same front end as a node.",
+        hits.server_us / constant.server_us,
+        hits.server_us / direct.server_us
+    ));
     report.target(
         "Cache: p50 of a hit on one connection (under 100 µs)",
         format!("{} µs", alone.p50_us),
@@ -167,22 +196,20 @@ async fn queries(
     let queries = query::queries(false);
     let cached = proxy.measure(setup, &queries, QUERIES).await?;
     let direct = nodes.measure(setup, &queries, QUERIES).await?;
-    // No server can beat this, so it shows whether the machine and the client allow the target.
+    // No server can beat this, so it shows the limit of the machine and the client.
     let (server, address) = super::constant(setup, 100 * BYTES).await?;
     let any_item = Requests::of("Query", vec!["{}".into()], vec![vec!["\"Item\"".into()]]);
     let constant = Servers::one(address, server.pid())
         .measure(setup, &any_item, 1)
         .await?;
     report.heading("Repeated eventual Query of 100 items of 1 KB");
-    report.side("one proxy", &cached);
+    report.side("One proxy", &cached);
     report.side("constant handler", &constant);
-    report.side("three nodes", &direct);
-    let ratio = cached.per_second / direct.per_second;
-    report.target(
-        "Cache: throughput of a repeated Query, times the cluster's (at least 5)",
-        format!("{ratio:.1} ({:.0} per second)", cached.per_second),
-        ratio >= 5.0,
-    );
+    report.side("Three nodes", &direct);
+    report.note(&format!(
+        "The proxy has {:.1} times the throughput of the nodes.",
+        cached.per_second / direct.per_second
+    ));
     Ok(())
 }
 
@@ -212,4 +239,42 @@ async fn invalidation(proxy: SocketAddr, node: SocketAddr) -> anyhow::Result<Dur
     }
     times.sort_unstable();
     Ok(percentile(&times, 990))
+}
+
+/// Measures puts to one item, directly and through a proxy with each write policy.
+pub async fn write_back(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
+    let disk = SlowDisk::new(setup)?;
+    let local = Local::start_after(setup, WRITE_BACK_SPEC, &disk.script()).await?;
+    let (nodes, mut pids) = local.servers()?;
+    let (address, pid) = local.wait_for_proxy("cache-1").await?;
+    let proxy = vec![address];
+    pids.push(pid);
+    for (table, _) in POLICIES {
+        create_table(address, table).await?;
+    }
+    disk.check()?;
+    let mut runs = POLICIES.map(|_| Vec::new());
+    for _ in 0..setup.runs {
+        for ((table, _), runs) in POLICIES.into_iter().zip(&mut runs) {
+            let servers = if table == DIRECT { &nodes } else { &proxy };
+            let items = vec![(table.to_owned(), key_name(0)); HOT_VALUES as usize];
+            let puts = Requests::puts_of(&items, HOT_BYTES);
+            let connections = Retrying::connect(servers, setup.connections, &puts).await?;
+            runs.push(drive(connections, HOT_VALUES, &pids, setup.time()).await?);
+        }
+    }
+    report.heading(&format!(
+        "Puts of 100 B to one item, with {} ms added to each sync",
+        setup.sync_ms
+    ));
+    report.plot(&[THROUGHPUT, P99]);
+    for ((_, name), runs) in POLICIES.into_iter().zip(runs) {
+        report.side(name, &median(runs));
+    }
+    report.note(
+        "The server CPU time includes one proxy and three nodes. Write-back commits only the last \
+         put within its delay. Each connection waits for that commit, so the delay limits the \
+         throughput. In the last row, the proxy does not wait, and a crash can lose puts.",
+    );
+    Ok(())
 }

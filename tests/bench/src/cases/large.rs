@@ -9,35 +9,38 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use anyhow::ensure;
 use kv_bench::ycsb::{Keys, Workload};
 
+use super::check_space;
 use super::local::Local;
 use crate::Setup;
 use crate::cgroup::MemoryLimits;
 use crate::clients::bulk::put_all;
 use crate::clients::http::{TABLE, create_table};
 use crate::clients::ycsb::{RECORD_BYTES, Records, Ycsb, record};
-use crate::load::drive;
+use crate::load::{drive, throttled};
 use crate::process::{anonymous_bytes, peak_resident_bytes, read_bytes, wait_until_written};
-use crate::report::{P999, Report, THROUGHPUT};
+use crate::report::{ELECTIONS, P999, Report, THROTTLED, THROUGHPUT};
 
 const MEMORY_MIB: u64 = 512;
 const REPLICAS: u64 = 3;
 /// A workload runs for this many times `--seconds`, so that it includes flushes and compactions.
 const PERIODS: u32 = 8;
 
-/// The disk traffic of one phase.
+/// The disk traffic of one phase, and its signs of overload.
 struct Traffic {
     name: String,
     /// The bytes written to the disk, per byte of the records that each replica has written.
     amplification: Option<f64>,
     read_bytes: u64,
+    throttled: u64,
+    elections: u64,
 }
 
 pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
     let count = (setup.large_mib << 20).div_ceil(RECORD_BYTES);
-    check_space(setup)?;
+    // Compactions and logs take half as much again.
+    check_space(setup, REPLICAS * setup.large_mib * 3 / 2, "--large-mib")?;
     // The cgroups are removed last, after the nodes have exited.
     let limits = MemoryLimits::new(MEMORY_MIB << 20)?;
     let cluster = Local::start_after(setup, "  nodes: 3\n", &limits.script()).await?;
@@ -48,7 +51,7 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         put_all(&servers, setup.connections, count, record).await?;
         anyhow::Ok((count as f64 / began.elapsed().as_secs_f64(), count))
     };
-    let (load_rate, loading) = with_traffic("Load".to_owned(), &pids, load).await?;
+    let (load_rate, loading) = with_traffic("Load".to_owned(), &cluster, &pids, load).await?;
     report.heading(&format!(
         "{} MiB of records on each of three nodes with {MEMORY_MIB} MiB of memory",
         setup.large_mib
@@ -59,28 +62,15 @@ pub async fn run(setup: &Setup, report: &mut Report) -> anyhow::Result<()> {
         (PERIODS * setup.time()).as_secs()
     ));
     let mut phases = vec![loading];
-    phases.extend(workloads(setup, report, &servers, &pids, count).await?);
+    phases.extend(workloads(setup, report, &cluster, &servers, &pids, count).await?);
     report_traffic(report, &phases);
     report_memory(report, &pids)
-}
-
-/// Fails early if the nodes would run out of space.
-fn check_space(setup: &Setup) -> anyhow::Result<()> {
-    let disk = rustix::fs::statvfs(&setup.data)?;
-    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| (blocks * disk.f_frsize) >> 20);
-    // Compactions and logs take half as much again, and nodes keep 2% of the disk free.
-    let needed = REPLICAS * setup.large_mib * 3 / 2 + total / 50;
-    ensure!(
-        free >= needed,
-        "{} has {free} MiB free, but needs {needed} MiB: free some space or lower --large-mib",
-        setup.data.display()
-    );
-    Ok(())
 }
 
 async fn workloads(
     setup: &Setup,
     report: &mut Report,
+    cluster: &Local,
     servers: &[SocketAddr],
     pids: &[u32],
     count: u64,
@@ -97,7 +87,7 @@ async fn workloads(
                 anyhow::Ok((measured, records.writes.load(Ordering::Relaxed)))
             };
             let name = format!("YCSB {}, {}", workload.name, keys.name());
-            let (measured, traffic) = with_traffic(name, pids, run).await?;
+            let (measured, traffic) = with_traffic(name, cluster, pids, run).await?;
             report.side(&traffic.name, &measured);
             phases.push(traffic);
         }
@@ -109,10 +99,12 @@ async fn workloads(
 /// result and the number of records that it has written.
 async fn with_traffic<T>(
     name: String,
+    cluster: &Local,
     pids: &[u32],
     work: impl Future<Output = anyhow::Result<(T, u64)>>,
 ) -> anyhow::Result<(T, Traffic)> {
     let (written_before, read_before) = (wait_until_written(pids).await?, read_bytes(pids)?);
+    let (throttled_before, elections_before) = (throttled(), cluster.elections()?);
     let (result, records) = work.await?;
     let written = wait_until_written(pids).await? - written_before;
     let logical = records * RECORD_BYTES * REPLICAS;
@@ -120,6 +112,8 @@ async fn with_traffic<T>(
         name,
         amplification: (records > 0).then(|| written as f64 / logical as f64),
         read_bytes: read_bytes(pids)? - read_before,
+        throttled: throttled() - throttled_before,
+        elections: cluster.elections()? - elections_before,
     };
     Ok((result, traffic))
 }
@@ -131,7 +125,11 @@ fn mib(bytes: u64) -> f64 {
 fn report_traffic(report: &mut Report, phases: &[Traffic]) {
     report.heading("Disk traffic with the large data set");
     for phase in phases {
-        let mut values = vec![("MiB read", mib(phase.read_bytes))];
+        let mut values = vec![
+            (THROTTLED, phase.throttled as f64),
+            (ELECTIONS, phase.elections as f64),
+            ("MiB read", mib(phase.read_bytes)),
+        ];
         values.extend(
             phase
                 .amplification
@@ -143,7 +141,7 @@ fn report_traffic(report: &mut Report, phases: &[Traffic]) {
         "Write amplification is the number of bytes that a node writes to its disk for each byte \
          of the records that clients insert or update. It includes the Raft log, flushes and \
          compactions. An update counts with the size of its whole record, although it replaces \
-         only a tenth of it.",
+         only a tenth of it. The elections include leader transfers and splits.",
     );
 }
 

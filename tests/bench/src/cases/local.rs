@@ -21,6 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// The time that a change of the cluster may take, including its data moves.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
+const METRICS_ATTEMPTS: usize = 10;
 /// Without `auth`, a local cluster would skip the verification of signatures that it does on
 /// Kubernetes.
 const HEAD: &str = "apiVersion: ringkv.dev/v1alpha1
@@ -82,7 +83,9 @@ impl Local {
         ];
         store_secret(&state, "bench-key", secret_of(&key).as_bytes())?;
         let node = dir.join("kv-node");
-        write_node_wrapper(&node, &setup.kv_node(), script)?;
+        // The number of reactors must not depend on the operator's default.
+        let script = format!("export RINGKV_THREADS={}\n{script}", setup.reactors(3));
+        write_node_wrapper(&node, &setup.kv_node(), &script)?;
         let began = Instant::now();
         let arguments = [
             "local".as_ref(),
@@ -171,6 +174,46 @@ impl Local {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the values of a counter metric by its labels, each added up over all nodes.
+    ///
+    /// # Errors
+    /// Fails if a node serves no metrics.
+    pub fn totals(&self, counter: &str) -> anyhow::Result<BTreeMap<String, u64>> {
+        let mut totals = BTreeMap::new();
+        for address in self.listeners("metrics")? {
+            let address = address.to_string();
+            // An overloaded node can miss a timeout.
+            let text = (1..METRICS_ATTEMPTS).fold(metrics(&address), |text, _| {
+                text.or_else(|_| metrics(&address))
+            });
+            for line in text.context("a node serves no metrics")?.lines() {
+                let sample = line
+                    .strip_prefix(counter)
+                    .and_then(|it| it.rsplit_once(' '));
+                if let Some((labels, value)) = sample {
+                    let value: u64 = value.parse().with_context(|| line.to_owned())?;
+                    *totals.entry(labels.to_owned()).or_insert(0) += value;
+                }
+            }
+        }
+        Ok(totals)
+    }
+
+    /// Returns the sum of a counter metric over all labels and nodes.
+    ///
+    /// # Errors
+    /// Fails if a node serves no metrics, or if no node has this one.
+    pub fn total(&self, counter: &str) -> anyhow::Result<u64> {
+        let totals = self.totals(counter)?;
+        ensure!(!totals.is_empty(), "the nodes lack the metric {counter}");
+        Ok(totals.values().sum())
+    }
+
+    /// Returns the number of elections that the running nodes have won, up to a second ago.
+    pub fn elections(&self) -> anyhow::Result<u64> {
+        self.total("ringkv_raft_elections_total")
     }
 
     /// Returns the TLS credentials that a node uses with its peers.

@@ -1,9 +1,9 @@
 //! The benchmarks, one per file, and their shared helpers.
 //!
 //! - One node: [`get`], [`put`], [`query`], [`indexes`] and [`parse`].
-//! - Requests to a cluster: [`cluster`], [`batch`], [`scan`], [`transactions`], [`lag`] and
-//!   [`backfill`].
-//! - Mixed workloads: [`ycsb`] and [`large`].
+//! - Requests to a cluster: [`cluster`], [`counters`], [`returned`], [`batch`], [`scan`],
+//!   [`vectors`], [`transactions`], [`lag`] and [`backfill`].
+//! - Mixed workloads: [`ycsb`], [`large`] and [`volume`].
 //! - Larger clusters: [`growth`] and [`messages`].
 //! - Global tables: [`regions`].
 //! - Leaderless tables: [`leaderless`].
@@ -22,6 +22,7 @@ pub mod batch;
 pub mod cache;
 pub mod capacity;
 pub mod cluster;
+pub mod counters;
 pub mod foreground;
 pub mod get;
 pub mod growth;
@@ -42,11 +43,14 @@ pub mod query;
 pub mod recovery;
 pub mod regions;
 pub mod restart;
+pub mod returned;
 pub mod scan;
 pub mod snapshot;
 pub mod splits;
 pub mod start;
 pub mod transactions;
+pub mod vectors;
+pub mod volume;
 pub mod ycsb;
 
 use std::net::SocketAddr;
@@ -117,6 +121,23 @@ pub async fn tables(
 pub fn items(tables: &[String], count: u64) -> Vec<(String, String)> {
     let names = (0..count).map(key_name);
     tables.iter().cloned().cycle().zip(names).collect()
+}
+
+/// Checks that the nodes can store `mib` MiB, so that a long benchmark fails early.
+///
+/// # Errors
+/// Fails with the advice to lower `option` if the disk has too little free space.
+pub fn check_space(setup: &Setup, mib: u64, option: &str) -> anyhow::Result<()> {
+    let disk = rustix::fs::statvfs(&setup.data)?;
+    let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| (blocks * disk.f_frsize) >> 20);
+    let reserve = total / 50;
+    ensure!(
+        free >= mib + reserve,
+        "{} has {free} MiB free, but needs {mib} MiB and the {reserve} MiB that nodes keep free: \
+         free some space or lower {option}",
+        setup.data.display()
+    );
+    Ok(())
 }
 
 /// Runs one closed loop over the first `keys` of `requests`. `pids` are the servers' processes.

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::http::{Link, RETRY_PAUSE, RETRY_TIMEOUT, TABLE};
-use crate::load::{Connection, fill};
+use crate::load::{Connection, count_throttled, fill};
 
 /// The number of items per request, which is DynamoDB's maximum.
-const BATCH: u64 = 25;
+pub const BATCH: u64 = 25;
 
 /// A connection whose call `n` writes batch `n`, or item `n` if it does not use batches.
-struct Loader<F> {
+pub struct Loader<F> {
     link: Link,
     item: Arc<F>,
     uses_batches: bool,
@@ -41,6 +41,7 @@ impl<F: Fn(u64) -> String + Send + Sync + 'static> Connection for Loader<F> {
                 return Ok(());
             }
             ensure!(Instant::now() < deadline, "batch {n} stays unprocessed");
+            count_throttled();
             body = json!({"RequestItems": left}).to_string();
             sleep(RETRY_PAUSE).await;
         }
@@ -69,7 +70,8 @@ pub async fn put_each<F: Fn(u64) -> String + Send + Sync + 'static>(
     fill(connect(servers, connections, item, false).await?, count).await
 }
 
-async fn connect<F>(
+/// Opens loaders, round-robin over `servers`. `item` returns the JSON of an item.
+pub async fn connect<F>(
     servers: &[SocketAddr],
     connections: usize,
     item: F,

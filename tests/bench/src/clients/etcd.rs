@@ -7,11 +7,15 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use bytes::Bytes;
+use http::Uri;
 use prost::Message;
 
-use super::grpc::{Unary, framed};
+use super::grpc::{Unary, framed, uri_of};
 use super::{key_name, value_of};
 use crate::load::Connection;
+
+const PUT: &str = "/etcdserverpb.KV/Put";
+const RANGE: &str = "/etcdserverpb.KV/Range";
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Put {
@@ -52,13 +56,6 @@ struct Pair {
     value: Bytes,
 }
 
-/// The RPC that a connection calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rpc {
-    Put,
-    Range,
-}
-
 /// The encoded requests and the expected value for each key.
 #[derive(Debug)]
 pub struct Pairs {
@@ -85,10 +82,13 @@ impl Pairs {
     }
 }
 
+/// A connection that chooses between a put and a read at random.
 #[derive(Debug)]
 pub struct Etcd {
     grpc: Unary,
-    rpc: Rpc,
+    put: Uri,
+    range: Uri,
+    put_percent: u32,
     pairs: Arc<Pairs>,
 }
 
@@ -97,18 +97,16 @@ impl Etcd {
     pub async fn connect(
         servers: &[SocketAddr],
         count: usize,
-        rpc: Rpc,
+        put_percent: u32,
         pairs: &Arc<Pairs>,
     ) -> anyhow::Result<Vec<Etcd>> {
-        let path = match rpc {
-            Rpc::Put => "/etcdserverpb.KV/Put",
-            Rpc::Range => "/etcdserverpb.KV/Range",
-        };
         let mut connections = Vec::with_capacity(count);
         for server in servers.iter().cycle().take(count) {
             connections.push(Etcd {
-                grpc: Unary::connect(*server, path).await?,
-                rpc,
+                grpc: Unary::connect(*server, PUT).await?,
+                put: uri_of(*server, PUT)?,
+                range: uri_of(*server, RANGE)?,
+                put_percent,
                 pairs: pairs.clone(),
             });
         }
@@ -119,20 +117,19 @@ impl Etcd {
 impl Connection for Etcd {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
         let n = n as usize;
-        match self.rpc {
-            Rpc::Put => {
-                let message = self.grpc.call(self.pairs.puts[n].clone()).await?;
-                let header = PutResponse::decode(message)?.header.context("no header")?;
-                ensure!(header.revision > 0, "no revision");
-            }
-            Rpc::Range => {
-                let message = self.grpc.call(self.pairs.ranges[n].clone()).await?;
-                let pairs = RangeResponse::decode(message)?.pairs;
-                ensure!(
-                    pairs.len() == 1 && pairs[0].value == self.pairs.values[n],
-                    "unexpected value"
-                );
-            }
+        if rand::random_ratio(self.put_percent, 100) {
+            self.grpc.set_method(&self.put);
+            let message = self.grpc.call(self.pairs.puts[n].clone()).await?;
+            let header = PutResponse::decode(message)?.header.context("no header")?;
+            ensure!(header.revision > 0, "no revision");
+        } else {
+            self.grpc.set_method(&self.range);
+            let message = self.grpc.call(self.pairs.ranges[n].clone()).await?;
+            let pairs = RangeResponse::decode(message)?.pairs;
+            ensure!(
+                pairs.len() == 1 && pairs[0].value == self.pairs.values[n],
+                "unexpected value"
+            );
         }
         Ok(())
     }

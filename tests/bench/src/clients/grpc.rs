@@ -28,7 +28,12 @@ pub fn framed(message: &impl Message) -> Bytes {
     out.freeze()
 }
 
-/// A connection that calls one method.
+/// Returns the URI of the method `path` on a server.
+pub fn uri_of(server: SocketAddr, path: &str) -> anyhow::Result<Uri> {
+    Ok(format!("http://{server}{path}").parse()?)
+}
+
+/// A connection that calls one method at a time.
 #[derive(Debug)]
 pub struct Unary {
     sender: SendRequest<Full<Bytes>>,
@@ -43,8 +48,13 @@ impl Unary {
             http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
         // If the connection fails, the next request reports it.
         tokio::spawn(async move { drop(connection.await) });
-        let uri = format!("http://{server}{path}").parse()?;
+        let uri = uri_of(server, path)?;
         Ok(Unary { sender, uri })
+    }
+
+    /// Selects the method of the following calls.
+    pub fn set_method(&mut self, uri: &Uri) {
+        self.uri = uri.clone();
     }
 
     /// Sends a [`framed`] request and returns the response message. Calls to ringkv are signed.

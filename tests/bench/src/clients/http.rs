@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 
 use super::signature::Signer;
 use super::{key_name, value_of};
-use crate::load::Connection;
+use crate::load::{Connection, count_throttled};
 
 pub const TABLE: &str = "bench";
 /// The time that a new table may take to become active.
@@ -92,6 +92,28 @@ impl Requests {
                 .collect(),
         })
     }
+
+    /// Sends the request for key `n`, and checks the response.
+    async fn send(&self, link: &mut Link, n: u64) -> anyhow::Result<()> {
+        let body = self.bodies[n as usize].clone();
+        let (status, response) = link.send(self.operation, body).await?;
+        self.check(n, status, &response)
+    }
+
+    fn check(&self, n: u64, status: u16, response: &[u8]) -> anyhow::Result<()> {
+        let is_correct = match self.expected.get(n as usize) {
+            Some(expected) => expected
+                .iter()
+                .all(|expected| memmem::find(response, expected).is_some()),
+            None => response == b"{}",
+        };
+        ensure!(
+            status == 200 && is_correct,
+            "{status}: {}",
+            String::from_utf8_lossy(response)
+        );
+        Ok(())
+    }
 }
 
 fn numbered(keys: u64) -> Vec<(String, String)> {
@@ -134,20 +156,69 @@ impl Http {
 
 impl Connection for Http {
     async fn call(&mut self, n: u64) -> anyhow::Result<()> {
-        let body = self.requests.bodies[n as usize].clone();
-        let (status, response) = self.link.send(self.requests.operation, body).await?;
-        let is_correct = match self.requests.expected.get(n as usize) {
-            Some(expected) => expected
-                .iter()
-                .all(|expected| memmem::find(&response, expected).is_some()),
-            None => response == "{}",
+        self.requests.send(&mut self.link, n).await
+    }
+}
+
+/// Like [`Http`], but retries requests as [`Link::call_with_retries`] does.
+#[derive(Debug)]
+pub struct Retrying(Http);
+
+impl Retrying {
+    /// Opens `count` connections, round-robin over `servers`.
+    pub async fn connect(
+        servers: &[SocketAddr],
+        count: usize,
+        requests: &Arc<Requests>,
+    ) -> anyhow::Result<Vec<Retrying>> {
+        let connections = Http::connect(servers, count, requests).await?;
+        Ok(connections.into_iter().map(Retrying).collect())
+    }
+}
+
+impl Connection for Retrying {
+    async fn call(&mut self, n: u64) -> anyhow::Result<()> {
+        let Http { link, requests } = &mut self.0;
+        let body = requests.bodies[n as usize].clone();
+        let response = link.retry(requests.operation, body, true).await?;
+        requests.check(n, 200, &response)
+    }
+}
+
+/// A connection that chooses between a put and a get at random.
+#[derive(Debug)]
+pub struct Mixed {
+    link: Link,
+    put_percent: u32,
+    puts: Arc<Requests>,
+    gets: Arc<Requests>,
+}
+
+impl Mixed {
+    /// Opens `count` connections, round-robin over `servers`.
+    pub async fn connect(
+        servers: &[SocketAddr],
+        count: usize,
+        put_percent: u32,
+        puts: &Arc<Requests>,
+        gets: &Arc<Requests>,
+    ) -> anyhow::Result<Vec<Mixed>> {
+        let mixed = |link| Mixed {
+            link,
+            put_percent,
+            puts: puts.clone(),
+            gets: gets.clone(),
         };
-        ensure!(
-            status == 200 && is_correct,
-            "{status}: {}",
-            String::from_utf8_lossy(&response)
-        );
-        Ok(())
+        let links = Link::connect(servers, count).await?;
+        Ok(links.into_iter().map(mixed).collect())
+    }
+}
+
+impl Connection for Mixed {
+    async fn call(&mut self, n: u64) -> anyhow::Result<()> {
+        let is_put = rand::random_ratio(self.put_percent, 100);
+        let requests = if is_put { &self.puts } else { &self.gets };
+        requests.send(&mut self.link, n).await
     }
 }
 
@@ -162,6 +233,15 @@ pub struct Link {
 }
 
 impl Link {
+    /// Opens `count` connections, round-robin over `servers`.
+    pub async fn connect(servers: &[SocketAddr], count: usize) -> anyhow::Result<Vec<Link>> {
+        let mut links = Vec::with_capacity(count);
+        for server in servers.iter().cycle().take(count) {
+            links.push(Link::to(*server).await?);
+        }
+        Ok(links)
+    }
+
     pub async fn to(server: SocketAddr) -> anyhow::Result<Link> {
         let stream = TcpStream::connect(server)
             .await
@@ -211,7 +291,26 @@ impl Link {
         operation: &'static str,
         body: String,
     ) -> anyhow::Result<Bytes> {
-        let (body, began) = (Bytes::from(body), Instant::now());
+        self.retry(operation, body.into(), true).await
+    }
+
+    /// Like [`Link::call_with_retries`], but for a write that must not be applied twice. It retries
+    /// only a throttled request, which has had no effect.
+    pub async fn call_at_most_once(
+        &mut self,
+        operation: &'static str,
+        body: String,
+    ) -> anyhow::Result<Bytes> {
+        self.retry(operation, body.into(), false).await
+    }
+
+    async fn retry(
+        &mut self,
+        operation: &'static str,
+        body: Bytes,
+        retries_failures: bool,
+    ) -> anyhow::Result<Bytes> {
+        let began = Instant::now();
         loop {
             let (status, response) = self.send(operation, body.clone()).await?;
             if status == 200 {
@@ -219,7 +318,11 @@ impl Link {
             }
             let text = String::from_utf8_lossy(&response);
             let names = ["Throttling", "ThroughputExceeded", "RequestLimitExceeded"];
-            let is_temporary = status >= 500 || names.iter().any(|name| text.contains(name));
+            let is_throttled = names.iter().any(|name| text.contains(name));
+            if is_throttled {
+                count_throttled();
+            }
+            let is_temporary = is_throttled || (retries_failures && status >= 500);
             ensure!(
                 is_temporary && began.elapsed() < RETRY_TIMEOUT,
                 "{operation}: {status}: {text}"

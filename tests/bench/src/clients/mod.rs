@@ -33,3 +33,8 @@ pub fn item_of(key: u64, bytes: usize) -> String {
 pub fn key_name(key: u64) -> String {
     format!("key-{key:08}")
 }
+
+/// Returns the key of an item in a response, if [`key_name`] has named it.
+pub fn key_of(item: &serde_json::Value) -> Option<u64> {
+    item["id"]["S"].as_str()?.strip_prefix("key-")?.parse().ok()
+}

@@ -1,5 +1,5 @@
 //! A client for the YCSB workloads. It uses the same operations as YCSB's own DynamoDB binding, and
-//! all its reads are strongly consistent.
+//! its reads are strongly consistent by default.
 //!
 //! As with YCSB's `dataintegrity` option, a field's value depends only on the key and the field, so
 //! that reads can be checked.
@@ -88,6 +88,8 @@ pub struct Ycsb {
     keys: Arc<Keys>,
     records: Arc<Records>,
     random: SmallRng,
+    /// Whether reads of single records are strongly consistent.
+    pub is_strong: bool,
 }
 
 impl Ycsb {
@@ -108,14 +110,15 @@ impl Ycsb {
                 records: records.clone(),
                 // A run that repeated the keys of the previous one would find them in the caches.
                 random: SmallRng::seed_from_u64(rand::random()),
+                is_strong: true,
             });
         }
         Ok(connections)
     }
 
     async fn read(&mut self, key: u64, field: u64) -> anyhow::Result<()> {
-        let id = key_json(key);
-        let body = format!(r#"{{"TableName":"{TABLE}","Key":{id},"ConsistentRead":true}}"#);
+        let (id, is_strong) = (key_json(key), self.is_strong);
+        let body = format!(r#"{{"TableName":"{TABLE}","Key":{id},"ConsistentRead":{is_strong}}}"#);
         let response = self.link.call_with_retries("GetItem", body).await?;
         let has_value = memmem::find(&response, field_value(key, field).as_bytes()).is_some();
         ensure!(has_value, "{id}: {}", String::from_utf8_lossy(&response));

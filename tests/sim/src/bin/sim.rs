@@ -8,8 +8,8 @@ use clap::Parser;
 use kv_sim::{
     Counts, Options, Outcome, run, run_with_backfill, run_with_backups, run_with_capacity,
     run_with_contention, run_with_corruption, run_with_forks, run_with_growth,
-    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_regions,
-    run_with_scale_out,
+    run_with_lasting_fault, run_with_leaderless, run_with_lying_gossip, run_with_overload,
+    run_with_regions, run_with_scale_out, run_with_searches,
 };
 
 /// Runs deterministic simulations of a cluster.
@@ -60,6 +60,12 @@ struct Arguments {
     /// Run the scenario with bad blocks and changed rows.
     #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless", "forks", "lasting"])]
     corruption: bool,
+    /// Stop compactions while clients keep writing.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless", "forks", "lasting", "corruption"])]
+    overload: bool,
+    /// Run vector searches while partitions split and move.
+    #[arg(long, conflicts_with_all = ["lying_gossip", "growth", "backfill", "contention", "scale_out", "regions", "backup", "capacity", "leaderless", "forks", "lasting", "corruption"])]
+    searches: bool,
     /// Run seeds until one fails.
     #[arg(long)]
     soak: bool,
@@ -107,6 +113,8 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         forks,
         lasting,
         corruption,
+        overload,
+        searches,
         soak,
         traffic,
     } = arguments;
@@ -130,6 +138,8 @@ fn simulate_all(arguments: Arguments) -> io::Result<ExitCode> {
         _ if leaderless => (run_with_leaderless, " WORLD=leaderless"),
         _ if forks => (run_with_forks, " WORLD=forks"),
         _ if corruption => (run_with_corruption, " WORLD=corruption"),
+        _ if searches => (run_with_searches, " WORLD=searches"),
+        _ if overload => (run_with_overload, " WORLD=overload"),
         _ if lasting => (run_with_lasting_fault, " WORLD=lasting"),
         _ => (run, ""),
     };

@@ -8,13 +8,15 @@
 //! - Leases: `one_lease`, `one_epoch` and `follower_leases`.
 //! - Membership: `replicas_restored`, [`moves_end`], [`restart_locks`], [`quorum_kept`],
 //!   `removed_are_silent`, `removed_nodes` and `voter_count`.
-//! - Metadata: [`coverage`], `epochs_grow`, `fresh_ids` and `metadata_by_revision`.
+//! - Metadata: [`coverage`], `epochs_grow`, `fresh_ids`, `incremental_state` and
+//!   `metadata_by_revision`.
 //! - Change log, indexes and TTL: [`built_indexes`], [`change_log`], `deleted_tables`, `expiry`,
 //!   [`indexes`], `stream_shards` and [`tombstones`].
 //! - Resources: `bounded_memory`, [`no_leftovers`] and `change_log_truncation`.
 //!
 //! `check_cache` is a cache that skips the checks for replicas that have not changed.
 
+mod applied_requests;
 mod applied_within_commit;
 mod bounded_memory;
 pub mod built_indexes;
@@ -28,6 +30,7 @@ mod epochs_grow;
 mod expiry;
 mod follower_leases;
 mod fresh_ids;
+mod incremental_state;
 pub mod indexes;
 mod log_matching;
 mod metadata_by_revision;
@@ -105,7 +108,9 @@ pub struct Invariants {
     parents: BTreeMap<GroupId, GroupId>,
     metadata: metadata_by_revision::MetadataByRevision,
     ids: fresh_ids::FreshIds,
+    incremental: incremental_state::IncrementalState,
     same_state: same_state::SameState,
+    requests: applied_requests::AppliedRequests,
     short_logs: change_log_truncation::ShortLogs,
     memory: bounded_memory::BoundedMemory,
     versions: epochs_grow::EpochsGrow,
@@ -129,6 +134,7 @@ impl Invariants {
         let result = self.check_groups(&mut cache, context, reactor);
         let result = result.and_then(|()| self.check_leases(&mut cache, context, reactor, at_us));
         self.cache.put(context, cache);
+        let result = result.and_then(|()| self.incremental.on_step(context, reactor));
         result.and_then(|()| self.memory.check(reactor))
     }
 
@@ -309,10 +315,12 @@ impl Invariants {
 
     /// Checks the storage engine of a node. All outputs of the reactor must have been executed.
     pub fn sample(&mut self, reactor: &Reactor, store: &MemoryStore, at_us: u64) -> Result {
+        reactor.check_incremental_state()?;
         deleted_tables::check(reactor, store)?;
         expiry::check(reactor, store)?;
         stream_shards::check(reactor, store)?;
         self.short_logs.check(reactor, store, at_us)?;
+        self.requests.check(reactor)?;
         self.same_state.check(reactor, store)
     }
 }

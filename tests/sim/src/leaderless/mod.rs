@@ -82,7 +82,7 @@ pub(crate) struct Leaderless {
     /// The latest view of any node.
     view: Arc<View>,
     failed: BTreeSet<u64>,
-    /// The batches that each node has applied, by their last value, which names their entry.
+    /// The entries that each node has applied, by their last value, which names them.
     applied: BTreeSet<(u64, Bytes, Bytes)>,
     next_call_us: u64,
     pub tally: Tally,
@@ -341,13 +341,27 @@ impl Leaderless {
     }
 
     fn on_batch(&mut self, node: u64, batch: &Batch, lost: u32) -> Result {
+        // A batch may hold several entries. Each ends with the state of its journal.
+        let ends_entry = |op: &Op| match op {
+            Op::Put {
+                column_family: ColumnFamily::State,
+                key,
+                ..
+            } => matches!(key[..], [b'l', _, _, _, _, _, _, _, _, 0]),
+            _ => false,
+        };
+        let mut entries = batch.ops.split_inclusive(ends_entry);
+        entries.try_for_each(|ops| self.on_entry(node, ops, lost))
+    }
+
+    fn on_entry(&mut self, node: u64, ops: &[Op], lost: u32) -> Result {
         // After a restart, a node applies the entries of its journals again.
-        if let Some(Op::Put { key, value, .. }) = batch.ops.last()
+        if let Some(Op::Put { key, value, .. }) = ops.last()
             && !self.applied.insert((node, key.clone(), value.clone()))
         {
             return Ok(());
         }
-        for op in &batch.ops {
+        for op in ops {
             match op {
                 Op::Put { key, value, .. } => {
                     let row: Bytes = [&[0], &key[1..]].concat().into();

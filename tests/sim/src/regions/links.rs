@@ -1,13 +1,14 @@
 //! The network between regions. Like the runtime, it gives each request a response or an error
 //! within the timeout. A request may also arrive a second time, many seconds later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv_core::reactor::Input;
 use kv_core::regions::REQUEST_TIMEOUT_US;
 use kv_core::regions::wire::{self, Request, Response, RowBatch};
 use kv_model::encoding::record::Record;
+use kv_model::encoding::version::Rank;
 
 use super::script::{Cut, Script, Traffic};
 use super::versions::name_of;
@@ -44,6 +45,8 @@ pub struct Links {
     calls: BTreeMap<u64, (usize, Place, u64)>,
     /// The batches of the requests without a result.
     batches: BTreeMap<u64, RowBatch>,
+    /// The versions that were acknowledged but never delivered, with their destination and key.
+    lost: BTreeSet<(usize, Bytes, Rank)>,
     next: u64,
     last_duplicate_us: u64,
     now_us: u64,
@@ -56,6 +59,7 @@ impl Links {
             messages: BTreeMap::new(),
             calls: BTreeMap::new(),
             batches: BTreeMap::new(),
+            lost: BTreeSet::new(),
             next: 0,
             last_duplicate_us: 0,
             now_us: 0,
@@ -148,6 +152,11 @@ impl Globe {
                 self.links.fail(delay_us, call, "connection refused");
             }
         } else if has_faults && can_lose && self.script.loses_batches && self.random.chance(100) {
+            let rows = feed
+                .into_iter()
+                .flat_map(|feed| feed.rows.iter().zip(records(feed)));
+            let versions = rows.map(|(row, record)| (to, row.key.clone(), record.rank()));
+            self.links.lost.extend(versions);
             let result = Ok(wire::encode_response(Response::Done(0)));
             self.links
                 .push(delay_us, Message::Response { call, result });
@@ -172,6 +181,11 @@ impl Globe {
         };
         for (row, record) in batch.rows.iter().zip(records(batch)) {
             let rank = record.rank();
+            // The horizon passes a lost version. Only a repair can then write it to an absent row.
+            let was_lost = self.links.lost.contains(&(index, row.key.clone(), rank));
+            if was_lost && batch.repair_horizon == 0 && rank.version.clock <= global.horizon {
+                continue;
+            }
             let latest = self.versions.latest(index, table.id, &row.key);
             if latest.map_or(rank.version.clock > global.horizon, |latest| latest < rank) {
                 let (name, item) = (NAMES[index], name_of(&row.key));

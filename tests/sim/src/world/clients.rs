@@ -8,9 +8,11 @@ use super::QUIET_US;
 use super::World;
 use super::describe::abbreviate;
 use crate::RUN_US;
+use crate::history::Op;
 use crate::ledger::Ledger;
 use crate::node::REACTORS;
 use crate::workload::ACCOUNT;
+use crate::workload::BURST_CLIENT;
 use crate::workload::CHURN;
 use crate::workload::Ended;
 use crate::workload::Mode;
@@ -29,6 +31,9 @@ use kv_model::encoding::record::Record;
 
 impl World {
     pub(super) fn schedule_client(&mut self, client: usize) {
+        if client == BURST_CLIENT {
+            return;
+        }
         let after = 2 * MILLISECOND + self.random.below(80 * MILLISECOND);
         self.push(self.at_us + after, Event::Client(client));
     }
@@ -84,6 +89,24 @@ impl World {
             }
         }
         self.request(token, &open, table);
+        if open.op != Op::Read && self.random.chance(40) {
+            self.begin_burst(open.key, node, table);
+        }
+    }
+
+    /// Sends several operations on one item at once, so that its writes form chains.
+    fn begin_burst(&mut self, key: usize, node: u64, table: u64) {
+        for _ in 0..self.random.between(2, 6) {
+            let (token, open) = (self.workload).begin_on(key, BURST_CLIENT, node, self.sequence);
+            self.push(self.at_us + CLIENT_TIMEOUT_US, Event::ClientTimeout(token));
+            self.trace.note(self.at_us, &[8, node, token], || {
+                format!(
+                    "a burst asks node {node} ({token}): {:?} of item {key}",
+                    open.op
+                )
+            });
+            self.request(token, &open, table);
+        }
     }
 
     /// Makes a pinned client read an item that its node can serve locally. If there is none, the
@@ -152,7 +175,9 @@ impl World {
         if self.workload.open.get(&token)?.idempotency_key.is_none() && self.random.chance(700) {
             let (at, node) = (self.at_us, 1 + self.random.below(self.plan.nodes));
             let deadline_ms = self.node(node).clock.now(at).wall_ms + timeout_us / 1000;
-            let key = api::IdempotencyKey::new(0, token, HlcTimestamp::from_wall(deadline_ms));
+            let floor = *self.workload.open.keys().next()?;
+            let deadline = HlcTimestamp::from_wall(deadline_ms);
+            let key = api::IdempotencyKey::new(0, token, floor, deadline);
             self.workload.open.get_mut(&token)?.idempotency_key = Some(key);
             let wait_us = MILLISECOND << self.random.below(11);
             self.push(at + wait_us, Event::ProxyRetry(token));

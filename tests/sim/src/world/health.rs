@@ -1,4 +1,4 @@
-//! Drives the health monitors, as the runtime's health thread and log thread do.
+//! Drives the health monitors, as the runtime's health, backlog and log threads do.
 
 use kv_core::health::MonitorAction;
 use kv_core::time::TICK_US;
@@ -13,6 +13,7 @@ impl World {
         node.disk.slow_reads.retain(|(_, ends)| *ends > at);
         let oldest = node.disk.slow_reads.first();
         let read_us = oldest.map_or(0, |(began, _)| at - began);
+        node.health.on_engine_backlog(node.disk.compactions.tick());
         let pause_us = TICK_US + node.cpu_wait_us;
         for action in node.health.tick(&node.view, read_us, node.clock.now(at)) {
             match action {

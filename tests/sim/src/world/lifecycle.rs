@@ -185,13 +185,14 @@ impl World {
     }
 
     /// Executes the outputs of the last step in order. Returns false if the node stops or the
-    /// reactor has to wait for disk space.
+    /// reactor has to wait for disk space or for compactions.
     fn execute_all(&mut self, id: u64, reactor: u32) -> bool {
         let generation = self.node(id).generation;
         while self.node(id).generation == generation {
             let node = self.node(id);
             let outputs = &mut node.slots[reactor as usize].outputs;
-            if node.disk.is_full() && outputs.front().is_some_and(needs_space) {
+            let blocks = node.disk.is_full() || node.disk.compactions.stalls();
+            if blocks && outputs.front().is_some_and(needs_space) {
                 self.counts.waits_for_space += 1;
                 self.wake(id, reactor, RETRY_US);
                 return false;

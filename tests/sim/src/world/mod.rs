@@ -13,6 +13,7 @@
 mod checks;
 mod clients;
 mod describe;
+pub(crate) mod engine;
 mod event_queue;
 mod frames;
 mod health;
@@ -30,7 +31,6 @@ use crate::backup::{BackupEvent, Backups};
 use crate::clock::Clock;
 use crate::copies::Copies;
 use crate::counts::Counts;
-use crate::disk::RETRY_US;
 use crate::growth;
 use crate::invariants::Invariants;
 use crate::invariants::restart_locks::RestartLock;
@@ -56,12 +56,8 @@ use kv_core::api::Operation;
 use kv_core::ids::GroupId;
 use kv_core::lease_read::ReadGuard;
 use kv_core::reactor::Input;
-use kv_core::store::Batch;
 use kv_core::store::ColumnFamily;
-use kv_core::store::Error;
-use kv_core::store::KeyRange;
 use kv_core::store::Reader as _;
-use kv_core::store::Store as _;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
@@ -108,18 +104,8 @@ pub(super) enum LocalEvent {
         reactor: u32,
         input: Box<Input>,
     },
-    Install {
-        reactor: u32,
-        group: GroupId,
-        stage: u64,
-        clear: Vec<KeyRange>,
-        batch: Batch,
-    },
-    /// Retries a flush that failed on a full disk.
-    Flush {
-        reactor: u32,
-        number: u64,
-    },
+    /// The engine thread runs its flushes and installs.
+    EngineRound,
     /// A front end reads through the read delegate. It validates the lease again in a second event.
     LocalRead {
         token: u64,
@@ -593,27 +579,7 @@ impl World {
                 self.push_at(after, node, LocalEvent::Input { reactor, input });
             }
             LocalEvent::Input { reactor, input } => self.deliver(node, reactor, *input),
-            LocalEvent::Install {
-                reactor,
-                group,
-                stage,
-                clear,
-                batch,
-            } => match self.node(node).disk.store.install(stage, &clear, &batch) {
-                Ok(()) => self.deliver(node, reactor, Input::Installed(group)),
-                Err(Error::Full(_)) => {
-                    let again = LocalEvent::Install {
-                        reactor,
-                        group,
-                        stage,
-                        clear,
-                        batch,
-                    };
-                    self.push_at(RETRY_US, node, again);
-                }
-                Err(error) => self.stop_on_error(node, &error),
-            },
-            LocalEvent::Flush { reactor, number } => self.flush(node, reactor, number),
+            LocalEvent::EngineRound => self.run_engine_round(node),
             LocalEvent::LocalRead {
                 token,
                 group,

@@ -5,21 +5,25 @@ use super::MILLISECOND;
 use super::World;
 use super::describe::abbreviate;
 use crate::disk::Pending;
-use crate::disk::RETRY_US;
 use crate::node::REACTORS;
 use kv_core::api;
 use kv_core::api::Operation;
+use kv_core::ids::{GroupId, ReplicaId};
+use kv_core::partition::command::{ReplicaState, replica_key};
 use kv_core::partition::{ReadResult, StoredEntry};
 use kv_core::reactor::Fatal;
 use kv_core::reactor::Input;
 use kv_core::reactor::Output;
+use kv_core::reactor::jobs::{Install, Job};
 use kv_core::read;
 use kv_core::store::ColumnFamily;
 use kv_core::store::Error;
-use kv_core::store::Reader as _;
+use kv_core::store::KeyRange;
+use kv_core::store::Reader;
 use kv_core::store::Store as _;
 use kv_core::time::TICK_US;
 use kv_core::wire;
+use prost::Message as _;
 
 impl World {
     pub(super) fn execute(&mut self, id: u64, reactor: u32, output: Output) {
@@ -58,6 +62,8 @@ impl World {
                 });
                 self.invariants
                     .note_replicas(&self.nodes[id as usize - 1].slots[reactor as usize].reactor);
+                let result = self.check_truncations(id, &writes);
+                self.check(result);
                 let result = self.invariants.on_append(&writes);
                 self.check(result);
                 let mut random = self.random.fork();
@@ -76,6 +82,7 @@ impl World {
                 }
             }
             Output::Write(batch) => {
+                self.node(id).disk.compactions.on_write(batch.bytes());
                 if self.node(id).disk.store.write(&batch).is_err() {
                     self.crash(id);
                 }
@@ -114,25 +121,21 @@ impl World {
                 self.meta_reply(token, &result);
             }
             Output::TransactResult { token, result } => self.transacted(token, result),
-            Output::Flush(number) => self.flush(id, reactor, number),
+            Output::Flush(number) => self.submit_to_engine(id, Job::Flush { reactor, number }),
             Output::Install {
                 group,
                 stage,
                 clear,
                 batch,
             } => {
-                let after = self.random.below(20 * MILLISECOND);
-                self.push_at(
-                    after,
-                    id,
-                    LocalEvent::Install {
-                        reactor,
-                        group,
-                        stage,
-                        clear,
-                        batch,
-                    },
-                );
+                let install = Install {
+                    reactor,
+                    group,
+                    stage,
+                    clear,
+                    batch,
+                };
+                self.submit_to_engine(id, Job::Install(install));
             }
             Output::RecordVersion(version) => {
                 let disk = &mut self.node(id).disk;
@@ -158,6 +161,8 @@ impl World {
                 index,
                 request,
             } => {
+                let result = check_applied_index(&self.node(id).disk.store, group, index);
+                self.check(result);
                 let checksum = match request.run(&self.node(id).disk.store) {
                     Err(error) if !self.survives(id, &error) => {
                         return self.stop_on_error(id, &error);
@@ -257,21 +262,6 @@ impl World {
         }
     }
 
-    pub(super) fn flush(&mut self, id: u64, reactor: u32, number: u64) {
-        let most = self.node(id).disk.speed.flush_us;
-        let after = 100 + self.random.below(most);
-        match self.node(id).disk.store.flush() {
-            Ok(()) => {
-                let input = Box::new(Input::Flushed(number));
-                self.push_at(after, id, LocalEvent::Input { reactor, input });
-            }
-            Err(Error::Full(_)) => {
-                self.push_at(RETRY_US, id, LocalEvent::Flush { reactor, number })
-            }
-            Err(_) => self.crash(id),
-        }
-    }
-
     pub(super) fn synced(&mut self, id: u64) {
         let mut random = self.random.fork();
         let (done, next) = match self.node(id).disk.synced(&mut random) {
@@ -324,6 +314,29 @@ impl World {
             | Operation::Archive(_) => ReadResult::Failed("a write is not read".to_owned()),
         })
     }
+}
+
+/// Checks that the engine has no entry of a group beyond `index`, at which a checksum is taken.
+fn check_applied_index(store: &dyn Reader, group: GroupId, index: u64) -> Result<(), String> {
+    let states = KeyRange {
+        column_family: ColumnFamily::State,
+        start: replica_key(group, ReplicaId(0)),
+        end: replica_key(group, ReplicaId(u64::MAX)),
+    };
+    let mut applied = 0;
+    // The checksum itself reports an engine that cannot be read.
+    let _ = store.scan(&states, false, &mut |_, value| {
+        let state = ReplicaState::decode(value).unwrap_or_default();
+        applied = applied.max(state.applied_index);
+        true
+    });
+    // A leaderless replica has no index.
+    if index > 0 && applied > index {
+        return Err(format!(
+            "the checksum of {group} at index {index} includes the entries up to {applied}"
+        ));
+    }
+    Ok(())
 }
 
 /// The kind of an output and a number that tells it from others of its kind. The trace's checksum

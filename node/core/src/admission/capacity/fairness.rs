@@ -115,6 +115,29 @@ pub(super) fn slots_of(units: f64) -> u32 {
 }
 
 impl TableQueue {
+    /// Returns a queue without requests that judges latencies as this one does.
+    pub fn empty_copy(&self) -> TableQueue {
+        TableQueue {
+            fastest_us: self.fastest_us,
+            ..TableQueue::default()
+        }
+    }
+
+    /// Takes over the requests in progress and the measurements of a [copy](Self::empty_copy).
+    pub fn merge(&mut self, copy: &TableQueue) {
+        self.used += copy.used;
+        let (own, other) = (&mut self.window, &copy.window);
+        // The peaks of the threads need not coincide, so their sum could show a false overload.
+        own.peak = own.peak.max(other.peak).max(self.used);
+        own.done = [0, 1].map(|at| own.done[at] + other.done[at]);
+        own.slow = [0, 1].map(|at| own.slow[at] + other.slow[at]);
+        own.slot_us += other.slot_us;
+        let fastest = self.fastest_us.as_flattened_mut().iter_mut();
+        for (own, other) in fastest.zip(copy.fastest_us.as_flattened()) {
+            *own = own.iter().chain(other).min().copied();
+        }
+    }
+
     pub fn enter(
         &mut self,
         slots: u32,

@@ -41,12 +41,29 @@ struct Meter {
     leases: [Option<Box<Lease>>; 2],
     /// The average cost of an item, of a page of a query, and of a page of a scan.
     average: [f64; 3],
+    /// Whether this meter has changed each average.
+    has_samples: [bool; 3],
     total: UnitUsage,
     unreported: UnitUsage,
     unenforced_requests: u64,
 }
 
 impl Meter {
+    fn new(keyspace: u64, index: Option<String>, direction: Direction) -> Meter {
+        Meter {
+            keyspace,
+            index,
+            direction,
+            limits: [None, None],
+            leases: [None, None],
+            average: [0.0; 3],
+            has_samples: [false; 3],
+            total: UnitUsage::default(),
+            unreported: UnitUsage::default(),
+            unenforced_requests: 0,
+        }
+    }
+
     fn leases(&mut self, share: f64, now_us: u64) -> impl Iterator<Item = &mut Box<Lease>> {
         let slots = self.limits.iter().zip(&mut self.leases);
         slots.filter_map(move |(limit, lease)| {
@@ -86,7 +103,7 @@ pub(super) struct Meters {
 impl Meters {
     /// Adopts the indexes and the limits of a newer metadata revision.
     pub fn refresh(&mut self, state: &MetaState, table: &Table) {
-        if state.revision() <= self.revision {
+        if self.is_current(state) {
             return;
         }
         self.revision = state.revision();
@@ -100,17 +117,8 @@ impl Meters {
             for direction in Direction::ALL {
                 let is_same = |m: &Meter| (m.keyspace, m.direction) == (keyspace, direction);
                 let known = old.iter().position(is_same).map(|at| old.swap_remove(at));
-                let mut meter = known.unwrap_or_else(|| Meter {
-                    keyspace,
-                    index: index.cloned(),
-                    direction,
-                    limits: [None, None],
-                    leases: [None, None],
-                    average: [0.0; 3],
-                    total: UnitUsage::default(),
-                    unreported: UnitUsage::default(),
-                    unenforced_requests: 0,
-                });
+                let mut meter =
+                    known.unwrap_or_else(|| Meter::new(keyspace, index.cloned(), direction));
                 meter.limits = limits_of(state, keyspace, direction);
                 for (limit, slot) in meter.limits.iter().zip(&mut meter.leases) {
                     match (limit, slot.as_mut()) {
@@ -126,8 +134,44 @@ impl Meters {
                 self.meters.push(meter);
             }
         }
-        if self.meters.iter().any(|m| m.limits != [None, None]) {
+        if self.has_limits() {
             self.equal_share = equal_share(state);
+        }
+    }
+
+    /// Whether the limits come from this metadata revision or a newer one.
+    pub fn is_current(&self, state: &MetaState) -> bool {
+        state.revision() <= self.revision
+    }
+
+    /// Whether the table or one of its indexes has a limit, enforced or not.
+    pub fn has_limits(&self) -> bool {
+        self.meters.iter().any(|m| m.limits != [None, None])
+    }
+
+    /// Returns meters that estimate costs as these do, but have no limits and no usage.
+    pub fn empty_copy(&self) -> Meters {
+        let copy = |meter: &Meter| Meter {
+            average: meter.average,
+            ..Meter::new(meter.keyspace, meter.index.clone(), meter.direction)
+        };
+        Meters {
+            revision: self.revision,
+            meters: self.meters.iter().map(copy).collect(),
+            ..Meters::default()
+        }
+    }
+
+    /// Adds the usage of a [copy](Self::empty_copy), and adopts the averages that it has changed.
+    pub fn merge(&mut self, copy: &Meters) {
+        for other in &copy.meters {
+            let Some(meter) = self.find(other.keyspace, other.direction) else {
+                continue;
+            };
+            meter.count(other.total);
+            for at in (0..other.average.len()).filter(|at| other.has_samples[*at]) {
+                meter.average[at] = other.average[at];
+            }
         }
     }
 
@@ -265,6 +309,7 @@ impl Meters {
             ..UnitUsage::default()
         });
         if succeeded {
+            meter.has_samples[demand.shape.average_at()] = true;
             let average = &mut meter.average[demand.shape.average_at()];
             *average += (consumed / f64::from(demand.items.max(1)) - *average) * COST_WEIGHT;
         }

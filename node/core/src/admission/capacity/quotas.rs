@@ -4,13 +4,19 @@
 //! requests for tokens and delivers the grants. A node has one request outstanding, and accepts
 //! only the response to its latest one.
 //!
-//! Locks are taken in this order: the exchange, the map of tables, a table, the set of due tables.
+//! While nothing limits a table, its requests only have to be counted. Each thread then counts in
+//! its own copy of the table's state, and every tick merges the copies into their originals. That
+//! includes the requests in progress, which then end in the original.
+//!
+//! Locks are taken in this order: the exchange, a thread's copies, the map of tables, a copy, a
+//! table, the set of due tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::{Mutex, RwLock};
+use thread_local::ThreadLocal;
 
 use super::SECOND_US;
 use super::fairness::{Backlog, Fairness, TableQueue, UNLIMITED, WINDOW_US};
@@ -39,9 +45,39 @@ pub(super) struct TableState {
     /// The part of the node's [`Backlog`] that belongs to this table.
     pub backlog: u32,
     pub used_at_us: u64,
+    /// The node's state of the table, if this is one thread's copy. No request waits in a copy.
+    pub original: Option<SharedTable>,
+    /// Whether this is a copy that has been merged into its original.
+    is_merged: bool,
 }
 
 pub(super) type SharedTable = Arc<Mutex<TableState>>;
+
+/// Calls `act` with the state that now counts the requests that have begun in `table`.
+pub(super) fn with_state<T>(table: &SharedTable, act: impl FnOnce(&mut TableState) -> T) -> T {
+    let mut state = table.lock();
+    match &state.original {
+        Some(original) if state.is_merged => act(&mut original.lock()),
+        _ => act(&mut state),
+    }
+}
+
+/// Adds what a copy has counted to its original. No further request may begin in the copy.
+fn merge(copy: &SharedTable) {
+    let mut copy = copy.lock();
+    copy.is_merged = true;
+    if let Some(original) = &copy.original {
+        let mut original = original.lock();
+        original.meters.merge(&copy.meters);
+        original.queue.merge(&copy.queue);
+        original.used_at_us = original.used_at_us.max(copy.used_at_us);
+    }
+}
+
+/// The copies that one thread has made since the last tick, by table. It has its own cache line.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Copies(Mutex<BTreeMap<u64, SharedTable>>);
 
 /// The state that only the first reactor uses.
 #[derive(Debug, Default)]
@@ -63,6 +99,7 @@ struct Exchange {
 pub struct Quotas {
     /// The tables that have had requests, by id.
     tables: RwLock<BTreeMap<u64, SharedTable>>,
+    copies: ThreadLocal<Copies>,
     /// The tables that the next request includes.
     due: Mutex<BTreeSet<u64>>,
     /// Whether [`Quotas::next_request`] may have work, so that most steps need no lock.
@@ -77,6 +114,7 @@ impl Default for Quotas {
     fn default() -> Quotas {
         Quotas {
             tables: RwLock::default(),
+            copies: ThreadLocal::new(),
             due: Mutex::default(),
             has_work: AtomicBool::new(false),
             slots: AtomicU32::new(UNLIMITED),
@@ -95,15 +133,43 @@ impl Quotas {
         now_us: u64,
     ) -> Option<(Reservation<'_>, Admission)> {
         let record = state.table_of_keyspace(demand.keyspace)?;
-        let known = self.tables.read().get(&record.id).cloned();
-        let table =
-            known.unwrap_or_else(|| self.tables.write().entry(record.id).or_default().clone());
+        // This lock keeps a copy from being merged until the request has begun in it.
+        let mut copies = self.copies.get_or_default().0.lock();
+        let may_copy = self.slots() == UNLIMITED;
+        let table = match copies.get(&record.id) {
+            Some(copy) if may_copy && copy.lock().meters.is_current(state) => copy.clone(),
+            _ => self.original(record.id),
+        };
         let mut locked = table.lock();
         locked.meters.refresh(state, record);
         locked.used_at_us = now_us;
         let (progress, admission) = Progress::open(self, record.id, &mut locked, demand, now_us);
+        let needs_copy = may_copy && locked.original.is_none() && !locked.meters.has_limits();
+        let copy = needs_copy.then(|| TableState {
+            meters: locked.meters.empty_copy(),
+            queue: locked.queue.empty_copy(),
+            original: Some(table.clone()),
+            ..TableState::default()
+        });
         drop(locked);
+        if let Some(copy) = copy
+            && let Some(outdated) = copies.insert(record.id, Arc::new(Mutex::new(copy)))
+        {
+            merge(&outdated);
+        }
         Some((Reservation { table, progress }, admission))
+    }
+
+    fn original(&self, table: u64) -> SharedTable {
+        let known = self.tables.read().get(&table).cloned();
+        known.unwrap_or_else(|| self.tables.write().entry(table).or_default().clone())
+    }
+
+    fn merge_copies(&self) {
+        for copies in &self.copies {
+            let taken = std::mem::take(&mut *copies.0.lock());
+            taken.values().for_each(merge);
+        }
     }
 
     /// The slots that each table may use.
@@ -135,6 +201,7 @@ impl Quotas {
     /// reactors of the node.
     pub fn tick(&self, state: &MetaState, delay_us: u64, reactors: u32, now_us: u64) {
         let exchange = &mut *self.exchange.lock();
+        self.merge_copies();
         let is_lost = |(sent_us, _): &mut (u64, _)| now_us >= *sent_us + RESPONSE_TIMEOUT_US;
         if let Some((_, tables)) = exchange.outstanding.take_if(is_lost) {
             exchange.cut_off_at_us.get_or_insert(now_us);
@@ -188,7 +255,7 @@ impl Quotas {
         if !unused.is_empty() {
             let mut tables = self.tables.write();
             for id in unused {
-                // A reservation holds the other references.
+                // Reservations and copies hold the other references.
                 if tables.get(&id).is_some_and(|t| Arc::strong_count(t) == 1) {
                     tables.remove(&id);
                 }
@@ -258,6 +325,7 @@ impl Quotas {
 
     /// Returns up to `limit` of the meters that have counted anything, oldest table first.
     pub fn readings(&self, limit: usize) -> Vec<MeterReading> {
+        self.merge_copies();
         let mut readings = Vec::new();
         for table in self.tables.read().values() {
             let room = limit - readings.len();

@@ -11,7 +11,7 @@ use std::task::Waker;
 use super::fairness::{Entry, QUEUE_WAIT_US, UNLIMITED, backlog_of, slots_of};
 use super::lease::Supply;
 use super::meters::Charges;
-use super::quotas::{Quotas, SharedTable, TableState};
+use super::quotas::{Quotas, SharedTable, TableState, with_state};
 use crate::api::capacity::{Direction, Exceeded};
 
 /// How long a request waits for the leader to grant tokens, in µs.
@@ -130,7 +130,9 @@ impl Reservation<'_> {
     /// Tries again to admit a request that had to wait. After [`Quotas::reserve`], call this at
     /// once to register the waker.
     pub fn poll(&mut self, now_us: u64, waker: &Waker) -> Admission {
-        self.progress.advance(&mut self.table.lock(), now_us, waker)
+        with_state(&self.table, |state| {
+            self.progress.advance(state, now_us, waker)
+        })
     }
 
     /// Whether the first reactor must be woken, so that it asks the leader for tokens now. Returns
@@ -167,7 +169,7 @@ impl Reservation<'_> {
         if self.progress.stage == Stage::Running {
             self.progress.stage = Stage::Paused;
             let (slots, limit) = (self.progress.slots, self.progress.quotas.slots());
-            self.table.lock().queue.leave(None, slots, limit);
+            with_state(&self.table, |state| state.queue.leave(None, slots, limit));
         }
     }
 
@@ -176,18 +178,18 @@ impl Reservation<'_> {
     pub fn resume(&mut self, now_us: u64) {
         if self.progress.stage == Stage::Paused {
             self.progress.stage = Stage::Running;
-            self.table.lock().queue.start(self.progress.slots);
+            with_state(&self.table, |state| state.queue.start(self.progress.slots));
         }
         self.progress.since_us = now_us;
     }
 
     /// Debt that arises here is reported at the next tick, or when it holds up another request.
     fn settle(&mut self, succeeded: bool, now_us: u64, cost: impl Fn(Option<&str>, f64) -> f64) {
-        let mut state = self.table.lock();
-        self.progress.end(&mut state, succeeded, now_us, cost);
-        self.progress
-            .quotas
-            .note_asks(self.progress.table, &mut state);
+        let progress = &mut self.progress;
+        with_state(&self.table, |state| {
+            progress.end(state, succeeded, now_us, cost);
+            progress.quotas.note_asks(progress.table, state);
+        });
     }
 }
 
@@ -271,10 +273,12 @@ impl<'q> Progress<'q> {
     fn take_slots(&mut self, state: &mut TableState, now_us: u64, waker: &Waker) -> Admission {
         let backlog = backlog_of(&self.demand);
         let has_room = || self.quotas.backlog.admits(backlog, state.backlog);
-        match state
-            .queue
-            .enter(self.slots, self.quotas.slots(), has_room, waker)
-        {
+        // The limit may have begun since the copy was chosen.
+        let limit = match state.original {
+            Some(_) => UNLIMITED,
+            None => self.quotas.slots(),
+        };
+        match state.queue.enter(self.slots, limit, has_room, waker) {
             Entry::Running => self.start(state, now_us),
             Entry::Waiting(number) => {
                 state.backlog += backlog;
@@ -350,7 +354,7 @@ impl Drop for Reservation<'_> {
             Stage::NeedsTokens | Stage::Ended => return,
         };
         // There is no clock here, but a table that is busy enough to matter has a recent time.
-        let now_us = self.table.lock().used_at_us;
+        let now_us = with_state(&self.table, |state| state.used_at_us);
         self.settle(false, now_us, |_, estimate| estimate * part);
     }
 }

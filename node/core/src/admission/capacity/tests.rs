@@ -297,6 +297,59 @@ fn overload(node: &Node, with_neighbour: bool, alone_us: u64) -> u64 {
 }
 
 #[test]
+fn a_table_without_a_limit_is_counted_exactly_without_its_shared_lock() {
+    let node = node(Enforcement::All, 0);
+    let open = || node.open(NEIGHBOUR, Direction::Read, 0).0;
+    let [first, second] = [open(), open()];
+    assert!(second.table.lock().original.is_some(), "it is in a copy");
+    for reservation in [first, second] {
+        reservation.finish(1.0, |_| 0.0, 0);
+    }
+    std::thread::scope(|scope| {
+        let flood = || node.flood(NEIGHBOUR, Direction::Read, 5_000);
+        let threads = [(); 3].map(|()| scope.spawn(flood));
+        while !threads.iter().all(|thread| thread.is_finished()) {
+            node.quotas.tick(&node.state, 0, 1, 0);
+            std::thread::yield_now();
+        }
+    });
+    assert_eq!(node.quotas.readings(10)[0].total.consumed, 15_002.0);
+}
+
+#[test]
+fn requests_that_began_without_a_limit_count_toward_it() {
+    let node = node(Enforcement::Off, 0);
+    node.open(TABLE, Direction::Read, 0);
+    let open = |now_us| node.open(NEIGHBOUR, Direction::Write, now_us);
+    let stuck: Vec<_> = (0..1024).map(|_| open(0).0).collect();
+    (1..20).for_each(|tick| node.tick(tick * TICK_US));
+    let (mut next, admission) = open(20 * TICK_US);
+    assert!(matches!(admission, Admission::Wait { .. }));
+    drop(stuck);
+    let admission = next.poll(20 * TICK_US, Waker::noop());
+    assert!(matches!(admission, Admission::Admitted { .. }));
+    let others: Vec<_> = (0..1023).map(|_| open(20 * TICK_US)).collect();
+    assert!(matches!(others[1022].1, Admission::Admitted { .. }));
+}
+
+#[test]
+fn a_new_limit_applies_to_the_next_request() {
+    let mut node = node(Enforcement::Limits, 0);
+    assert_eq!(node.flood(NEIGHBOUR, Direction::Read, 99), (99, None));
+    let configure = Configure {
+        replication_factor: 0,
+        settings: Some(Settings {
+            enforcement: Enforcement::Limits as i32,
+            table_read_units_max: 50,
+            ..Settings::default()
+        }),
+    };
+    apply(&mut node.state, Change::Configure(configure));
+    assert_eq!(node.flood(NEIGHBOUR, Direction::Read, 99).0, 50);
+    assert_eq!(node.quotas.readings(10)[0].total.consumed, 149.0);
+}
+
+#[test]
 fn a_table_without_neighbours_may_use_the_whole_node() {
     let node = node(Enforcement::Off, 0);
     overload(&node, false, 1_000);

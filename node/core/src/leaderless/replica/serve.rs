@@ -176,6 +176,11 @@ impl Replicas {
             | ReplicaCall::ScanHints(_)
             | ReplicaCall::Sweep(_) => return self.query(cx, to, group, call, horizon),
             ReplicaCall::Issue(write) => vec![check_issue(cx, to, &group, write)?],
+            ReplicaCall::Merge(_) | ReplicaCall::StoreHints(_)
+                if cx.engine_pressure.rejects_entries() =>
+            {
+                return Err(throttled(cx, Throttle::EngineBacklog));
+            }
             ReplicaCall::Merge(list) => {
                 // Repairs and moves wait for space. The writes of clients are rejected where their
                 // dots are issued.
@@ -531,6 +536,10 @@ fn check_issue(
     let space = cx.admission;
     if space.reject_writes && (space.reject_entries || write.item.is_some()) {
         return Err(throttled(cx, Throttle::LowDiskSpace));
+    }
+    let nodes = group.members.iter().map(|member| NodeId(member.node));
+    if cx.pressure_on(nodes).throttles(cx.now) {
+        return Err(throttled(cx, Throttle::EngineBacklog));
     }
     // The dot of a replica that is still being filled would cover versions that it has not seen.
     let is_member = group.replica_on(cx.config.node).is_some();

@@ -7,12 +7,12 @@ use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState};
 
 use super::*;
-use crate::api::{Action, Operation, Prepare, Write};
+use crate::api::{Action, Operation, Prepare, Response, ReturnValues, Write};
 use crate::consensus::GroupLog;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::records::Table;
 use crate::partition::command::{DedupEntry, ReplicaState, change_key, request_key};
-use crate::partition::dedup::DedupTable;
+use crate::partition::dedup::{DedupTable, LatestFloors};
 use crate::partition::{AdmissionState, Effect, ReplyTo};
 use crate::store::{ColumnFamily, Op};
 use crate::time::HlcTimestamp;
@@ -146,6 +146,12 @@ fn lengths(entries: &[Entry]) -> Vec<usize> {
     commands(entries).iter().map(Vec::len).collect()
 }
 
+/// Returns the request numbers of each entry.
+fn numbers(entries: &[Entry]) -> Vec<Vec<u64>> {
+    let of = |entry: Vec<Command>| entry.iter().map(|c| c.id.unwrap().number).collect();
+    commands(entries).into_iter().map(of).collect()
+}
+
 #[test]
 fn the_writes_of_a_step_share_an_entry_and_keep_their_own_results() {
     let mut leader = Leader::new();
@@ -177,23 +183,17 @@ fn the_writes_of_a_step_share_an_entry_and_keep_their_own_results() {
 }
 
 #[test]
-fn a_rejected_write_and_a_latched_row_do_not_affect_the_others() {
+fn a_rejected_write_does_not_affect_the_others() {
     let mut leader = Leader::new();
     let conditional = Write {
         expected_version: 9,
         ..put(1, 10)
     };
-    for (n, write) in (0..).zip([put(0, 10), conditional, put(0, 20), put(3, 10)]) {
+    for (n, write) in (0..).zip([put(0, 10), conditional, put(2, 20)]) {
         leader.request(n, Operation::Write(write));
     }
-    let mut applied = Vec::new();
-    for _ in 0..2 {
-        leader.evaluate();
-        for entry in commands(&leader.commit()) {
-            applied.push(Vec::from_iter(entry.iter().map(|c| c.id.unwrap().number)));
-        }
-    }
-    assert_eq!(applied, [vec![0, 3], vec![2]]);
+    leader.evaluate();
+    assert_eq!(numbers(&leader.commit()), [[0, 2]]);
 }
 
 #[test]
@@ -237,4 +237,136 @@ fn a_batch_from_an_old_range_is_not_applied() {
     let rejections = leader.take_replies().into_iter().map(|r| r.rejection);
     assert!(rejections.eq([Some(Rejection::NotApplied as i32); 2]));
     assert!(leader.stored(ColumnFamily::Data).is_empty() && leader.partition.requests.is_empty());
+}
+
+/// A put of row 0 that returns the item that it replaces.
+fn swap(bytes: usize) -> Operation {
+    Operation::Write(Write {
+        returns: ReturnValues::AllOld.into(),
+        ..put(0, bytes)
+    })
+}
+
+/// A put of row 0 whose condition fails.
+fn failing() -> Operation {
+    Operation::Write(Write {
+        expected_version: 9,
+        ..put(0, 1)
+    })
+}
+
+/// Returns the size of the item that each write has replaced, or its rejection.
+fn old_sizes(leader: &mut Leader) -> Vec<Result<u64, Rejection>> {
+    let of = |reply: ForwardResponse| match &reply.response {
+        Some(Response::Write(written)) => Ok(written.old_size),
+        _ => Err(reply.rejection()),
+    };
+    leader.take_replies().into_iter().map(of).collect()
+}
+
+#[test]
+fn the_writes_to_one_row_form_a_chain() {
+    let mut leader = Leader::new();
+    for (n, operation) in (0..).zip([swap(10), swap(20), failing(), swap(30)]) {
+        leader.request(n, operation);
+    }
+    leader.evaluate();
+    leader.request(4, swap(40));
+    assert!(leader.fx.list.is_empty(), "nothing may precede the commit");
+    assert_eq!(numbers(&leader.commit()), [[0, 1, 2, 3]]);
+    let failed = Err(Rejection::ConditionFailed);
+    assert_eq!(old_sizes(&mut leader), [Ok(0), Ok(11), failed, Ok(21)]);
+    assert_eq!(leader.stored(ColumnFamily::ChangeLog).len(), 3);
+    let counts = &leader.partition.state.counts;
+    assert_eq!((counts[0].items, counts[0].bytes), (1, 31));
+    assert!(matches!(leader.fx.list[..], [Effect::Read { .. }]));
+}
+
+#[test]
+fn a_chain_ends_with_its_entry_and_before_a_prepare() {
+    for (count, bytes, expected) in [(70, 10, COMMANDS_MAX), (5, 30_000, 2), (2, 70_000, 1)] {
+        let mut leader = Leader::new();
+        leader.request(100, Operation::Write(put(1, 10)));
+        for n in 0..count {
+            leader.request(n, Operation::Write(put(0, bytes)));
+        }
+        leader.evaluate();
+        assert_eq!(lengths(&leader.commit()), [1, expected], "{bytes} bytes");
+    }
+    let mut leader = Leader::new();
+    let prepare = Operation::Prepare(Prepare {
+        write: put(0, 10),
+        ..Default::default()
+    });
+    for (n, operation) in (0..).zip([swap(1), swap(2), prepare, swap(3)]) {
+        leader.request(n, operation);
+    }
+    for expected in [vec![0, 1], vec![2]] {
+        leader.evaluate();
+        assert_eq!(numbers(&leader.commit()), [expected]);
+    }
+}
+
+#[test]
+fn a_throttled_write_is_not_the_base_of_the_next() {
+    let mut leader = Leader::new();
+    leader.partition.on_backpressure(NOW);
+    let plain = |bytes| Operation::Write(put(0, bytes));
+    for (n, operation) in (0..).zip([plain(1000), swap(20), plain(30)]) {
+        leader.request(n, operation);
+    }
+    leader.evaluate();
+    assert_eq!(numbers(&leader.commit()), [[0, 2]]);
+    let throttled = Err(Rejection::Throttled);
+    assert_eq!(old_sizes(&mut leader), [throttled, Ok(0), Ok(1001)]);
+    assert!(leader.partition.is_idle());
+}
+
+#[test]
+fn a_chain_is_not_applied_beyond_a_skipped_command() {
+    let mut leader = Leader::new();
+    for (n, operation) in (0..).zip([swap(10), swap(20), failing(), swap(30)]) {
+        leader.request(n, operation);
+    }
+    leader.request(4, Operation::Write(put(1, 10)));
+    leader.evaluate();
+    let duplicate = DedupEntry {
+        id: RequestId {
+            origin: 1,
+            number: 1,
+        },
+        deadline: u64::MAX,
+        ..Default::default()
+    };
+    leader.partition.requests.load(0, duplicate);
+    leader.commit();
+    let skipped = Err(Rejection::NotApplied);
+    assert_eq!(old_sizes(&mut leader)[2..], [skipped, skipped, Ok(0)]);
+    assert_eq!(leader.stored(ColumnFamily::ChangeLog).len(), 2);
+}
+
+#[test]
+fn a_floor_from_the_reactor_frees_outcomes_and_refuses_late_attempts() {
+    let mut leader = Leader::new();
+    for n in 0..4 {
+        leader.request(n, swap(1000));
+    }
+    leader.evaluate();
+    leader.commit();
+    leader.take_replies();
+    let mut floors = LatestFloors::default();
+    assert!(!leader.partition.propose_floors(&mut leader.group, &floors));
+    let latest = RequestId {
+        origin: 1,
+        number: 9,
+    };
+    floors.note(latest, 3);
+    assert!(leader.partition.propose_floors(&mut leader.group, &floors));
+    leader.commit();
+    assert!(leader.partition.retained_bytes() < 1500);
+    for n in 1..4 {
+        leader.request(n, swap(1000));
+    }
+    let below = Err(Rejection::BelowFloor);
+    assert_eq!(old_sizes(&mut leader), [below, below, Ok(1001)]);
 }

@@ -38,7 +38,10 @@ impl Snapshots {
         if !mine || !cx.is_active(id) {
             return None;
         }
-        if is_new_learner(cx, id, to) && !has_space_for_learner(cx, id) {
+        let lacks_memory = chunk.number == 0
+            && !cx.admission.reject_entries
+            && !self.receivers.has_memory_for(id, cx.config.reactors);
+        if lacks_memory || is_new_learner(cx, id, to) && !has_space_for_learner(cx, id) {
             let ack = SnapshotAck {
                 group: chunk.group,
                 transfer: chunk.transfer,
@@ -51,7 +54,7 @@ impl Snapshots {
         }
         // Do not respond to a lagging replica's snapshot. After a rejection the leader would resend
         // it immediately, instead of after a timeout.
-        if cx.admission.reject_entries && id != GroupId::META {
+        if cx.rejects_entries_of(id) {
             return None;
         }
         let origin = cx.origin();
@@ -208,6 +211,7 @@ impl Snapshots {
         if let Some(delegate) = cx.view.read_delegate(id) {
             delegate.close();
         }
+        self.receivers.on_installing(id, received.bytes);
         cx.outbox.push(Output::Install {
             group: id,
             stage: received.stage,
@@ -401,6 +405,25 @@ mod tests {
         );
         set_view(&mut reactor, Role::Learner, 0);
         assert!(accepts_chunk(&mut reactor, at(space_freed + PAUSE_US)));
+    }
+
+    #[test]
+    fn rejects_snapshots_while_installations_fill_the_memory() {
+        let mut reactor = start();
+        assert!(
+            reactor
+                .lifecycle
+                .create_uninitialized_replica(&mut reactor.cx, GROUP, REPLICA)
+        );
+        set_view(&mut reactor, Role::Learner, 0);
+        for group in 20..24 {
+            assert!(accepts_chunk(&mut reactor, at(group)));
+            let receivers = &mut reactor.snapshots.receivers;
+            receivers.on_installing(GroupId(group), 1 << 30);
+        }
+        assert!(!accepts_chunk(&mut reactor, at(30)));
+        reactor.on_installed(GroupId(20));
+        assert!(accepts_chunk(&mut reactor, at(31)));
     }
 
     #[test]

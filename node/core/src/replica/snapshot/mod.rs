@@ -14,7 +14,7 @@
 //!
 //! # Modules
 //! - `send`, `receive`: the two sides of a transfer.
-//! - `outgoing`: starts transfers when Raft asks for them, and throttles them.
+//! - `outgoing`: starts the transfers that Raft asks for, and queues and throttles those of moves.
 //! - [`install`]: admits incoming snapshots and installs them.
 //! - [`catch_up`]: the entries that are applied during a transfer.
 
@@ -35,7 +35,7 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// The number of chunks in flight per transfer. A receiver buffers those that arrive out of order.
 const WINDOW: usize = 2;
 /// The maximum number of transfers that a reactor sends at a time, and that it receives. Metadata
-/// snapshots are exempt.
+/// snapshots are exempt, and so are incoming snapshots of one chunk.
 const TRANSFERS_MAX: usize = 4;
 /// The maximum number of outgoing transfers of one kind: for moves, or for lagging replicas. A
 /// lagging replica thus never waits for slow moves, and moves never wait for replicas on a full

@@ -1,10 +1,11 @@
 //! Connects outgoing transfers to their replicas, and throttles those that move replicas.
 
 use bytes::Bytes;
+use raft::ProgressState;
 use raft::eraftpb::Message;
 
 use super::Snapshots;
-use super::send::SenderAction;
+use super::send::{SenderAction, is_move};
 use crate::admission::background::Work;
 use crate::context::Context;
 use crate::context::io::Lane;
@@ -14,27 +15,57 @@ use crate::store::ColumnFamily;
 use crate::wire::{PeerMessage, SnapshotAck, Target};
 
 impl Snapshots {
-    /// Starts the transfer that a `MsgSnapshot` from Raft asks for.
+    /// Starts or queues the transfer that a `MsgSnapshot` from Raft asks for.
     pub fn send_snapshot(&mut self, cx: &mut Context, id: GroupId, message: Message) {
-        let Some(replica) = cx.replicas.get(&id) else {
+        let target = ReplicaId(message.to);
+        self.senders.cancel_queued(id, target);
+        if self.catch_up_instead_of_snapshot(cx, id, target) {
+            return;
+        }
+        let replica = cx.replicas.get(&id);
+        if replica.is_some_and(|replica| is_move(replica.state(), target))
+            && !self.senders.is_sending(id, target)
+        {
+            self.senders.enqueue(id, message);
+            self.begin_queued(cx);
+        } else {
+            self.begin_transfer(cx, id, message);
+        }
+    }
+
+    /// Starts as many queued transfers as the limits allow, and drops those that Raft no longer
+    /// waits for.
+    fn begin_queued(&mut self, cx: &mut Context) {
+        while let Some((id, message)) = self.senders.dequeue() {
+            let is_awaited = cx.replicas.get(&id).is_some_and(|replica| {
+                let group = &replica.group;
+                let progress = group.progress(ReplicaId(message.to));
+                group.is_leader()
+                    && group.term() == message.term
+                    && progress.is_some_and(|it| it.state == ProgressState::Snapshot)
+            });
+            if is_awaited {
+                self.begin_transfer(cx, id, message);
+            }
+        }
+    }
+
+    fn begin_transfer(&mut self, cx: &mut Context, id: GroupId, message: Message) {
+        let origin = cx.origin();
+        let Some(replica) = cx.replicas.get_mut(&id) else {
             return;
         };
         let Some(to) = replica.group.node_of(&message) else {
             return;
         };
-        let target = ReplicaId(message.to);
-        let state = replica.state().clone();
-        if self.catch_up_instead_of_snapshot(cx, id, target) {
-            return;
-        }
-        cx.counts.snapshots_sent += 1;
-        let origin = cx.origin();
+        let (target, out) = (ReplicaId(message.to), &mut cx.outbox.outputs);
         if self
             .senders
-            .begin(message, to, &state, origin, cx.now, &mut cx.outbox.outputs)
+            .begin(message, to, replica.state(), origin, cx.now, out)
         {
+            cx.counts.snapshots_sent += 1;
             self.start_catch_up(cx, id, target);
-        } else if let Some(replica) = cx.replicas.get_mut(&id) {
+        } else {
             replica.group.snapshot_failed(target);
         }
     }
@@ -66,6 +97,10 @@ impl Snapshots {
     pub fn on_ack(&mut self, cx: &mut Context, ack: &SnapshotAck) {
         let actions = self.senders.on_ack(ack, cx.now, &mut cx.outbox.outputs);
         execute_sender_actions(cx, actions);
+        // The receiver would probably reject the next transfers too, so they wait for the tick.
+        if !ack.rejected {
+            self.begin_queued(cx);
+        }
     }
 
     /// Handles timeouts and resumes waiting transfers. Transfers end first, because the catch-up
@@ -77,6 +112,7 @@ impl Snapshots {
         execute_sender_actions(cx, actions);
         self.tick_catch_up(cx);
         self.throttle_moves(cx);
+        self.begin_queued(cx);
         self.receivers.tick(cx.now, &mut cx.outbox.outputs);
     }
 
@@ -84,8 +120,8 @@ impl Snapshots {
     fn throttle_moves(&mut self, cx: &mut Context) {
         let state = &cx.view.state;
         let sends = self.senders.is_limited();
-        self.repairs =
-            sends && plan::in_progress(state).any(|group| plan::needs_repair(state, group));
+        let mut moving = cx.view.moving.iter().filter_map(|id| cx.view.group(*id));
+        self.repairs = sends && moving.any(|group| plan::needs_repair(state, group));
         let settings = state.cluster.settings.as_ref();
         let limit = settings.map_or(0, |settings| settings.move_bytes_per_second);
         let (reactor, reactors) = (cx.config.reactor, cx.config.reactors);

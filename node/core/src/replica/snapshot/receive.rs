@@ -14,6 +14,16 @@ use crate::store::ColumnFamily;
 use crate::time::Now;
 use crate::wire::{SnapshotAck, SnapshotChunk};
 
+/// The memory of a node's snapshots that wait for their installation, in bytes. The scheduler does
+/// not bound it, because its sizes are estimates that omit unflushed data.
+const INSTALLING_BYTES_MAX: usize = 16 << 20;
+/// The least that such a snapshot counts, which bounds their number, in bytes.
+const CHARGE_MIN: usize = 64 << 10;
+/// The most that it counts, in bytes. The engine stages larger snapshots in files.
+const CHARGE_MAX: usize = 4 << 20;
+/// The memory of a staged row besides its key and value, in bytes.
+const ROW_BYTES: usize = 64;
+
 /// An incoming snapshot.
 #[derive(Debug)]
 pub struct IncomingSnapshot {
@@ -23,6 +33,8 @@ pub struct IncomingSnapshot {
     /// Chunks that arrived out of order, by number. There are fewer than the window size.
     early: BTreeMap<u64, SnapshotChunk>,
     pub stage: u64,
+    /// The size of the staged rows, in bytes.
+    pub bytes: usize,
     last_message_us: u64,
     /// The rows that the core also keeps in memory: the dedup table and the intents.
     pub kept: Vec<(ColumnFamily, Bytes, Bytes)>,
@@ -53,6 +65,7 @@ impl IncomingSnapshot {
                 // version.
                 let _ = self.metadata.put_row(&pair.key, Some(pair.value.clone()));
             }
+            self.bytes += pair.key.len() + pair.value.len() + ROW_BYTES;
             pairs.push((keyspace, pair.key, pair.value));
         }
         if !pairs.is_empty() {
@@ -74,6 +87,8 @@ impl IncomingSnapshot {
 #[derive(Debug, Default)]
 pub struct Receivers {
     receiving: BTreeMap<GroupId, IncomingSnapshot>,
+    /// By group: the memory of a snapshot that waits for its installation, in bytes.
+    installing: BTreeMap<GroupId, usize>,
     next_stage: u64,
 }
 
@@ -111,7 +126,9 @@ impl Receivers {
             // A new transfer replaces the group's previous one.
             let mut others: Vec<GroupId> = self.receiving.keys().copied().collect();
             others.retain(|other| *other != group && *other != GroupId::META);
-            let is_taken = group != GroupId::META && others.len() >= TRANSFERS_MAX;
+            // A snapshot of one chunk is complete at once, so it takes no place here.
+            let needs_place = group != GroupId::META && chunk.message.is_none();
+            let is_taken = needs_place && others.len() >= TRANSFERS_MAX;
             if chunk.number != 0 || is_taken {
                 return Received::Rejected(rejection);
             }
@@ -124,6 +141,7 @@ impl Receivers {
                 next: 0,
                 early: BTreeMap::new(),
                 stage,
+                bytes: 0,
                 last_message_us: now.mono_us,
                 kept: Vec::new(),
                 metadata: MetaState::default(),
@@ -159,6 +177,23 @@ impl Receivers {
             ..rejection
         };
         Received::Staged(ack, message)
+    }
+
+    /// Whether a group's snapshot may begin on one of a node's `reactors`, given the memory of
+    /// those that wait for their installation.
+    pub fn has_memory_for(&self, group: GroupId, reactors: u32) -> bool {
+        let limit = INSTALLING_BYTES_MAX / reactors as usize;
+        group == GroupId::META || self.installing.values().sum::<usize>() < limit
+    }
+
+    /// Counts a snapshot of this many bytes until [`Self::on_installed`].
+    pub fn on_installing(&mut self, group: GroupId, bytes: usize) {
+        self.installing
+            .insert(group, bytes.clamp(CHARGE_MIN, CHARGE_MAX));
+    }
+
+    pub fn on_installed(&mut self, group: GroupId) {
+        self.installing.remove(&group);
     }
 
     /// The replica state of a fully received snapshot.
@@ -258,6 +293,21 @@ mod tests {
         let begun = (first..first + 9).filter(|group| begins(*group)).count();
         assert_eq!(begun, TRANSFERS_MAX);
         assert!(begins(GroupId::META.0));
+    }
+
+    #[test]
+    fn snapshot_of_one_chunk_ignores_transfer_limit() {
+        let (mut receivers, mut out) = (Receivers::default(), Vec::new());
+        let mut begins = |group, last| {
+            let chunk = SnapshotChunk {
+                group,
+                ..chunk(0, last)
+            };
+            let received = receivers.on_chunk(NodeId(2), chunk, 1, Now::default(), &mut out);
+            matches!(received, Received::Staged(..))
+        };
+        assert!(!(10..20).all(|group| begins(group, false)));
+        assert!(begins(20, true));
     }
 
     #[test]

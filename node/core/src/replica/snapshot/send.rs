@@ -77,6 +77,11 @@ impl OutgoingSnapshot {
     }
 }
 
+/// Whether a snapshot for the replica `to` is part of a move: the replica is a partition's learner.
+pub fn is_move(state: &ReplicaState, to: ReplicaId) -> bool {
+    state.group() != GroupId::META && state.learners.contains(&to.0)
+}
+
 /// A reactor's outgoing snapshots.
 #[derive(Debug, Default)]
 pub struct Senders {
@@ -85,6 +90,9 @@ pub struct Senders {
     /// Completed transfers, with the time at which to notify Raft, in monotonic µs.
     done: Vec<(u64, GroupId, ReplicaId)>,
     throttle: RateLimit,
+    /// The moves that wait for their turn, oldest first, each with Raft's request. A replica has at
+    /// most one.
+    queued: VecDeque<(GroupId, eraftpb::Message)>,
     /// By led group: the bytes that learners have acknowledged.
     moved: BTreeMap<GroupId, u64>,
 }
@@ -177,6 +185,35 @@ impl Senders {
             .retain(|(_, of, receiver)| (*of, *receiver) != (group, to));
     }
 
+    /// Queues the transfer for a move. If it failed instead, Raft would ask again only after its
+    /// next heartbeat.
+    pub fn enqueue(&mut self, group: GroupId, message: eraftpb::Message) {
+        self.cancel_done_notice(group, ReplicaId(message.to));
+        self.queued.push_back((group, message));
+    }
+
+    /// Drops the queued transfer to a replica, because Raft has made a new request.
+    pub fn cancel_queued(&mut self, group: GroupId, to: ReplicaId) {
+        self.queued
+            .retain(|(of, message)| (*of, message.to) != (group, to.0));
+    }
+
+    /// Removes and returns the oldest queued transfer, if it may begin now. A small snapshot has
+    /// only one piece, so the bandwidth limit must apply to its beginning.
+    pub fn dequeue(&mut self) -> Option<(GroupId, eraftpb::Message)> {
+        if self.throttle.is_blocking() || !self.has_room(true) {
+            return None;
+        }
+        self.queued.pop_front()
+    }
+
+    /// Whether another transfer of a partition may begin, for a move or for a lagging replica.
+    fn has_room(&self, is_move: bool) -> bool {
+        let others = || self.sending.values().filter(|s| s.group != GroupId::META);
+        let same_kind = others().filter(|s| s.is_move == is_move).count();
+        others().count() < TRANSFERS_MAX && same_kind < TRANSFERS_PER_KIND_MAX
+    }
+
     /// Starts a transfer of the state as of this point in the outputs. Returns false if too many
     /// transfers are running.
     pub fn begin(
@@ -192,11 +229,8 @@ impl Senders {
         if self.is_sending(state.group(), replica) {
             return true;
         }
-        let is_small = state.group() == GroupId::META;
-        let is_move = !is_small && state.learners.contains(&replica.0);
-        let others = || self.sending.values().filter(|s| s.group != GroupId::META);
-        let same_kind = others().filter(|s| s.is_move == is_move).count();
-        if !is_small && (others().count() >= TRANSFERS_MAX || same_kind >= TRANSFERS_PER_KIND_MAX) {
+        let is_move = is_move(state, replica);
+        if state.group() != GroupId::META && !self.has_room(is_move) {
             return false;
         }
         self.cancel_done_notice(state.group(), replica);
@@ -363,9 +397,14 @@ impl Senders {
         (all, moves.map(|s| s.acknowledged).sum())
     }
 
-    /// Whether any running transfer is subject to the bandwidth limit.
+    /// Forgets the bytes of a group that this reactor no longer leads.
+    pub fn forget_moved_bytes(&mut self, group: GroupId) {
+        self.moved.remove(&group);
+    }
+
+    /// Whether any running or queued transfer is subject to the bandwidth limit.
     pub fn is_limited(&self) -> bool {
-        self.sending.values().any(OutgoingSnapshot::is_limited)
+        !self.queued.is_empty() || self.sending.values().any(OutgoingSnapshot::is_limited)
     }
 
     /// How full the pipelines of moves are, from 0 to 100. A piece is in the pipeline from the
@@ -426,7 +465,6 @@ impl Senders {
         now: Now,
         out: &mut Vec<Output>,
     ) -> Vec<SenderAction> {
-        self.moved.retain(|group, _| leads(*group));
         let mut sent = Vec::new();
         let mut ended = Vec::new();
         for (transfer, sending) in &mut self.sending {
@@ -644,6 +682,55 @@ mod tests {
         }
         let mut senders = Senders::default();
         assert!(begins(&mut senders, GroupId::META, 1) && !senders.is_limited());
+    }
+
+    #[test]
+    fn queued_moves_begin_in_order_within_the_limits() {
+        let (mut senders, mut out) = (Senders::default(), Vec::new());
+        let limit = 64 << 10;
+        senders.throttle(limit, now(1_000_000), &mut out);
+        for group in 10..20 {
+            senders.enqueue(GroupId(group), message());
+        }
+        senders.cancel_queued(GroupId(11), ReplicaId(7));
+        let begin = |senders: &mut Senders| {
+            let mut begun = Vec::new();
+            while let Some((group, message)) = senders.dequeue() {
+                let state = ReplicaState {
+                    group: group.0,
+                    learners: vec![7],
+                    ..state()
+                };
+                assert!(senders.begin(message, NodeId(2), &state, 1, now(0), &mut Vec::new()));
+                begun.push(group.0);
+            }
+            begun
+        };
+        let finish_oldest = |senders: &mut Senders, bytes: u64| {
+            let transfer = *senders.sending.keys().next().unwrap();
+            let row = (
+                ColumnFamily::Data,
+                Bytes::new(),
+                vec![0; bytes as usize].into(),
+            );
+            senders.on_piece(
+                transfer,
+                vec![row],
+                true,
+                &state(),
+                0,
+                now(0),
+                &mut Vec::new(),
+            );
+            senders.on_ack(&ack(transfer, 1), now(0), &mut Vec::new());
+        };
+        assert_eq!(begin(&mut senders), [10, 12, 13]);
+        finish_oldest(&mut senders, 1);
+        assert_eq!(begin(&mut senders), [14]);
+        finish_oldest(&mut senders, limit);
+        assert_eq!(begin(&mut senders), [0; 0], "the bandwidth is used up");
+        senders.throttle(limit, now(2_000_000), &mut out);
+        assert_eq!(begin(&mut senders), [15]);
     }
 
     #[test]

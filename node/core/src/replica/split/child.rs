@@ -6,7 +6,7 @@ use crate::consensus::GroupLog;
 use crate::context::Context;
 use crate::context::io::Output;
 use crate::context::replicas::StateMachine;
-use crate::ids::{GroupId, NodeId, ReplicaId};
+use crate::ids::{NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
 use crate::partition::command::{DedupEntry, ReplicaState, replica_key, replica_ranges};
@@ -153,19 +153,8 @@ fn may_exist(cx: &Context, state: &ReplicaState) -> bool {
             let mut named = record.members.iter().chain(&record.target);
             record.member_version < state.member_version || named.any(|m| m.replica == replica.0)
         }
-        None => id.0 >= cx.view.state.cluster.next_group || is_pending_child(cx, id),
+        None => id.0 >= cx.view.state.cluster.next_group || cx.view.is_pending_child(id),
     }
-}
-
-/// Whether a pending split will create this group.
-pub fn is_pending_child(cx: &Context, child: GroupId) -> bool {
-    let splits = cx
-        .view
-        .state
-        .groups
-        .values()
-        .filter_map(|g| g.split.as_ref());
-    splits.into_iter().any(|split| split.child == child.0)
 }
 
 /// The log with which a child continues: its own if that was initialized, and otherwise a new

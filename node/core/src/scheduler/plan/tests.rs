@@ -1,13 +1,17 @@
 //! Tests which targets are set, and in which order, as nodes join, drain and fail.
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::meta::records::Settings;
 use crate::meta::wire::{GroupReport, NodeReport};
-use crate::scheduler::fixtures::{cluster, reports_with_leaders, settle, with_partitions, zone};
+use crate::scheduler::fixtures::{
+    cluster, next_targets, reports_with_leaders, settle, with_partitions, zone,
+};
+use crate::scheduler::planner::MOVES_PER_NODE;
 
 fn planned(state: &MetaState) -> Vec<Target> {
-    let ring = state.ring().unwrap();
-    next_targets(state, &ring, &reports_with_leaders(state), Now::default())
+    next_targets(state, &reports_with_leaders(state), Now::default())
 }
 
 #[test]
@@ -124,7 +128,7 @@ fn planned_nodes(
         mono_us: 0,
         wall_ms,
     };
-    let targets = next_targets(state, &state.ring().unwrap(), reports, now);
+    let targets = next_targets(state, reports, now);
     let target = targets.into_iter().find(|target| target.group == group);
     target.map(|target| target.nodes)
 }
@@ -340,8 +344,7 @@ fn leaderless_groups_use_no_move_slots() {
     }
     let mut alive = stuck.clone();
     alive.groups.retain(|id, _| !dead.contains(id));
-    let ring = stuck.ring().unwrap();
-    let planned_nodes = next_targets(&stuck, &ring, &reports_with_leaders(&alive), Now::default());
+    let planned_nodes = next_targets(&stuck, &reports_with_leaders(&alive), Now::default());
     assert!(!planned_nodes.is_empty());
     assert!(
         planned_nodes

@@ -20,6 +20,8 @@ use crate::store::{
 /// The maximum number of unflushed batches. Beyond it, the oldest become durable, as when an engine
 /// flushes a full memtable automatically.
 const UNFLUSHED_BATCHES_MAX: usize = 4096;
+/// The size of the largest small install, in bytes. It is so low that simulations have both kinds.
+const SMALL_INSTALL_BYTES_MAX: usize = 2 << 10;
 
 /// An in-memory store. Clones share the same simulated disk.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +38,7 @@ struct Disk {
     staged: BTreeMap<u64, Vec<(ColumnFamily, Bytes, Bytes)>>,
     checkpoints: BTreeMap<PathBuf, Content>,
     fault: Fault,
+    rejects_next_install: bool,
     corrupt: Vec<KeyRange>,
     space: Option<Space>,
 }
@@ -68,6 +71,11 @@ impl MemoryStore {
 
     pub fn set_fault(&self, fault: Fault) {
         self.disk.lock().fault = fault;
+    }
+
+    /// Makes the next small install fail for lack of space, although other writes still fit.
+    pub fn reject_next_install(&self) {
+        self.disk.lock().rejects_next_install = true;
     }
 
     /// Sets the value that [`Store::space`] returns. The default is 1 TiB, all of it free.
@@ -114,6 +122,20 @@ impl Disk {
         for batch in self.tail.drain(..count) {
             self.durable.apply(&batch);
         }
+    }
+
+    fn write_install(&mut self, stage: u64, clear: &[KeyRange], batch: &Batch) {
+        let staged = self.staged.remove(&stage).unwrap_or_default();
+        let mut all = Batch::default();
+        for range in clear {
+            self.corrupt.retain(|bad| !covers(range, bad));
+            all.delete_range(range.clone());
+        }
+        for (column_family, key, value) in staged {
+            all.put(column_family, key, value);
+        }
+        all.ops.extend_from_slice(&batch.ops);
+        self.write(&all);
     }
 
     fn write(&mut self, batch: &Batch) {
@@ -199,20 +221,25 @@ impl Store for MemoryStore {
     fn install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<()> {
         let mut disk = self.disk.lock();
         disk.fault.on_write()?;
-        let staged = disk.staged.remove(&stage).unwrap_or_default();
-        let mut all = Batch::default();
-        for range in clear {
-            disk.corrupt.retain(|bad| !covers(range, bad));
-            all.delete_range(range.clone());
-        }
-        for (column_family, key, value) in staged {
-            all.put(column_family, key, value);
-        }
-        all.ops.extend_from_slice(&batch.ops);
-        disk.write(&all);
+        disk.write_install(stage, clear, batch);
         let pending = disk.tail.len();
         disk.fold(pending);
         Ok(())
+    }
+
+    fn write_small_install(&self, stage: u64, clear: &[KeyRange], batch: &Batch) -> Result<bool> {
+        let mut disk = self.disk.lock();
+        let staged = disk.staged.get(&stage).into_iter().flatten();
+        let bytes: usize = staged.map(|(_, key, value)| key.len() + value.len()).sum();
+        if bytes > SMALL_INSTALL_BYTES_MAX {
+            return Ok(false);
+        }
+        disk.fault.on_write()?;
+        if std::mem::take(&mut disk.rejects_next_install) {
+            return Err(Error::Full("the install does not fit".into()));
+        }
+        disk.write_install(stage, clear, batch);
+        Ok(true)
     }
 
     fn unstage(&self, stage: u64) -> Result<()> {

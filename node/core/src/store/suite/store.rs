@@ -15,6 +15,7 @@ pub fn all<H: StoreHarness>(harness: &mut H, seeds: Range<u64>) {
     range_deletes(harness);
     flush_covers_all_column_families(harness);
     install_replaces_data_durably(harness);
+    small_installs_share_a_flush(harness);
     staged_data_is_invisible_and_discarded(harness);
     unsorted_staged_keys_are_rejected_or_sorted(harness);
     checkpoints_are_complete_stores(harness);
@@ -303,6 +304,27 @@ fn install_replaces_data_durably<H: StoreHarness>(harness: &mut H) {
             keys(&store, &everything(ColumnFamily::Data), false),
             ["a", "z"]
         );
+    }
+}
+
+fn small_installs_share_a_flush<H: StoreHarness>(harness: &mut H) {
+    let store = harness.fresh();
+    let old = batch(&[(ColumnFamily::Data, "a0", "old")]);
+    store.write(&old).expect("write");
+    let mut written = Vec::new();
+    for (stage, key, end, bytes) in [(1, "a", "b", 1), (2, "b", "c", 2 << 20), (3, "c", "d", 1)] {
+        let pair = (ColumnFamily::Data, key.into(), vec![0; bytes].into());
+        store.stage(stage, &[pair]).expect("stage");
+        let clear = [range(ColumnFamily::Data, key, end)];
+        let state = batch(&[(ColumnFamily::State, key, "applied")]);
+        let result = store.write_small_install(stage, &clear, &state);
+        written.push(result.expect("write a small install"));
+    }
+    assert_eq!(written, [true, false, true]);
+    store.flush().expect("flush");
+    let store = harness.crash(store, 0);
+    for column_family in [ColumnFamily::Data, ColumnFamily::State] {
+        assert_eq!(keys(&store, &everything(column_family), false), ["a", "c"]);
     }
 }
 

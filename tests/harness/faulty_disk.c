@@ -1,0 +1,77 @@
+/* Delays the syncs, reads and compactions below $FAULT_DIRECTORY, as $FAULT_FILE prescribes.
+   The file is mapped into memory, so a change applies at once and a healthy disk costs nothing.
+   The process tests and the benchmarks load this library with LD_PRELOAD. */
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <sys/prctl.h>
+#include <sys/uio.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { SYNCS, READS, COMPACTIONS, KINDS };
+/* A negative delay stalls the calls. `calls` counts those that were delayed or stalled. */
+static struct fault { int64_t delay_ms, calls; } *faults;
+static const char *directory;
+
+__attribute__((constructor)) static void map_faults(void) {
+  directory = getenv("FAULT_DIRECTORY");
+  int fd = open(getenv("FAULT_FILE"), O_RDWR | O_CREAT | O_CLOEXEC, 0644);
+  if (fd < 0 || ftruncate(fd, KINDS * sizeof *faults) != 0) abort();
+  faults = mmap(NULL, KINDS * sizeof *faults, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+  if (faults == MAP_FAILED) abort();
+  close(fd);
+}
+
+static int is_affected(int kind, int fd) {
+  char link[32], path[PATH_MAX], thread[16];
+  if (kind == COMPACTIONS && (prctl(PR_GET_NAME, thread) || strcmp(thread, "rocksdb:low"))) return 0;
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  ssize_t length = readlink(link, path, sizeof path), prefix = strlen(directory);
+  if (length < prefix || memcmp(path, directory, prefix) != 0) return 0;
+  /* A compaction also writes the manifest, for which flushes wait. */
+  return kind != COMPACTIONS || memcmp(path + length - 4, ".sst", 4) == 0;
+}
+
+static int64_t now_ms(void) {
+  struct timespec now;
+  clock_gettime(CLOCK_MONOTONIC, &now);
+  return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+static void delay(int kind, int fd) {
+  if (!faults || !__atomic_load_n(&faults[kind].delay_ms, __ATOMIC_RELAXED)) return;
+  int saved = errno;
+  if (is_affected(kind, fd)) {
+    __atomic_add_fetch(&faults[kind].calls, 1, __ATOMIC_RELAXED);
+    for (int64_t begin = now_ms();;) {
+      int64_t ms = __atomic_load_n(&faults[kind].delay_ms, __ATOMIC_RELAXED);
+      int64_t left = ms < 0 ? INT64_MAX : begin + ms - now_ms();
+      if (left <= 0) break;
+      usleep(1000 * (left < 20 ? left : 20));
+    }
+  }
+  errno = saved;
+}
+
+#define DELAYED(kind, type, name, parameters, arguments) \
+  type name parameters {                                 \
+    static type(*real) parameters;                       \
+    if (!real) real = dlsym(RTLD_NEXT, #name);           \
+    delay(kind, fd);                                     \
+    return real arguments;                               \
+  }
+DELAYED(SYNCS, int, fsync, (int fd), (fd))
+DELAYED(SYNCS, int, fdatasync, (int fd), (fd))
+DELAYED(COMPACTIONS, ssize_t, write, (int fd, const void *from, size_t n), (fd, from, n))
+DELAYED(READS, ssize_t, read, (int fd, void *to, size_t n), (fd, to, n))
+DELAYED(READS, ssize_t, readv, (int fd, const struct iovec *to, int n), (fd, to, n))
+DELAYED(READS, ssize_t, pread, (int fd, void *to, size_t n, off_t at), (fd, to, n, at))
+DELAYED(READS, ssize_t, pread64, (int fd, void *to, size_t n, off64_t at), (fd, to, n, at))
