@@ -3,7 +3,7 @@
 //!
 //! Each write carries the *floor* of its origin: the lowest number among the writes that the origin
 //! has not finished (Lee et al., "Implementing Linearizability at Large Scale and Low Latency",
-//! SOSP 2015). Nobody waits for an outcome below the floor, so the table drops it. The entry of the
+//! SOSP 2015). The origin needs no outcome below the floor, so the table drops it. The entry of the
 //! write then stands in for the dropped ones: it records the floor, and stays until their deadlines
 //! have passed too.
 //!
@@ -11,8 +11,9 @@
 //! In none of these cases can it be applied again, so an `ADD` never counts twice.
 //!
 //! The table is part of the replicated state: it is stored in the engine, and snapshots and splits
-//! carry it. An engine row stays while any of its entries is needed, so a table that was loaded from
-//! the engine may have additional, expired entries. Replicas therefore evict before they apply.
+//! carry it. An engine row stays while any of its entries is needed, so a table that was loaded
+//! from the engine may have additional, expired entries. Replicas therefore evict before they
+//! apply.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

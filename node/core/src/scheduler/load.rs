@@ -52,7 +52,7 @@ const HOT_RATIO: f64 = 1.25;
 /// A split relieves a reactor only if the partition has this fraction of the load that it leads.
 const REACTOR_SHARE_MIN: f64 = 0.125;
 /// A split shows in the reported busy times of a node's reactors within this time, in microseconds.
-const RELIEF_US: u64 = 5_000_000;
+const REACTOR_SPLIT_COOLDOWN_US: u64 = 5_000_000;
 
 /// An action of the load-based scheduler.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,7 +97,8 @@ pub struct LoadScheduler {
     moved_at_us: Option<u64>,
     /// The time since which each hot partition has overloaded its node, in microseconds.
     hot: BTreeMap<u64, u64>,
-    /// The nodes on which a reactor was relieved in the last [`RELIEF_US`], with that time.
+    /// The nodes on which a reactor was relieved in the last [`REACTOR_SPLIT_COOLDOWN_US`], with
+    /// that time.
     relieved: BTreeMap<u64, u64>,
     /// The cooldowns of recently split partitions.
     split_cooldowns: SplitCooldowns,
@@ -406,7 +407,8 @@ impl LoadScheduler {
         let mut hot = BTreeMap::new();
         let mut projected = None;
         self.hot_keys.clear();
-        self.relieved.retain(|_, at_us| now_us < *at_us + RELIEF_US);
+        self.relieved
+            .retain(|_, at_us| now_us < *at_us + REACTOR_SPLIT_COOLDOWN_US);
         let mut heaviest = led.to_vec();
         heaviest.retain(|(group, _, report)| may_split(group.id, load(report)));
         heaviest.sort_by(|a, b| load(b.2).total_cmp(&load(a.2)));
@@ -414,8 +416,9 @@ impl LoadScheduler {
         for (group, node, report) in &heaviest {
             let (partition_load, all) = (load(report), loads.get(node).map_or(0.0, |w| w.load));
             let overloads_node = all > mean * HOT_RATIO && partition_load > (all - mean) / 2.0;
-            let child_reactor = relief_for(group, *node, partition_load, reports, led, now_us)
-                .filter(|_| !self.relieved.contains_key(node));
+            let child_reactor =
+                idle_reactor_for(group, *node, partition_load, reports, led, now_us)
+                    .filter(|_| !self.relieved.contains_key(node));
             let is_hot = overloads_node || child_reactor.is_some();
             let heat = report.heat.as_ref();
             let nodes = if overloads_node {
@@ -470,7 +473,7 @@ impl LoadScheduler {
 
 /// Returns the idle reactor of `node` that should get half of a partition, if the partition has a
 /// considerable part in saturating its own.
-fn relief_for(
+fn idle_reactor_for(
     group: &GroupRecord,
     node: u64,
     partition_load: f64,
@@ -478,7 +481,9 @@ fn relief_for(
     led: &[(&GroupRecord, u64, &GroupReport)],
     now_us: u64,
 ) -> Option<ChildReactor> {
-    let idle = reports.reactors(node)?.relief_for(group.group(), now_us)?;
+    let idle = reports
+        .reactors(node)?
+        .idle_reactor_for(group.group(), now_us)?;
     let reactor = |group: &GroupRecord| reactor_of(group.group(), idle.reactors);
     let neighbours = led
         .iter()

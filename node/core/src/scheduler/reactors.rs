@@ -62,7 +62,7 @@ impl NodeReactors {
 
     /// Returns the reactor that should take over a part of `group`, if the group's own reactor is
     /// saturated and the node has both an idle reactor and the CPU time to run it.
-    pub fn relief_for(&self, group: GroupId, now_us: u64) -> Option<ChildReactor> {
+    pub fn idle_reactor_for(&self, group: GroupId, now_us: u64) -> Option<ChildReactor> {
         let has_spare_cpu =
             self.cpu_us.saturating_add(SPARE_CPU_US) <= u64::from(self.cores) * 1_000_000;
         // A reactor that is busy without using a CPU waits for the disk, which all of them share.
@@ -108,9 +108,12 @@ mod tests {
                 };
                 node.record(&report, 0);
             }
-            let relief = |now_us| node.relief_for(GroupId(4), now_us).map(|it| it.reactor);
-            assert_eq!(relief(0), expected, "{busy_percent:?} at {cpu_percent}");
-            assert_eq!(relief(FRESH_US), None);
+            let idle = |now_us| {
+                node.idle_reactor_for(GroupId(4), now_us)
+                    .map(|it| it.reactor)
+            };
+            assert_eq!(idle(0), expected, "{busy_percent:?} at {cpu_percent}");
+            assert_eq!(idle(FRESH_US), None);
         }
     }
 
