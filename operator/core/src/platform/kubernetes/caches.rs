@@ -111,6 +111,9 @@ impl<K: Kind> Cache<K> {
                 // Managed fields make up more than half of an object.
                 object.managed_fields_mut().clear();
                 prune(object);
+                // A parsed list has room for at least four elements, and a container or a volume
+                // takes kilobytes. The lists of a copy have no spare room.
+                *object = object.clone();
             })
             // A name is indexed before its object is stored, and removed after it is deleted.
             .inspect_ok(move |event| {
