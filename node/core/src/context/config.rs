@@ -1,7 +1,7 @@
 //! The configuration of a reactor.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use super::reservations::RangeReservations;
 use crate::admission::Controller;
@@ -10,8 +10,17 @@ use crate::health::Monitor;
 use crate::ids::NodeId;
 use crate::meta_replica::IndexPhases;
 use crate::partition::consumers::STREAM_RETENTION_MS;
-use crate::replica::flush::SharedFlushes;
 use crate::scheduler::balance::BALANCE_DELAY_US;
+
+/// What the reactors of a node share to flush together. It decides only when they ask for flushes,
+/// so durability does not depend on it.
+#[derive(Debug, Default)]
+pub struct SharedFlushes {
+    /// The number of flushes that reactors have started, without those that they only joined.
+    pub(crate) started: AtomicU64,
+    /// The bytes that all reactors have written to the engine since then, as of their last ticks.
+    pub(crate) engine_bytes: AtomicUsize,
+}
 
 /// The startup configuration of a reactor.
 #[derive(Clone, Debug)]

@@ -36,7 +36,7 @@ mod tick;
 mod views;
 
 pub use crate::admission::snapshot_bandwidth::SnapshotBandwidth;
-pub use crate::context::config::{Config, LeaderlessTuning, RegionTuning, Tuning};
+pub use crate::context::config::{Config, LeaderlessTuning, RegionTuning, SharedFlushes, Tuning};
 pub use crate::context::counts::Counts;
 pub use crate::context::io::{self, Fatal, Input, Lane, MetaError, Output, Request};
 pub use crate::context::log_batch::APPENDS_MAX;
@@ -45,7 +45,7 @@ pub use crate::gateway::{BELOW_FLOOR, GATEWAY_STEP_US};
 pub use crate::meta_replica::{
     BlockedSplits, IndexBuild, IndexPhases, SchedulerStatus, ScrubProgress,
 };
-pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX, SharedFlushes};
+pub use crate::replica::flush::{FLUSH_ENGINE_BYTES, LOGS_MAX};
 pub use crate::replica::recover::Error as RecoverError;
 
 use crate::changefeed::ChangefeedWorker;

@@ -10,7 +10,7 @@
 //! joins too late therefore gets a flush of its own.
 
 use std::cmp::Reverse;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use super::snapshot::Snapshots;
 use crate::context::Context;
@@ -49,16 +49,6 @@ pub const LOGS_MAX: usize = 4;
 
 type AppliedIndexes = Vec<(GroupId, ReplicaId, u64)>;
 
-/// What the reactors of a node share to flush together. It decides only when they ask for flushes,
-/// so durability does not depend on it.
-#[derive(Debug, Default)]
-pub struct SharedFlushes {
-    /// The number of flushes that reactors have started, without those that they only joined.
-    started: AtomicU64,
-    /// The bytes that all reactors have written to the engine since then, as of their last ticks.
-    engine_bytes: AtomicUsize,
-}
-
 /// Decides when a reactor flushes the engine.
 #[derive(Debug, Default)]
 pub struct FlushPolicy {
@@ -72,7 +62,7 @@ pub struct FlushPolicy {
     flushed_applied: u64,
     /// Whether the runtime has asked for a flush since then.
     is_requested: bool,
-    /// The last value of [`SharedFlushes::started`] that this reactor has seen.
+    /// The last number of the node's started flushes that this reactor has seen.
     seen: u64,
     /// The bytes in the logs at the first tick. Counting them takes a pass over all replicas.
     recovered: Option<usize>,
