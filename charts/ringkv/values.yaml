@@ -47,9 +47,10 @@ serviceAccount:
   name: ""
   annotations: {}
 
+# The operator needs up to 256 MiB for 1,000 clusters of three nodes.
 resources:
   requests: {cpu: 50m, memory: 64Mi}
-  limits: {memory: 256Mi}
+  limits: {memory: 512Mi}
 
 # Limits how many operator pods can be evicted at once, for example by `kubectl drain`.
 podDisruptionBudget:

@@ -3,10 +3,8 @@
 import json
 import shutil
 import signal
-import socket
 import subprocess
 import time
-from contextlib import ExitStack
 
 import pytest
 
@@ -16,6 +14,7 @@ from harness.binaries import binary
 from harness.client import create_table, dynamodb_streams
 from harness.cluster import Cluster
 from harness.load import Load
+from harness.ports import free_ports
 from harness.process import Process, is_alive
 from harness.regions import Region, World, add_replica, wait_until_identical
 from harness.wait import eventually
@@ -78,10 +77,8 @@ def start_node(rides, name, **options):
 def move_to_free_ports(copy, original, name):
     """Rewrites the configuration of a copied node. It still has the addresses of the original."""
     config = json.loads(json.dumps(copy.config(name)).replace(str(original.dir), str(copy.dir)))
-    with ExitStack() as stack:
-        for network in config["listen"]:
-            listener = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-            config["listen"][network] = f"127.0.0.1:{listener.getsockname()[1]}"
+    ports = free_ports(len(config["listen"]))
+    config["listen"] = {network: f"127.0.0.1:{port}" for network, port in zip(config["listen"], ports, strict=True)}
     config["advertise"] = {network: config["listen"][network] for network in config["advertise"]}
     (copy.node_dir(name) / "node.json").write_text(json.dumps(config))
 

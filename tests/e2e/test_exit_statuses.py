@@ -27,6 +27,7 @@ from harness.binaries import REPOSITORY, binary, clean_environment, log_messages
 from harness.client import create_table, dynamodb
 from harness.dev import Dev
 from harness.disk import Disk
+from harness.ports import free_ports
 from harness.process import STARTED, Process, is_alive
 from harness.wait import eventually
 
@@ -131,8 +132,7 @@ def test_invalid_node_configuration(tmp_path):
 
 
 def test_node_serves_and_exits_cleanly_with_unwritable_output():
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        address = f"127.0.0.1:{free.getsockname()[1]}"
+    address = f"127.0.0.1:{free_ports(1)[0]}"
     command = [binary("kv-node"), "dev", "--in-memory", "--listen", address]
     with open("/dev/full", "wb") as full:
         node = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=full, stderr=full, env=clean_environment())

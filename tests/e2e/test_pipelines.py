@@ -19,8 +19,9 @@ from harness.client import ApiError, RawClient, create_table
 from harness.kafka import USER, Kafka
 from harness.metrics import expressions, family, parse_openmetrics, selectors
 from harness.pipelines import Changes, Pipeline, Webhook, create_source
+from harness.ports import free_ports
 from harness.process import Process
-from harness.s3 import KEY, S3, _free_ports
+from harness.s3 import KEY, S3
 from harness.wait import eventually
 from test_access import connect, declare, environment
 from test_leaderless import definition
@@ -476,7 +477,7 @@ def test_objects_hold_each_change_once_through_faults(rides, tmp_path, seed):
 
 
 def test_the_example_pushes_changes_to_websocket_clients(dev, tmp_path):
-    node, (port,) = dev(), _free_ports(1)
+    node, (port,) = dev(), free_ports(1)
     create_source(node.client(), TABLE, keys=(("rider", "S"), ("booked", "N")))
     Process((sys.executable, "-u", REPOSITORY / "examples/pipelines/push.py", port), tmp_path / "push.log").wait_for_line("Running on")
     spec = example("webhook.yaml")

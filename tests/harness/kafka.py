@@ -5,8 +5,8 @@ import json
 import subprocess
 
 from .binaries import clean_environment, system
+from .ports import free_ports
 from .process import Process
-from .s3 import _free_ports
 from .suites import CLIENTS, cached, fetch_jars, run_build_step
 
 USER = {"username": "pipeline", "password": "first-secret"}
@@ -29,7 +29,7 @@ class Kafka:
     def __init__(self, root):
         self.root, self.ca, self.java, self.starts = root, root / "ca.crt", (*JAVA, "-cp", _class_path()), 0
         root.mkdir()
-        self.plain, self.secure, controller = (f"127.0.0.1:{port}" for port in _free_ports(3))
+        self.plain, self.secure, controller = (f"127.0.0.1:{port}" for port in free_ports(3))
         self._issue_certificate()
         listeners = f"PLAINTEXT://{self.plain},SASL_SSL://{self.secure}"
         settings = {

@@ -3,7 +3,6 @@
 import functools
 import json
 import os
-import socket
 from pathlib import Path
 
 import boto3
@@ -11,6 +10,7 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from .binaries import REPOSITORY, system
+from .ports import free_ports
 from .process import Process
 from .wait import eventually
 
@@ -24,14 +24,6 @@ BUCKETS = ("backups", "exchange", "forbidden")
 def _program():
     packages = system(REPOSITORY / "scripts/setup", "seaweedfs", seconds=900, env=dict(os.environ))
     return Path(packages.splitlines()[-1]) / "bin/weed"
-
-
-def _free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [one.getsockname()[1] for one in sockets]
-    for one in sockets:
-        one.close()
-    return ports
 
 
 def _identity(name, key_id, secret, actions):
@@ -49,7 +41,7 @@ class S3:
         identities = [_identity(f"nodes-{n}", *key.values(), actions) for n, key in enumerate((KEY, SECOND_KEY))]
         (root / "s3.json").write_text(json.dumps({"identities": [*identities, _identity("test", "test", "test", ["Admin"])]}))
         names = [f"{part}.port{kind}" for part in ("master", "volume", "filer", "s3") for kind in ("", ".grpc")]
-        ports = dict(zip([*names, "s3.port.https"], _free_ports(len(names) + 1), strict=True))
+        ports = dict(zip([*names, "s3.port.https"], free_ports(len(names) + 1), strict=True))
         options = ports | {
             "ip": address,
             "dir": root / "data",

@@ -2,13 +2,13 @@
 
 import re
 import shutil
-import socket
 import subprocess
 from contextlib import closing
 from http.client import HTTPException
 
 from harness.binaries import REPOSITORY
 from harness.client import RawClient
+from harness.ports import free_ports
 from harness.process import Process
 from harness.wait import eventually
 
@@ -18,12 +18,6 @@ def jar_directory():
     result = subprocess.run([REPOSITORY / "scripts" / "baselines", "dynamodb-local"], capture_output=True, text=True, timeout=600, check=False)
     assert result.returncode == 0, f"cannot download DynamoDB Local: {result.stderr}"
     return result.stdout.strip()
-
-
-def free_port():
-    with socket.socket() as listener:
-        listener.bind(("127.0.0.1", 0))
-        return listener.getsockname()[1]
 
 
 def is_serving(address):
@@ -59,7 +53,7 @@ class Local:
     def __init__(self, tmp_path):
         java = shutil.which("java")
         assert java, "DynamoDB Local needs Java 17, which is missing"
-        jars, port = jar_directory(), free_port()
+        jars, (port,) = jar_directory(), free_ports(1)
         main = "com.amazonaws.services.dynamodbv2.local.main.ServerRunner"
         command = (java, f"-Djava.library.path={jars}", "-cp", f"{jars}/*", main, "-inMemory", "-port", str(port))
         self.process = Process(command, tmp_path / "dynamodb-local.log", cwd=tmp_path)

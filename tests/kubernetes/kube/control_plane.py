@@ -6,9 +6,8 @@ unschedulable. It needs no Docker, and leaves most of a small machine's CPU to t
 
 import json
 import secrets
-import socket
-from contextlib import ExitStack
 
+from harness.ports import free_ports
 from harness.process import Process
 from harness.wait import eventually
 
@@ -24,12 +23,6 @@ AUDIT_POLICY = {
 }
 #: With the default rate limits, handling three thousand pods would dominate the run time.
 UNTHROTTLED = ("--kube-api-qps=500", "--kube-api-burst=500")
-
-
-def free_ports(count):
-    with ExitStack() as stack:
-        listeners = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [listener.getsockname()[1] for listener in listeners]
 
 
 class ControlPlane(Kubernetes):

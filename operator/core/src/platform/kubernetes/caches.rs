@@ -105,7 +105,7 @@ impl<K: Kind> Cache<K> {
         let cache = Self::new(store);
         let (before, after) = (cache.clone(), cache.clone());
         let selector = format!("{}={}", names::MANAGED_BY, names::OPERATOR);
-        let events = watcher(api, watcher::Config::default().labels(&selector))
+        let events = watcher(api, watches::config().labels(&selector))
             .default_backoff()
             .modify(move |object: &mut K| {
                 // Managed fields make up more than half of an object.

@@ -74,6 +74,13 @@ where
     })
 }
 
+/// Returns the settings that all watches share. A page of the initial list is parsed as a whole,
+/// with its managed fields, so the page size determines the operator's peak memory.
+#[must_use]
+pub fn config() -> watcher::Config {
+    watcher::Config::default().page_size(50)
+}
+
 /// An object that cannot be deserialized, for example because it has fields of a newer CRD.
 #[derive(Debug)]
 pub struct Unreadable {
@@ -93,7 +100,7 @@ pub fn readable<K>(
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + Send + 'static,
 {
-    watcher(api, watcher::Config::default())
+    watcher(api, config())
         .default_backoff()
         .try_filter_map(move |event| future::ready(Ok(read(event, blank, &on_unreadable))))
 }
