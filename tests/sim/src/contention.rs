@@ -12,17 +12,16 @@
 mod partitions;
 
 use bytes::Bytes;
-use kv_core::api::{Action, Operation, Write};
+use kv_core::api::{Action, Operation};
 use kv_core::meta::records::{Index, KeyAttribute, Table, TableState};
 use kv_core::meta::wire::{Change, IndexChange, NodeChange, NodeEvent, UpdateTable};
 use kv_core::reactor::{IndexBuild, Input, Request};
 use kv_core::store::{ColumnFamily, KeyRange, Reader as _};
 use kv_model::encoding::item;
-use kv_model::encoding::key::{ITEM_INDEX, Part, partition_key, row_key, token};
 use kv_model::value::{AttributeValue, Item};
 
 use super::schedule::{Plan, Scenario};
-use super::workload::{ACCOUNT, EXPIRY, caller, number};
+use super::workload::{ACCOUNT, EXPIRY, caller, number, write_to};
 use super::world::World;
 use super::{Options, Outcome, bootstrap, growth};
 
@@ -241,16 +240,7 @@ impl World {
         let Some(table) = self.table() else {
             return;
         };
-        let name = id.to_string();
-        let hash = partition_key(&[Part::S(&name)]);
-        let key: Item = [("pk".to_owned(), AttributeValue::S(name))].into();
-        let write = Write {
-            table: table.id,
-            row: row_key(table.id, token(&hash), &hash, ITEM_INDEX, &[]).into(),
-            key: item::encode(&key),
-            action: Some(action(key)),
-            ..Default::default()
-        };
+        let write = write_to(table.id, id.to_string(), action);
         let request = Request {
             token: 0,
             caller: caller(),

@@ -4,12 +4,16 @@
 //! The snapshot of that partition takes so long that the Raft log is truncated in the meantime.
 //! When it completes, the learner lags far more than a promotion allows.
 
+use kv_core::api::{Action, Operation};
 use kv_core::meta::MetaState;
 use kv_core::meta::wire::Change;
+use kv_core::reactor::{Input, Request};
+use kv_model::AttributeValue;
+use kv_model::encoding::item;
 
 use super::bootstrap;
 use super::schedule::{Fault, OperatorRequest, Plan, Scenario};
-use super::workload::ACCOUNT;
+use super::workload::{ACCOUNT, caller, write_to};
 use super::world::{Event, World};
 
 const SECOND: u64 = 1_000_000;
@@ -18,6 +22,10 @@ const NODES: u64 = 5;
 const TABLE: &str = "growth";
 /// The time at which the writes begin, in µs.
 pub const BEGINS_US: u64 = 3 * SECOND;
+/// From this time until the replication factor is raised, the table also receives about 40 large
+/// items, which make its snapshot take several seconds. In µs.
+const FILLS_US: u64 = 8 * SECOND;
+const ITEM_BYTES: usize = 4_000;
 /// The time at which the replication factor is raised, in µs. The table has its initial replicas by
 /// then.
 const GROWS_US: u64 = 10 * SECOND;
@@ -81,8 +89,11 @@ impl World {
         self.push(self.at_us + PAUSE_US, Event::Growth);
         let node = 1 + self.random.below(self.plan.nodes);
         let view = self.node(node).view.clone();
-        if view.state.table_named(ACCOUNT, TABLE).is_some() {
+        if let Some(table) = view.state.table_named(ACCOUNT, TABLE) {
             self.churn_write(node, &view, TABLE);
+            if (FILLS_US..GROWS_US).contains(&self.at_us) && self.random.chance(40) {
+                self.put_large_item(node, table.id);
+            }
         } else if self.random.chance(10) {
             let mut change = bootstrap::create_table(TABLE, u64::MAX, 1);
             if let Change::CreateTable(table) = &mut change {
@@ -91,5 +102,19 @@ impl World {
             }
             self.send_meta_request(node, 0, change);
         }
+    }
+
+    fn put_large_item(&mut self, node: u64, table: u64) {
+        let write = write_to(table, self.at_us.to_string(), |mut key| {
+            key.insert("v".to_owned(), AttributeValue::S("v".repeat(ITEM_BYTES)));
+            Action::Put(item::encode(&key))
+        });
+        let request = Request {
+            token: 0,
+            caller: caller(),
+            operation: Operation::Write(write),
+            deadline_us: self.nodes[node as usize - 1].clock.mono_us(self.at_us) + 2 * SECOND,
+        };
+        self.deliver(node, 0, Input::Request(request));
     }
 }

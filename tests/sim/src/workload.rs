@@ -473,6 +473,19 @@ impl Workload {
     }
 }
 
+/// Returns a write to the item whose partition key is `name`. `action` receives the item's key.
+pub fn write_to(table: u64, name: String, action: impl FnOnce(kv_model::Item) -> Action) -> Write {
+    let hash = partition_key(&[Part::S(&name)]);
+    let key: kv_model::Item = [("pk".to_owned(), AttributeValue::S(name))].into();
+    Write {
+        table,
+        row: row_key(table, token(&hash), &hash, ITEM_INDEX, &[]).into(),
+        key: item::encode(&key),
+        action: Some(action(key)),
+        ..Default::default()
+    }
+}
+
 pub fn caller() -> api::Caller {
     api::Caller {
         principal: "client".to_owned(),
