@@ -23,6 +23,7 @@ TUTORIALS = [
     "docs/getting-started/regions.md",
     "docs/getting-started/recovery.md",
     "docs/data-modelling.md",
+    "docs/vector-search.md",
     "docs/operations/aggregation.md",
     "docs/concepts/leaderless-tables.md",
 ]

@@ -114,6 +114,17 @@ impl Meter {
         self.rows.lock().halve();
     }
 
+    /// Starts to count the requests on each side of a candidate split key, or stops if there is
+    /// none. Returns whether the previous candidate has divided the requests since it was set.
+    ///
+    /// The sampled rows cannot tell that, because they remember a hot key for seconds after the
+    /// load has moved to another one.
+    pub fn try_split_key(&self, at: Option<Bytes>) -> bool {
+        let next = at.map(|at| Candidate { at, sides: [0; 2] });
+        let tried = std::mem::replace(&mut self.rows.lock().candidate, next);
+        tried.is_some_and(|Candidate { sides, .. }| is_divided(sides[0], sides[1]))
+    }
+
     /// Returns the sampled rows and their weights, sorted by row key.
     pub fn rows(&self) -> Vec<(Bytes, u64)> {
         let mut rows = self.rows.lock().rows.clone();
@@ -140,10 +151,21 @@ pub struct ReadStats {
 #[derive(Debug, Default)]
 struct TopRows {
     rows: Vec<(Bytes, u64)>,
+    candidate: Option<Candidate>,
+}
+
+/// A split key, and the weights that were sampled to its left and to its right since it was chosen.
+#[derive(Debug)]
+struct Candidate {
+    at: Bytes,
+    sides: [u64; 2],
 }
 
 impl TopRows {
     fn add(&mut self, row: &[u8], weight: u64) {
+        if let Some(Candidate { at, sides }) = &mut self.candidate {
+            sides[usize::from(*row >= at[..])] += weight;
+        }
         if let Some((_, count)) = self.rows.iter_mut().find(|(known, _)| *known == row) {
             *count += weight;
             return;
@@ -217,13 +239,8 @@ pub struct LoadDistribution {
     pub hot: Option<(Bytes, f64)>,
 }
 
-/// Whether splitting at `at` leaves at least the minimum share of the load on each side.
-pub fn divides_load(rows: &[(Bytes, u64)], at: &[u8]) -> bool {
-    let side_weight = |is_left: bool| -> u64 {
-        let side = rows.iter().filter(|(row, _)| (row[..] < *at) == is_left);
-        side.map(|(_, weight)| weight).sum()
-    };
-    let (left, right) = (side_weight(true), side_weight(false));
+/// Whether each side of a split has at least the minimum share of the load.
+fn is_divided(left: u64, right: u64) -> bool {
     let least = left.min(right);
     least > 0 && least * 100 >= (left + right) * PART_MIN_PERCENT
 }
@@ -247,8 +264,7 @@ impl LoadDistribution {
         let mut left = 0;
         for (unit, weight) in units {
             // Rows without a split key (`None`) sort first. They are at the start of the partition.
-            let least = left.min(total - left);
-            let divides = least > 0 && least * 100 >= total * PART_MIN_PERCENT;
+            let divides = is_divided(left, total - left);
             candidates.extend(unit.filter(|_| divides).map(|at| (at, total - left)));
             left += weight;
         }
@@ -390,14 +406,16 @@ mod tests {
             };
             write_rows(0..1000);
             let cut = shape(&meter).split_key.unwrap();
+            assert!(!meter.try_split_key(Some(cut)));
             write_rows(1000..2500);
-            divides_load(&meter.rows(), &cut)
+            meter.try_split_key(None)
         };
         assert!(stays_valid(|n| n.wrapping_mul(619) % 1000));
         // Sequential writes or a scan.
         assert!(!stays_valid(|n| n));
         assert!(!stays_valid(|n| 9000 - n));
-        assert!(!divides_load(&[], b"m"));
+        // A hot key that is succeeded by another.
+        assert!(!stays_valid(|n| u32::from(n >= 800)));
     }
 
     #[test]

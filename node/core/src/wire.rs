@@ -170,6 +170,8 @@ pub enum Rejection {
     CollectionFull = 12,
     /// The origin has reported that it has finished the write. Its outcome is no longer known.
     BelowFloor = 13,
+    /// The write is throttled, and the dedup table records that, so no other attempt can succeed.
+    FinalThrottle = 14,
 }
 
 /// The response to a [`Forward`].
@@ -212,7 +214,8 @@ pub struct ForwardResponse {
 }
 
 impl ForwardResponse {
-    /// Returns the client error for [`Rejection::Throttled`] or [`Rejection::CollectionFull`].
+    /// Returns the client error for [`Rejection::Throttled`], [`Rejection::FinalThrottle`] or
+    /// [`Rejection::CollectionFull`].
     pub fn into_throttle_error(self) -> api::Error {
         if self.rejection == Some(Rejection::CollectionFull as i32) {
             return api::Error::CollectionFull;

@@ -111,7 +111,16 @@ impl Disk {
 
     fn stores(dir: &DataDir, buffer_scale: usize, cores: usize) -> Result<Stores, Failure> {
         let log = EngineLog::open(dir.log(), &buffers::log(buffer_scale))?;
-        let config = buffers::engine(Memory::detect(), buffer_scale, cores);
+        let memory = Memory::detect();
+        let config = buffers::engine(memory, buffer_scale, cores);
+        tracing::info!(
+            cores,
+            memory_mib = memory.usable() >> 20,
+            has_memory_limit = memory.limit.is_some(),
+            cache_mib = config.cache_bytes >> 20,
+            write_buffers_mib = config.write_buffer_bytes >> 20,
+            "sized the node"
+        );
         let store = RocksStore::open(dir.engine(), dir.staging(), &config)?;
         Ok((Arc::new(log), Arc::new(store)))
     }

@@ -121,7 +121,7 @@ impl SpaceMonitor {
         };
         // A ballast left by a run with other buffer sizes would count as neither free nor held.
         if found.is_some() && !held {
-            monitor.release(&mut monitor.state.lock())?;
+            monitor.remove_ballast()?;
         }
         monitor.check()?;
         Ok(monitor)
@@ -162,13 +162,18 @@ impl SpaceMonitor {
         Ok(())
     }
 
-    fn release(&self, state: &mut State) -> Result<()> {
+    fn remove_ballast(&self) -> Result<()> {
         match fs::remove_file(&self.ballast) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(io_error("releasing", &self.ballast, &error));
+                Err(io_error("releasing", &self.ballast, &error))
             }
-            _ => state.ballast_held = false,
+            _ => Ok(()),
         }
+    }
+
+    fn release(&self, state: &mut State) -> Result<()> {
+        self.remove_ballast()?;
+        state.ballast_held = false;
         tracing::warn!(
             bytes = self.config.ballast_bytes,
             "the disk is nearly full: released the space of the ballast file; free space or enlarge the volume"

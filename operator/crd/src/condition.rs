@@ -25,7 +25,7 @@ pub enum ConditionType {
     DataLost,
     /// A node is damaged, or replicas or an index differ.
     DataInconsistent,
-    /// One key receives more requests than a partition can serve.
+    /// One key makes a node or a core much busier than the others, and no split can help.
     HotKey,
     /// Partitions need to split, but their nodes cannot hold more replicas.
     SplitsBlocked,

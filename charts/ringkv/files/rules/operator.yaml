@@ -134,9 +134,9 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: One key of KvCluster {{ $labels.namespace }}/{{ $labels.name }} receives more requests than a partition can serve
+      summary: One key of KvCluster {{ $labels.namespace }}/{{ $labels.name }} makes one node much busier than the others
       description: >-
-        Requests for the key are throttled or delayed. Neither a split nor more nodes will help.
+        Requests for the key may be throttled or delayed. Neither a split nor more nodes will help.
         Find the key with `kubectl ringkv top keys -n {{ $labels.namespace }} -c
         {{ $labels.name }}`, then spread its writes over several keys, or cache its reads.
       condition: HotKey KeyTooHot

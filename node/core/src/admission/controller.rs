@@ -270,6 +270,14 @@ impl Controller {
             && self.usage(kind, kind.class_of(2 * write.bytes)).bytes() < self.limit_bytes(kind) / 4
     }
 
+    /// Whether the outcome of a write, of `bytes` bytes, is large and would be throttled by
+    /// [`Self::admit_proposal`]. `is_limited` is set if the partition accepts no large outcomes.
+    pub fn refuses_large_outcome(&self, bytes: usize, is_limited: bool) -> bool {
+        let kind = MemoryKind::Dedup;
+        kind.class_of(bytes) == SizeClass::Large
+            && (is_limited || self.is_full(kind, SizeClass::Large))
+    }
+
     /// Admits the proposal of a write, and adjusts the memory that [`Self::admit_write`] returned.
     pub fn admit_proposal(
         &self,

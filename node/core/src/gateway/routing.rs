@@ -476,6 +476,7 @@ impl Gateway {
                         | Rejection::Validation
                         | Rejection::Conflict
                         | Rejection::InProgress
+                        | Rejection::FinalThrottle
                 )
             );
         if is_late && !is_final {
@@ -500,6 +501,9 @@ impl Gateway {
                 self.complete(id, Err(Error::Conflict { same_token }), now, actions)
             }
             Some(Rejection::Throttled | Rejection::CollectionFull) if !pending.uncertain => {
+                self.complete(id, Err(reply.into_throttle_error()), now, actions)
+            }
+            Some(Rejection::FinalThrottle) => {
                 self.complete(id, Err(reply.into_throttle_error()), now, actions)
             }
             Some(Rejection::BelowFloor) => {
@@ -742,6 +746,13 @@ mod tests {
             &mut actions,
         );
         actions.len()
+    }
+
+    #[test]
+    fn only_a_final_throttle_ends_an_uncertain_write() {
+        assert_eq!(responses_after(&mut gateway(2), 1, Rejection::Throttled), 0);
+        let rejection = Rejection::FinalThrottle;
+        assert_eq!(responses_after(&mut gateway(2), 1, rejection), 1);
     }
 
     #[test]

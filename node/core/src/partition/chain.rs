@@ -69,7 +69,7 @@ impl Partition {
             };
             let term = group.term();
             let evaluated = self.evaluate_write(forward, write, record.clone(), term, timestamp);
-            let (mut command, reply) = match evaluated {
+            let decided = match evaluated {
                 Ok(evaluated) => evaluated,
                 Err(reply) if depends_on_read(&reply) && !active(Mutant::ChainRejectsEarly) => {
                     let command = self.rejection_command(forward, &reply, term, timestamp);
@@ -81,6 +81,7 @@ impl Partition {
                     continue;
                 }
             };
+            let (mut command, reply) = self.throttle_retry(forward, decided, now);
             command.is_chained = true;
             if !self.batch.has_room_for(1, command.entry_len()) {
                 return;

@@ -192,6 +192,16 @@ pub struct Command {
 }
 
 impl Command {
+    /// Returns the size of the outcome that the dedup table will store, in bytes.
+    pub fn outcome_len(&self) -> usize {
+        match &self.kind {
+            Some(CommandKind::Write(write)) => write.outcome.len(),
+            Some(CommandKind::Prepare(prepare)) => prepare.outcome.len(),
+            Some(CommandKind::Reject(outcome)) => outcome.len(),
+            _ => 0,
+        }
+    }
+
     pub fn checksum(state: ScrubState) -> Command {
         Command {
             kind: Some(CommandKind::Checksum(state)),

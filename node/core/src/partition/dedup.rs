@@ -146,9 +146,18 @@ impl DedupTable {
     /// Returns whether a leader must throttle writes at `time`. Expired IDs do not count, because
     /// it takes a write to evict them promptly.
     pub fn is_full(&self, time: HlcTimestamp, ids_max: usize) -> bool {
+        self.exceeds(time, ids_max, BYTES_MAX)
+    }
+
+    /// Like [`Self::is_full`], but only by the number of IDs.
+    pub fn has_too_many_ids(&self, time: HlcTimestamp, ids_max: usize) -> bool {
+        self.exceeds(time, ids_max, usize::MAX)
+    }
+
+    fn exceeds(&self, time: HlcTimestamp, ids_max: usize, bytes_max: usize) -> bool {
         let (mut ids, mut bytes) = (self.len(), self.bytes.total());
         let mut earliest = self.by_deadline.iter();
-        while ids >= ids_max || bytes >= BYTES_MAX {
+        while ids >= ids_max || bytes >= bytes_max {
             match earliest.next() {
                 Some((deadline, id))
                     if *deadline < time && !active(Mutant::DedupTableStaysFull) =>

@@ -38,6 +38,12 @@ pub(super) fn expires(forward: &Forward) -> bool {
     caller.is_some_and(|caller| caller.class() == RequestClass::TimeToLive)
 }
 
+/// Returns whether a write is a retry that holds back its gateway's floor. The gateway may not know
+/// the outcome of an earlier attempt, and then retries until its deadline if it is throttled.
+fn is_retry_at_floor(forward: &Forward) -> bool {
+    forward.attempt > 0 && forward.floor > 0
+}
+
 fn write_action(forward: &Forward) -> Option<&Action> {
     forward.operation.as_ref()?.write()?.action.as_ref()
 }
@@ -87,14 +93,18 @@ impl Partition {
         };
         let row = write.row.clone();
         let prepares = matches!(forward.operation, Some(Operation::Prepare(_)));
+        let ids_max = admission_state.dedup_entries_max;
+        let is_dedup_table_full = if is_retry_at_floor(&forward) {
+            self.requests.has_too_many_ids(time, ids_max)
+        } else {
+            self.requests.is_full(time, ids_max)
+        };
         let load = WriteLoad {
             bytes: write.encoded_len(),
             frees_space: self.frees_space(&forward),
             row_queue: self.latches.queue_len(&row),
             index_backlog: self.backlog(),
-            is_dedup_table_full: self
-                .requests
-                .is_full(time, admission_state.dedup_entries_max),
+            is_dedup_table_full,
             intents: prepares.then(|| (self.intents.len(), self.intents.bytes().total())),
         };
         if matches!(write.action, Some(Action::Replicate(_)))
@@ -210,7 +220,8 @@ impl Partition {
         let row = write.row.clone();
         let starts_chain = chainable(forward).is_some();
         match decided {
-            Ok((command, reply)) => {
+            Ok(decided) => {
+                let (command, reply) = self.throttle_retry(forward, decided, now);
                 let is_proposed = self.propose(group, id, row.clone(), &command, reply, now, fx);
                 if let Some(record) = record_after(&command).filter(|_| is_proposed && starts_chain)
                 {
@@ -239,6 +250,7 @@ impl Partition {
             self.finish(id, &row, reply, fx);
         } else if writing.forward.attempt > 0 {
             let command = self.rejection_command(&writing.forward, &reply, group.term(), timestamp);
+            let (command, reply) = self.throttle_retry(&writing.forward, (command, reply), now);
             self.propose(group, id, row, &command, reply, now, fx);
         } else if self.lease_until(group) > now.mono_us {
             self.finish(id, &row, reply, fx);
@@ -247,6 +259,30 @@ impl Partition {
                 .push(ReadIndexWaiter::Reply(reply, writing.to));
             self.release(id, &row, fx);
         }
+    }
+
+    /// Replaces the command and the response of a retry with a final throttle, if there is no
+    /// memory for its outcome. After an ordinary throttle, the retry would stay pending, and its
+    /// floor would retain the very outcomes that fill the memory.
+    pub(super) fn throttle_retry(
+        &self,
+        forward: &Forward,
+        (command, reply): (Command, ForwardResponse),
+        now: Now,
+    ) -> (Command, ForwardResponse) {
+        let timestamp = HlcTimestamp(command.timestamp);
+        let lacks_memory = || {
+            let is_limited =
+                self.has_backpressure(now) || self.requests.is_full(timestamp, usize::MAX);
+            (self.admission).refuses_large_outcome(command.outcome_len(), is_limited)
+        };
+        if !is_retry_at_floor(forward) || !lacks_memory() {
+            return (command, reply);
+        }
+        let throttle = self.admission.reject(Throttle::DedupMemory);
+        let reply = rejection(forward, Rejection::FinalThrottle, throttle.message());
+        let command = self.rejection_command(forward, &reply, command.term, timestamp);
+        (command, reply)
     }
 
     /// Evaluates a write against the current record. Returns the command and the response, or an
@@ -462,11 +498,10 @@ impl Partition {
         let has_backpressure = self.has_backpressure(now);
         let writing = self.writes.get_mut(&id)?;
         let entry = command.encode_entry();
-        let (outcome_bytes, intent_bytes) = match &command.kind {
-            Some(CommandKind::Write(write)) => (write.outcome.len(), 0),
-            Some(CommandKind::Prepare(prepare)) => (prepare.outcome.len(), entry.len()),
-            Some(CommandKind::Reject(outcome)) => (outcome.len(), 0),
-            _ => (0, 0),
+        let outcome_bytes = command.outcome_len();
+        let intent_bytes = match command.kind {
+            Some(CommandKind::Prepare(_)) => entry.len(),
+            _ => 0,
         };
         let load = ProposalLoad {
             // The response holds a second copy of the outcome.

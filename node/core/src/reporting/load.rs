@@ -10,7 +10,7 @@ use super::Reporter;
 use crate::api::{Operation, Response};
 use crate::context::Context;
 use crate::context::tick_sets::poll_ticks;
-use crate::heat::{LoadDistribution, Rates, divides_load};
+use crate::heat::{LoadDistribution, Rates};
 use crate::ids::GroupId;
 use crate::lease_read::ReadDelegate;
 use crate::meta::wire::Heat;
@@ -40,9 +40,9 @@ struct LedPartition {
     delegate: Arc<ReadDelegate>,
     rates: Rates,
     reported: f64,
-    /// The candidate split key, and when it was chosen, in µs.
-    cut: Option<(Bytes, u64)>,
-    /// Whether the previous candidate still divided the load at that time.
+    /// When the candidate split key was chosen, in µs, if there is one.
+    candidate_at_us: Option<u64>,
+    /// Whether the previous candidate divided the load until then.
     is_steady: bool,
 }
 
@@ -124,7 +124,7 @@ impl Reporter {
             ..Default::default()
         };
         if rates.cost() >= sampling_threshold(cx) {
-            let (_, shape) = shape_of(cx, id).unwrap_or_default();
+            let shape = shape_of(cx, id).unwrap_or_default();
             heat.split_key = shape
                 .split_key
                 .filter(|_| led.is_steady)
@@ -186,26 +186,29 @@ fn sampling_threshold(cx: &Context) -> f64 {
 fn update_split_key(cx: &Context, id: GroupId, led: &mut LedPartition, is_sampled: bool) -> bool {
     let was_steady = led.is_steady;
     if !is_sampled {
-        (led.cut, led.is_steady) = (None, false);
+        if led.candidate_at_us.take().is_some() {
+            led.delegate.meter.try_split_key(None);
+        }
+        led.is_steady = false;
         return false;
     }
     let now = cx.now.mono_us;
-    let is_due = |(_, at): &(Bytes, u64)| now >= at + STEADY_US;
-    if led.cut.as_ref().is_none_or(is_due)
-        && let Some((rows, shape)) = shape_of(cx, id)
+    if led.candidate_at_us.is_none_or(|at| now >= at + STEADY_US)
+        && let Some(shape) = shape_of(cx, id)
     {
-        let cut = led.cut.take();
-        led.is_steady = cut.is_some_and(|(cut, _)| divides_load(&rows, &cut));
-        led.cut = shape.split_key.map(|cut| (cut, now));
+        // An earlier term may have left a candidate in the meter.
+        let was_tried = led.candidate_at_us.is_some();
+        led.candidate_at_us = shape.split_key.as_ref().map(|_| now);
+        led.is_steady = led.delegate.meter.try_split_key(shape.split_key) && was_tried;
     }
     led.is_steady && !was_steady
 }
 
-/// The most requested rows, and the distribution of load that they imply.
-fn shape_of(cx: &Context, id: GroupId) -> Option<(Vec<(Bytes, u64)>, LoadDistribution)> {
+/// The distribution of load that the most requested rows imply.
+fn shape_of(cx: &Context, id: GroupId) -> Option<LoadDistribution> {
     let rows = cx.view.read_delegate(id)?.meter.rows();
     let record = cx.view.group(id)?;
     let state = &cx.view.state;
-    let shape = LoadDistribution::from_sample(&rows, |row| state.split_point(record, row));
-    Some((rows, shape))
+    let unit = |row: &Bytes| state.split_point(record, row);
+    Some(LoadDistribution::from_sample(&rows, unit))
 }

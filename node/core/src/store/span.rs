@@ -66,15 +66,21 @@ impl Undo {
     }
 }
 
+impl FromIterator<(ReplicaId, Span)> for Spans {
+    fn from_iter<I: IntoIterator<Item = (ReplicaId, Span)>>(spans: I) -> Spans {
+        Spans {
+            spans: spans.into_iter().collect(),
+        }
+    }
+}
+
 impl Spans {
     pub fn new(logs: &[RecoveredLog]) -> Spans {
         let span = |log: &RecoveredLog| Span {
             base: log.base,
             last: log.base.0 + log.entries.len() as u64,
         };
-        Spans {
-            spans: logs.iter().map(|log| (log.replica, span(log))).collect(),
-        }
+        logs.iter().map(|log| (log.replica, span(log))).collect()
     }
 
     pub fn get(&self, replica: ReplicaId) -> Option<Span> {

@@ -59,6 +59,14 @@ impl Batch<'_> {
         })
     }
 
+    /// Returns the groups to which this batch appends entries, each with the index after the last.
+    pub fn appended(&self) -> impl Iterator<Item = (u64, u64)> {
+        items(self.items).filter_map(|(group, item)| match item {
+            Item::Entries { end } => Some((group, end)),
+            _ => None,
+        })
+    }
+
     /// Returns the groups that this batch removes.
     pub fn removed(&self) -> impl Iterator<Item = u64> {
         items(self.items).filter_map(|(group, item)| matches!(item, Item::Clean).then_some(group))
@@ -67,6 +75,7 @@ impl Batch<'_> {
 
 /// An operation on a group. Only those that recovery needs are distinguished.
 enum Item<'a> {
+    Entries { end: u64 },
     Clean,
     Put { key: &'a [u8], value: &'a [u8] },
     Other,
@@ -94,6 +103,16 @@ pub fn batch(bytes: &[u8], seq: u64) -> Option<Batch<'_>> {
     })
 }
 
+/// Iterates over the batches of file `seq`, up to the first invalid one.
+pub fn batches(file: &[u8], seq: u64) -> impl Iterator<Item = Batch<'_>> {
+    let mut rest = file.get(FILE_HEADER_BYTES..).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let found = batch(rest, seq)?;
+        rest = &rest[found.bytes..];
+        Some(found)
+    })
+}
+
 /// Verifies the trailing checksum and returns the bytes before it.
 fn checked(bytes: &[u8], signature: u32) -> Option<&[u8]> {
     let (body, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -113,13 +132,13 @@ fn item<'a>(bytes: &mut &'a [u8]) -> Option<(u64, Item<'a>)> {
     let item = match byte(bytes)? {
         ENTRIES => {
             let count = varint(bytes)?;
-            if count > 0 {
-                varint(bytes)?; // the first index
-            }
+            let first = if count > 0 { varint(bytes)? } else { 0 };
             for _ in 0..count {
                 varint(bytes)?;
             }
-            Item::Other
+            Item::Entries {
+                end: first.saturating_add(count),
+            }
         }
         COMMAND => match byte(bytes)? {
             COMMAND_CLEAN => Item::Clean,

@@ -39,10 +39,8 @@ pub fn verify_file(bytes: &[u8], seq: u64) -> FileStatus {
 /// Returns the groups that file `seq` removes before its first invalid batch.
 pub fn removed(file: &[u8], seq: u64) -> Vec<u64> {
     let mut groups = Vec::new();
-    let mut rest = file.get(FILE_HEADER_BYTES..).unwrap_or_default();
-    while let Some(batch) = record::batch(rest, seq) {
+    for batch in record::batches(file, seq) {
         groups.extend(batch.removed());
-        rest = &rest[batch.bytes..];
     }
     groups
 }

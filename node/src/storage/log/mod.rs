@@ -29,7 +29,7 @@ mod files;
 mod recycle;
 mod scan;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -139,7 +139,9 @@ impl EngineLog {
             purge_failed: AtomicBool::new(false),
             dir,
         };
-        *log.spans.lock() = Spans::new(&log.recover()?);
+        let span_of = |replica| Ok((ReplicaId(replica), log.span_of(replica)?));
+        let spans: Result<Spans> = log.replicas().map(span_of).collect();
+        *log.spans.lock() = spans?;
         Ok(log)
     }
 
@@ -194,40 +196,67 @@ impl EngineLog {
         Ok(batch)
     }
 
-    fn recover_one(&self, replica: u64) -> Result<RecoveredLog> {
+    fn replicas(&self) -> impl Iterator<Item = u64> + use<> {
+        let groups = self.engine.raft_groups().into_iter();
+        groups.filter(|group| *group != WATERMARK_GROUP)
+    }
+
+    /// Returns the range of a replica's log, without reading its entries.
+    fn span_of(&self, replica: u64) -> Result<Span> {
         let corrupt = |detail: &str| Error::Corrupt {
             place: format!("log of replica {replica}"),
             detail: detail.into(),
         };
-        let hard_state = self
-            .engine
-            .get_message::<HardState>(replica, HARD_STATE)
-            .map_err(engine_error)?;
         let base = match self.engine.get(replica, BASE) {
             Some(bytes) => decode_base(&bytes).ok_or_else(|| corrupt("its base is damaged"))?,
             None => (0, 0),
         };
-        let mut entries = Vec::new();
-        if let (Some(first), Some(last)) = (
-            self.engine.first_index(replica),
-            self.engine.last_index(replica),
-        ) {
-            if first > base.0 + 1 || last < base.0 {
-                return Err(corrupt(&format!(
-                    "its base is {}, its entries are {first} to {last}",
-                    base.0
-                )));
-            }
+        let stored = (self.engine.first_index(replica)).zip(self.engine.last_index(replica));
+        let Some((first, last)) = stored else {
+            return Ok(Span { base, last: base.0 });
+        };
+        if first > base.0 + 1 || last < base.0 {
+            return Err(corrupt(&format!(
+                "its base is {}, its entries are {first} to {last}",
+                base.0
+            )));
+        }
+        Ok(Span { base, last })
+    }
+
+    /// Reads the entries that `log` lacks before the index `end`.
+    fn read_entries(&self, log: &mut RecoveredLog, end: u64) -> Result<()> {
+        let next = log.base.0 + 1 + log.entries.len() as u64;
+        if next < end {
             self.engine
-                .fetch_entries_to::<Entries>(replica, base.0 + 1, last + 1, None, &mut entries)
+                .fetch_entries_to::<Entries>(log.replica.0, next, end, None, &mut log.entries)
                 .map_err(engine_error)?;
         }
-        Ok(RecoveredLog {
-            replica: ReplicaId(replica),
-            hard_state: hard_state.unwrap_or_default(),
-            base,
-            entries,
-        })
+        Ok(())
+    }
+
+    /// Reads the entries of `logs` in the order of the files. Each log comes with the index after
+    /// its last entry.
+    ///
+    /// raft-engine reads a whole batch for each entry, and caches only the last batch. Reading one
+    /// log after the other would read a batch once for each of its hundreds of replicas.
+    fn read_in_file_order(&self, logs: &mut BTreeMap<u64, (RecoveredLog, u64)>) -> Result<()> {
+        for queue in [Queue::Rewrite, Queue::Append] {
+            let files = scan::files(&self.dir, queue)
+                .map_err(|error| io_error("listing", &self.dir, &error))?;
+            for (seq, path) in files {
+                let bytes = fs::read(&path).map_err(|error| io_error("reading", &path, &error))?;
+                for batch in record::batches(&bytes, seq) {
+                    for (replica, appended_end) in batch.appended() {
+                        if let Some((log, end)) = logs.get_mut(&replica) {
+                            self.read_entries(log, appended_end.min(*end))?;
+                        }
+                    }
+                }
+            }
+        }
+        // The order is only an optimization, so the result must not depend on it.
+        (logs.values_mut()).try_for_each(|(log, end)| self.read_entries(log, *end))
     }
 
     /// Returns the replica removals recorded in the current append files. raft-engine tries only
@@ -278,13 +307,20 @@ impl LogStore for EngineLog {
     }
 
     fn recover(&self) -> Result<Vec<RecoveredLog>> {
-        let mut replicas = self.engine.raft_groups();
-        replicas.retain(|group| *group != WATERMARK_GROUP);
-        replicas.sort_unstable();
-        replicas
-            .into_iter()
-            .map(|replica| self.recover_one(replica))
-            .collect()
+        let mut logs = BTreeMap::new();
+        for replica in self.replicas() {
+            let Span { base, last } = self.span_of(replica)?;
+            let hard_state = self.engine.get_message::<HardState>(replica, HARD_STATE);
+            let log = RecoveredLog {
+                replica: ReplicaId(replica),
+                hard_state: hard_state.map_err(engine_error)?.unwrap_or_default(),
+                base,
+                entries: Vec::new(),
+            };
+            logs.insert(replica, (log, last + 1));
+        }
+        self.read_in_file_order(&mut logs)?;
+        Ok(logs.into_values().map(|(log, _)| log).collect())
     }
 
     fn purge(&self) -> Result<Vec<ReplicaId>> {

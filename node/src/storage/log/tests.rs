@@ -432,3 +432,33 @@ fn disk_usage_is_bounded_under_truncation() {
         log.bytes()
     );
 }
+
+#[test]
+fn recovery_reads_a_shared_batch_once() {
+    let bytes_read = || -> u64 {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        let first = counters.lines().next().unwrap();
+        first.strip_prefix("rchar: ").unwrap().parse().unwrap()
+    };
+    let disk = tempfile::tempdir().unwrap();
+    let log = EngineLog::open(disk.path().join("log"), &SMALL).unwrap();
+    for index in 1..=10 {
+        let append = |replica| LogWrite {
+            replica: ReplicaId(replica),
+            entries: vec![raft::eraftpb::Entry {
+                index,
+                term: 1,
+                data: vec![7; 1000].into(),
+                ..Default::default()
+            }],
+            ..LogWrite::default()
+        };
+        log.append(&Vec::from_iter((1..=50).map(append)), true)
+            .unwrap();
+    }
+    let before = bytes_read();
+    let logs = log.recover().unwrap();
+    let read = bytes_read() - before;
+    assert!(logs.len() == 50 && logs.iter().all(|log| log.entries.len() == 10));
+    assert!(read < 3 * log.bytes(), "{read} of {} bytes", log.bytes());
+}

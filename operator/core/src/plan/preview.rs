@@ -72,6 +72,8 @@ pub struct JoiningNode {
 
 /// The assumed bandwidth per node, in bytes per second, if no limit is set.
 const RATE_ASSUMED: f64 = 50e6;
+/// The assumed rate at which a cluster moves replicas, apart from copying their data.
+const REPLICAS_PER_SECOND: u64 = 100;
 
 /// Compares the observed state with the spec in `input.cluster`.
 #[must_use]
@@ -303,10 +305,11 @@ fn estimate_moves(
     } else {
         RATE_ASSUMED
     };
-    preview.eta_seconds = Some(scale(
+    let copy_seconds = scale(
         preview.bytes,
         1.0 / (rate * lossy(u64::try_from(nodes).unwrap_or(1))),
-    ));
+    );
+    preview.eta_seconds = Some(copy_seconds + preview.partitions / REPLICAS_PER_SECOND);
     let left = u64::try_from(nodes).unwrap_or(0);
     if u64::from(to) > left {
         preview.forbidden.push(format!(

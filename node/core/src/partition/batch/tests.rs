@@ -59,8 +59,15 @@ impl Leader {
     }
 
     fn request(&mut self, number: u64, operation: Operation) {
+        self.attempt(number, 0, operation);
+    }
+
+    /// Sends one attempt of a request. A retry has a floor that drops no outcome.
+    fn attempt(&mut self, number: u64, attempt: u32, operation: Operation) {
         let forward = Forward {
             id: RequestId { origin: 1, number },
+            attempt,
+            floor: attempt.min(1).into(),
             deadline: HlcTimestamp::from_wall(NOW.wall_ms + 1000).0,
             operation: Some(operation),
             ..Default::default()
@@ -68,7 +75,7 @@ impl Leader {
         let to = ReplyTo {
             node: NodeId(1),
             reactor: 0,
-            attempt: 0,
+            attempt,
         };
         let admission = AdmissionState::default();
         (self.partition).on_request(&mut self.group, forward, to, admission, NOW, &mut self.fx);
@@ -369,4 +376,24 @@ fn a_floor_from_the_reactor_frees_outcomes_and_refuses_late_attempts() {
     }
     let below = Err(Rejection::BelowFloor);
     assert_eq!(old_sizes(&mut leader), [below, below, Ok(1001)]);
+}
+
+#[test]
+fn a_retry_without_memory_for_its_outcome_is_throttled_finally() {
+    let mut leader = Leader::new();
+    leader.partition.on_backpressure(NOW);
+    // The first write returns no old item, and the third is a first attempt.
+    for (number, attempt, bytes) in [(1, 1, 1000), (2, 1, 2000), (3, 0, 3000)] {
+        leader.attempt(number, attempt, swap(bytes));
+    }
+    leader.attempt(4, 1, Operation::Write(put(0, 10)));
+    leader.evaluate();
+    leader.commit();
+    let refused = Err(Rejection::FinalThrottle);
+    let expected = [Err(Rejection::Throttled), Ok(0), refused, Ok(1001)];
+    assert_eq!(old_sizes(&mut leader), expected);
+
+    // The first attempt arrives late, and must not be applied.
+    leader.request(2, swap(2000));
+    assert_eq!(old_sizes(&mut leader), [refused]);
 }

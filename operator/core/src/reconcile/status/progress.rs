@@ -216,10 +216,10 @@ pub fn hot_key(view: &ClusterView) -> ConditionUpdate {
         return ConditionUpdate::no(ConditionType::HotKey, Reason::NoHotKey, "");
     }
     let message = format!(
-        "a single key receives more requests than a partition can serve, so splitting cannot help: \
-         {}; find the key with `kubectl ringkv top keys` (locally, `kv-operator local top keys`) \
-         and spread its load over several keys, as \
-         the guide to write sharding describes (docs/data-modelling.md#hot-keys)",
+        "a single key makes one node or core much busier than the others, and splitting cannot \
+         help: {}; find the key with `kubectl ringkv top keys` (locally, `kv-operator local top \
+         keys`), and if its requests are slow or throttled, spread them over several keys, as the \
+         guide to write sharding describes (docs/data-modelling.md#hot-keys)",
         found.join(", ")
     );
     ConditionUpdate::yes(ConditionType::HotKey, Reason::KeyTooHot, message)
