@@ -82,7 +82,15 @@ impl World {
         self.lose_disk(member);
         self.run_clients_until(self.at_us + 3 * SECOND);
         self.change_node(3, member, NodeEvent::MarkFailed);
-        self.await_partition(&row, |_, members| !members.contains(&member))?;
+        let replaced = self.await_partition(&row, |_, members| !members.contains(&member));
+        if replaced.is_none() {
+            // The metadata had no quorum. Until the node is marked failed, a move away from it
+            // waits, and so do the hints of that partition.
+            self.inject(Fault::Heal);
+            self.run_clients_until(self.at_us + 3 * SECOND);
+            self.change_node(3, member, NodeEvent::MarkFailed);
+            return None;
+        }
         self.run_clients_until(self.at_us + 6 * SECOND);
         Some(())
     }
