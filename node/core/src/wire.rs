@@ -214,6 +214,17 @@ pub struct ForwardResponse {
 }
 
 impl ForwardResponse {
+    /// Replaces a response that could not be confirmed with a rejection of the same request.
+    /// Nothing of its result remains.
+    pub fn withdraw(self, rejection: Rejection) -> ForwardResponse {
+        ForwardResponse {
+            id: self.id,
+            group: self.group,
+            rejection: Some(rejection as i32),
+            ..ForwardResponse::default()
+        }
+    }
+
     /// Returns the client error for [`Rejection::Throttled`], [`Rejection::FinalThrottle`] or
     /// [`Rejection::CollectionFull`].
     pub fn into_throttle_error(self) -> api::Error {

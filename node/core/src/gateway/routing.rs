@@ -436,7 +436,7 @@ impl Gateway {
     pub fn on_reply(
         &mut self,
         from: NodeId,
-        reply: ForwardResponse,
+        mut reply: ForwardResponse,
         view: &View,
         now: Now,
         actions: &mut Vec<GatewayAction>,
@@ -445,7 +445,7 @@ impl Gateway {
         let Some(pending) = self.pending.get_mut(&id) else {
             return;
         };
-        if let Some(mut response) = reply.response {
+        if let Some(mut response) = reply.response.take_if(|_| reply.rejection.is_none()) {
             // Only a leader responds to these. Without the hint, every request to a partition
             // that gets no writes would first wait for a member that is down.
             let needs_leader = match &pending.forward.operation {
@@ -746,6 +746,25 @@ mod tests {
             &mut actions,
         );
         actions.len()
+    }
+
+    /// A deposed leader must not confirm that the intent of a transaction is resolved.
+    #[test]
+    fn a_withdrawn_response_is_no_success() {
+        let success = ForwardResponse {
+            id: ID,
+            response: Some(Response::Write(WriteResponse::default())),
+            ..Default::default()
+        };
+        let withdrawn = success.clone().withdraw(Rejection::NotLeader);
+        assert_eq!((withdrawn.id, &withdrawn.response), (ID, &None));
+        let ambiguous = ForwardResponse {
+            rejection: withdrawn.rejection,
+            ..success
+        };
+        let (view, mut actions) = (View::default(), Vec::new());
+        gateway(1).on_reply(NodeId(2), ambiguous, &view, Now::default(), &mut actions);
+        assert!(actions.is_empty(), "{actions:?}");
     }
 
     #[test]

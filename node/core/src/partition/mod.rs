@@ -562,10 +562,8 @@ impl Partition {
                 }
                 ReadIndexWaiter::Reply(reply, to) => {
                     let reply = ForwardResponse {
-                        rejection: Some(Rejection::NotLeader as i32),
                         leader,
-                        item: None,
-                        ..reply
+                        ..reply.withdraw(Rejection::NotLeader)
                     };
                     fx.reply(to, reply);
                 }

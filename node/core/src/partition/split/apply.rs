@@ -187,10 +187,8 @@ impl Partition {
                 ReadIndexWaiter::Reply(reply, to) => fx.reply(
                     to,
                     ForwardResponse {
-                        rejection: Some(Rejection::StaleRoute as i32),
-                        item: None,
                         records: self.records(Rejection::StaleRoute),
-                        ..reply
+                        ..reply.withdraw(Rejection::StaleRoute)
                     },
                 ),
             }
