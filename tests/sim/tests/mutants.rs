@@ -37,39 +37,58 @@ fn seeds_max(mutant: Mutant) -> u64 {
 fn likely_seed(mutant: Mutant) -> u64 {
     match mutant {
         Mutant::BackgroundStarves | Mutant::BackgroundIgnoresContention => 0,
-        Mutant::WritesUntilEngineStalls | Mutant::MeasuresBacklogAtFlush => 2,
-        Mutant::NeverRelays => 4,
-        Mutant::StampsBelowRemote
-        | Mutant::CommitsDeposedCommand
-        | Mutant::VotesWithinLeaseAfterRestart
-        | Mutant::IntentsLostAtSplit
-        | Mutant::StopsWithoutLeader => 5,
-        Mutant::ServesAfterLease | Mutant::WritesAfterStreamEnd => 6,
-        Mutant::EvaluatesBeforeOwnTerm => 7,
-        Mutant::SlownessIgnoresPeers => 8,
+        Mutant::WritesUntilEngineStalls
+        | Mutant::MeasuresBacklogAtFlush
+        | Mutant::MovesWithoutJointQuorum
+        | Mutant::RestartLockForgotten
+        | Mutant::DedupTableStaysFull
+        | Mutant::BalancesOntoUnhealthyNode
+        | Mutant::ReportsToDeposedLeader
+        | Mutant::DamagedLeaderStays
+        | Mutant::SkipsStartCheck
+        | Mutant::SnapshotIndexMismatch
+        | Mutant::CheckpointMissesChild
+        | Mutant::DeletesInheritedObjects
+        | Mutant::HintCountsInStrictQuorum
+        | Mutant::FiltersBeforeMerge
+        | Mutant::CommitsPastFollowerLeases
+        | Mutant::ChainReleasesLatchEarly
+        | Mutant::FloorsLostAtSplit
+        | Mutant::ExpiresNewerItems
+        | Mutant::ReplicaIdReused
+        | Mutant::FourVoters
+        | Mutant::RemovesBeforeJoint => 2,
+        Mutant::HorizonPassesHints
+        | Mutant::ScrubTrustsLeader
+        | Mutant::RecoveryInventsCommitTimestamp
+        | Mutant::AcceptsDotsBelowHorizon
+        | Mutant::CheckpointsResetAtSplit => 3,
+        Mutant::NeverRelays
+        | Mutant::GrantsWholeUnits
+        | Mutant::LearnerTakesHints
+        | Mutant::PurgesTombstonesEarly => 4,
+        Mutant::StampsBelowRemote | Mutant::StopsWithoutLeader | Mutant::ReadsPastIntents => 5,
+        Mutant::ServesAfterLease | Mutant::ScrubTrustsSilence => 6,
+        Mutant::EvaluatesBeforeOwnTerm | Mutant::CommitsWithoutRecord => 7,
+        Mutant::SlownessIgnoresPeers | Mutant::PagesFromLiveMetadata => 8,
         Mutant::TrustsRolledBackRegion => 9,
+        Mutant::IntentsLostAtSplit | Mutant::ProxyRetryIsCertain => 10,
         Mutant::SkipsDeleteOfAbsent
         | Mutant::PurgesByAge
         | Mutant::AcceptsBelowHorizon
         | Mutant::LeaseKeptOverSplit => 12,
-        Mutant::LeaseAfterAbortedTransfer => 13,
-        Mutant::MovesWithoutJointQuorum => 14,
-        Mutant::RestartLockForgotten => 16,
-        Mutant::DeadlinesFromWallClock | Mutant::CopiesBeforeEpoch => 17,
-        Mutant::BackfillsBeforeAllFeeds => 20,
-        Mutant::BatchKeepsOneRequestId => 24,
-        Mutant::DedupTableStaysFull => 25,
-        Mutant::RestartLockBelowQuorum => 27,
-        Mutant::AddsConsumerDespiteIntents => 28,
+        Mutant::LeaseAfterAbortedTransfer | Mutant::TransfersWithFollowerLeases => 13,
+        Mutant::CopiesBeforeEpoch => 14,
+        Mutant::SnapshotAcrossRangeChange => 16,
+        Mutant::DeadlinesFromWallClock => 17,
+        Mutant::RestartLockBelowQuorum => 19,
+        Mutant::VotesWithinLeaseAfterRestart | Mutant::BackfillsBeforeAllFeeds => 20,
         Mutant::RequestIdsLostAtSplit => 29,
-        Mutant::NoScanAfterRemoval => 31,
+        Mutant::NoScanAfterRemoval | Mutant::HorizonWithoutChild => 31,
         Mutant::TieKeepsLocal => 39,
         Mutant::ServesBelowHorizon => 44,
-        Mutant::TransfersWithFollowerLeases => 57,
-        Mutant::HorizonPassesHints => 63,
-        Mutant::SnapshotAcrossRangeChange => 79,
+        Mutant::AddsConsumerDespiteIntents => 54,
         Mutant::AbandonedAttemptIsCertain => 117,
-        Mutant::HorizonWithoutChild => 258,
         _ => 1,
     }
 }

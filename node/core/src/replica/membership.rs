@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::events::Reason;
 use crate::ids::{GroupId, ReplicaId};
 use crate::meta::records::Member;
+use crate::mutants::{Mutant, active};
 use crate::partition::Partition;
 use crate::partition::membership::{can_add_learner, context};
 use crate::scheduler::step::{Step, next_step};
@@ -107,7 +108,11 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
     };
     let is_splitting = replica.partition().is_some_and(Partition::is_splitting);
     let group = &replica.group;
+    // Probes tell of an unhealthy node up to a second before its report reaches the scheduler.
+    let is_avoided =
+        group.is_on(to, &cx.health.avoided) && !active(Mutant::BalancesOntoUnhealthyNode);
     let may = group.is_leader()
+        && !is_avoided
         && group.term() == transfer.term
         && !group.is_changing_membership()
         && group.voters().contains(&to.0)

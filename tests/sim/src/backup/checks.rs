@@ -25,6 +25,9 @@ use crate::world::World;
 
 /// Every write that is acknowledged by this time must be restorable at the end of a run, in µs.
 const CATCH_UP_US: u64 = FAULTS_END_US + 9 * SECOND;
+/// HLCs that are ahead of the wall clock do not converge until it catches up. The slowest partition
+/// then holds recovery back by their spread, for which this much is allowed, in ms.
+const CLOCK_SPREAD_MS: u64 = 5_000;
 
 /// A state that must equal that of `table` at the HLC timestamp `time`.
 pub(super) struct Restored {
@@ -255,11 +258,11 @@ impl Backups {
         if archive.state() == ArchiveState::Interrupted && self.examined.insert(archive.id) {
             self.tally.gaps += 1;
             let causes = ["not uploaded", "dropped", FORKED];
-            if !causes.iter().any(|cause| archive.error.contains(cause)) {
-                return Err(format!(
-                    "archive {} was interrupted: {}",
-                    archive.id, archive.error
-                ));
+            let error = format!("archive {} was interrupted: {}", archive.id, archive.error);
+            if archive.error.contains("is missing") {
+                self.on_unreadable(&archive.directory, error)?;
+            } else if !causes.iter().any(|cause| archive.error.contains(cause)) {
+                return Err(error);
             }
         }
         if archive.is_continuous()
@@ -299,7 +302,7 @@ impl Backups {
     }
 
     /// Checks that no job is stuck, and that recovery has caught up after the faults.
-    fn check_progress(&self, state: &MetaState) -> Result {
+    fn check_progress(&self, state: &MetaState, wall_ms: u64) -> Result {
         if let Some(job) = state
             .jobs
             .values()
@@ -321,9 +324,9 @@ impl Backups {
                 .open_recovery(table)
                 .filter(|archive| archive.scans > 0);
             let acknowledged = self.acknowledged_after_faults.get(&table.id).unwrap_or(&0);
-            if table.state() == TableState::Active
-                && archive.is_none_or(|a| a.latest() < *acknowledged)
-            {
+            let is_ahead = *acknowledged >> 16 > wall_ms;
+            let wanted = acknowledged - if is_ahead { CLOCK_SPREAD_MS << 16 } else { 0 };
+            if table.state() == TableState::Active && archive.is_none_or(|a| a.latest() < wanted) {
                 let archive = state.open_recovery(table);
                 return Err(format!(
                     "the recovery of table {} has not reached {acknowledged}: {archive:?}",
@@ -390,6 +393,7 @@ impl World {
             return Ok(());
         }
         self.examine_backups()?;
+        let wall_ms = self.nodes[0].clock.now(self.at_us).wall_ms;
         let backups = self.backups();
         let view = backups.view.clone();
         let tables = [INDEXED, PLAIN].map(|name| view.state.table_named(ACCOUNT, name));
@@ -414,6 +418,6 @@ impl World {
                 .count();
             backups.tally.expired_archives += u64::from((kept as u64) < archive.scans);
         }
-        backups.check_progress(&view.state)
+        backups.check_progress(&view.state, wall_ms)
     }
 }
