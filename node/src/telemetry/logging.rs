@@ -20,7 +20,7 @@ use super::stderr::{self, QueuedStderr, flush_log};
 const DEFAULT: &str = "info";
 /// `rustls` and `h2` warn about each malformed connection, and quote its data. Any client could
 /// fill the log that way, without credentials. `RUST_LOG` overrides this by naming the library.
-/// `raft_engine` reports each full log file as an error of space, at the level `info`.
+/// `raft_engine` logs "nospace left" whenever it rotates a file, which looks like a full disk.
 const QUIET_LIBRARIES: &str = "rustls=error,h2=error,raft_engine=warn";
 
 /// The format of log lines.

@@ -293,9 +293,9 @@ reasons! {
     PipelineMisconfigured,
     /// Ready (pipeline): changes expired before they were read.
     DataLost,
-    /// HotKey: one key overloads its partition, so a split cannot help.
+    /// HotKey: one key makes the load uneven, and a split cannot help.
     KeyTooHot,
-    /// HotKey: no key overloads its partition.
+    /// HotKey: no single key makes the load uneven.
     NoHotKey,
     /// SplitsBlocked: nodes hold as many replicas as their memory allows.
     ReplicaLimitReached,
