@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-local run run-regions check test test-full test-status sim operator-sim soak chaos fuzz advisories bench images dist kind-up kind-down generate fmt clean
+.PHONY: help setup build build-local run run-regions demo check test test-full test-status sim operator-sim soak chaos fuzz advisories bench images dist kind-up kind-down generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -25,6 +25,9 @@ run: build-local ## Run the three nodes of examples/cluster.yaml on this machine
 
 run-regions: build-local ## Run the two regions of examples/regions.yaml on this machine until Ctrl-C
 	$(BIN)/kv-operator local -f examples/regions.yaml
+
+demo: build-local ## Watch a hot partition split and a node join in the web console, until Ctrl-C
+	python3 examples/demo.py $(BIN)/kv-operator
 
 check: ## Run format, Clippy, unit and API tests, and a few simulator seeds (P=crate for one crate)
 	@$(TIERS) check $(P)

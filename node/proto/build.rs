@@ -20,6 +20,35 @@ const REPLIES: [&str; 10] = [
 /// The attributes of the admin messages that are also part of a node's backup configuration file.
 const IN_JSON: &str = r#"#[derive(serde::Serialize, serde::Deserialize)] #[serde(default, rename_all = "camelCase")]"#;
 
+/// The admin messages that the web console receives as JSON. None may contain a credential.
+const IN_CONSOLE: [&str; 24] = [
+    "Arc",
+    "ArchiveStatus",
+    "Backup",
+    "CapacityRate",
+    "Conflict",
+    "GetClusterResponse",
+    "GetProgressResponse",
+    "HotKey",
+    "IndexBuild",
+    "ListConflictsResponse",
+    "Move",
+    "Node",
+    "RecoveryGap",
+    "RegionStatus",
+    "RegionTable",
+    "RestartLock",
+    "Restore",
+    "RestoreTable",
+    "Settings",
+    "TableName",
+    "TimelineFork",
+    "TopTable",
+    "Transfer",
+    "WorkProgress",
+];
+const TO_JSON: &str = r#"#[derive(serde::Serialize)] #[serde(rename_all = "camelCase")]"#;
+
 /// Compiles the server of `kv.proto`. In its replies, an item is `bytes`, which has the same wire
 /// format as an embedded message. All other messages are those of the client.
 fn compile_kv_server(mut files: FileDescriptorSet) -> std::io::Result<()> {
@@ -70,7 +99,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     compile_kv_server(files)?;
     // With default stubs, a server returns UNIMPLEMENTED for calls that it lacks, as an older
     // server would.
-    tonic_prost_build::configure()
+    let mut builder = tonic_prost_build::configure();
+    for name in IN_CONSOLE {
+        builder = builder.message_attribute(format!(".ringkv.admin.v1.{name}"), TO_JSON);
+    }
+    builder
         .bytes(".")
         .generate_default_stubs(true)
         .skip_debug([".ringkv.admin.v1.Credentials"])

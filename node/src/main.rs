@@ -111,6 +111,10 @@ struct Dev {
     /// Address of the metrics and health endpoints [default: disabled].
     #[arg(long)]
     metrics_listen: Option<SocketAddr>,
+    /// Address of the web console, such as 127.0.0.1:8099. Its link is printed at the start
+    /// [default: disabled].
+    #[arg(long, value_name = "ADDRESS")]
+    console: Option<SocketAddr>,
     /// Directory in which data is stored.
     #[arg(long, default_value = "ringkv-data", conflicts_with = "in_memory")]
     data_dir: PathBuf,
@@ -361,6 +365,13 @@ fn cache_config(cache: &Cache) -> Result<CacheConfig, String> {
 async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
     let is_dev = matches!(command, Command::Dev(_));
     let (mut interrupt, mut terminate) = stop_signals()?;
+    let console = match command {
+        Command::Dev(Dev {
+            console: Some(address),
+            ..
+        }) => Some(kv_node::server::open_console(address).await?),
+        _ => None,
+    };
     // Opening the disk blocks, so start on a separate thread and keep handling signals.
     let runtime = Handle::current();
     let starting = spawn_blocking(move || runtime.block_on(start(command, otlp)));
@@ -373,6 +384,11 @@ async fn run(command: Command, otlp: Option<String>) -> Result<(), Failure> {
         _ = terminate.recv() => exit_during_startup(),
     };
     announce(&node, is_dev);
+    if let Some(console) = console {
+        // The link contains the token, so it does not go to the log.
+        let _ = writeln!(std::io::stdout(), "console on {}", console.link());
+        node.serve_console(console);
+    }
     tokio::select! {
         // SIGINT comes from a terminal or stops all nodes at once, so skip the drain period.
         _ = interrupt.recv() => node.skip_drain(),

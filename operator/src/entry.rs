@@ -125,6 +125,9 @@ struct Local {
     /// Listen on any free ports instead of 8000, 8010, ...
     #[arg(long)]
     any_ports: bool,
+    /// Do not serve the web console.
+    #[arg(long)]
+    no_console: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -135,6 +138,13 @@ enum LocalCommand {
         cluster: Dir,
         #[command(flatten)]
         format: Output,
+    },
+    /// Serve another web console of the cluster, with a new link, until Ctrl-C.
+    Console {
+        #[command(flatten)]
+        cluster: Dir,
+        #[command(flatten)]
+        console: crate::console::Arguments,
     },
     /// Preview the effect of a changed manifest without applying it.
     Plan {
@@ -341,6 +351,7 @@ async fn local(arguments: Local) -> Result<(), local::Error> {
         dir,
         node_binary,
         any_ports,
+        no_console,
     } = arguments;
     match command {
         Some(command) => subcommand(command).await,
@@ -356,6 +367,7 @@ async fn local(arguments: Local) -> Result<(), local::Error> {
                 dir,
                 node_binary,
                 ports,
+                has_console: !no_console,
             })
             .await
         }
@@ -368,6 +380,10 @@ async fn subcommand(command: LocalCommand) -> Result<(), local::Error> {
             cluster: Dir { dir },
             format: Output { output },
         } => local::status::status(&dir, output).await?,
+        LocalCommand::Console {
+            cluster: Dir { dir },
+            console,
+        } => return local::console::run(&dir, console).await,
         LocalCommand::Plan {
             cluster: Dir { dir },
             file,

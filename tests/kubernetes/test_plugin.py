@@ -13,7 +13,9 @@ import tarfile
 import pytest
 import yaml
 from harness.client import create_table
+from harness.console import Console
 from harness.load import Load
+from harness.process import Process
 from harness.wait import eventually
 from kube.kind import BIN
 from kube.secret import entries_of
@@ -96,6 +98,35 @@ def test_status_plan_top_and_split(operator, cluster, ringkv_output, tmp_path, l
     child = int(output.split()[-1])
     eventually(f"partition {child} in addition to {initial}", lambda: child in partitions() and len(partitions()) > len(initial), 60, every=0.5)
     finish(load, log_result)
+
+
+def test_console_is_read_only_and_follows_restarted_pods(operator, cluster, kind, namespace, tmp_path):
+    rides = cluster().apply()
+    rides.wait_ready()
+    create_table(rides.client(), TABLE)
+
+    def start(name, *options):
+        command = (BIN / "kv-operator", "kubectl", "console", "-n", namespace, "--port", "0", *options)
+        return Process(command, tmp_path / name, env={"KUBECONFIG": kind.env["KUBECONFIG"]})
+
+    processes = start("reader"), start("writer", "--allow-writes")
+    try:
+        reader, writer = map(Console, processes)
+        item = {"id": {"S": "a"}}
+        assert reader.dynamo("PutItem", TableName=TABLE, Item=item)[1]["__type"].endswith("AccessDeniedException")
+        assert writer.dynamo("PutItem", TableName=TABLE, Item=item)[0] == 200
+        assert reader.dynamo("GetItem", TableName=TABLE, Key=item, ConsistentRead=True) == (200, {"Item": item})
+        assert reader.call("Resource")["status"]["clusterId"] == rides.status()["clusterId"]
+        kind.kubectl("delete", "pod", "-n", namespace, reader.call("Cluster")["source"]["node"] + "-0")
+
+        def is_healthy():
+            responding = [node for node in reader.call("Nodes", steps=1) if "error" not in node]
+            return len(responding) == 3 and list(reader.try_call("Cluster")[1].get("health", [])) == ["healthy"]
+
+        eventually("the console reaches all nodes again", is_healthy, 180, every=1)
+    finally:
+        for process in processes:
+            process.close()
 
 
 def test_restart_one_node_without_failed_requests(operator, cluster, ringkv_output, log_result):

@@ -20,7 +20,8 @@ def describe_commit(root):
     def git(*arguments):
         return subprocess.run(("git", *arguments), cwd=root, capture_output=True, text=True)
 
-    commit, changes = git("rev-parse", "HEAD"), git("status", "--porcelain")
+    # The part `console` writes its screenshots there, and no test reads them.
+    commit, changes = git("rev-parse", "HEAD"), git("status", "--porcelain", "--", ".", ":!docs/images")
     if commit.returncode or changes.returncode or changes.stdout:
         return None
     return commit.stdout.strip()

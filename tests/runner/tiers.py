@@ -195,6 +195,17 @@ PARTS = {
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "pipelines": [BUILD_PROGRAMS, pytest("pipelines", "e2e", "pipelines")],
     "speed": [BUILD_PROGRAMS, pytest("speed", "e2e", "speed")],
+    "console": [
+        BUILD_PROGRAMS,
+        Step("Browser", ("scripts/setup", "browser")),
+        # One test at a time, because two of them measure time.
+        Step(
+            "console",
+            ("scripts/e2e", "--part=console", "-n0"),
+            RELEASE | {"RINGKV_SCREENSHOTS": "docs/images"},
+            count_pytest,
+        ),
+    ],
     "sdks": [BUILD_PROGRAMS, pytest("sdks", "e2e", "sdks")],
     "kubernetes-operations": on_kind("kubernetes-operations"),
     "kubernetes-mistakes": on_kind("kubernetes-mistakes"),

@@ -1,5 +1,5 @@
-//! The audit log: one line in the process's log for each management operation and each denied
-//! request. `docs/reference/audit-log.md` describes the lines.
+//! The audit log: one line in the process's log for each management operation, each denied request
+//! and each access to items from the web console. `docs/reference/audit-log.md` describes the lines.
 //!
 //! Each combination of reason, verified key and operation has its own rate limit, so that a flood
 //! of one kind cannot hide a record of another. Suppressed records are counted in a summary.
@@ -32,23 +32,31 @@ pub enum Reason {
     Denied,
     /// The request had no valid signature, or lacked the required TLS.
     Unauthenticated,
+    /// The web console has read or written items.
+    Console,
 }
 
 impl Reason {
-    const ALL: [Reason; 3] = [Reason::Management, Reason::Denied, Reason::Unauthenticated];
+    const ALL: [Reason; 4] = [
+        Reason::Management,
+        Reason::Denied,
+        Reason::Unauthenticated,
+        Reason::Console,
+    ];
 
     fn name(self) -> &'static str {
         match self {
             Reason::Management => "management",
             Reason::Denied => "denied",
             Reason::Unauthenticated => "unauthenticated",
+            Reason::Console => "console",
         }
     }
 
     /// Returns how many records of one key and operation are written in each [`WINDOW`].
     fn limit(self) -> u64 {
         match self {
-            Reason::Management => 100,
+            Reason::Management | Reason::Console => 100,
             Reason::Denied | Reason::Unauthenticated => 10,
         }
     }
@@ -57,7 +65,7 @@ impl Reason {
 /// The origin of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// `dynamodb` or `grpc`.
+    /// `dynamodb`, `grpc` or `console`.
     pub api: &'static str,
     /// The name of the DynamoDB operation, if it is known.
     pub operation: Option<&'static str>,
@@ -75,6 +83,8 @@ pub struct Record<'a> {
     pub key: Option<&'a Key>,
     /// The access key ID that the request names. It is logged if `key` is `None`.
     pub claimed_key_id: Option<&'a str>,
+    /// The account of a request that has no key.
+    pub account: Option<&'a str>,
     /// The table or the ARN that a management operation acts on.
     pub resource: Option<&'a str>,
     /// The table or the bucket that a restore, an export or an import writes or reads.
@@ -93,6 +103,7 @@ impl<'a> Request<'a> {
             request: self,
             key: None,
             claimed_key_id: None,
+            account: None,
             resource: None,
             other_resource: None,
             outcome,
@@ -107,7 +118,7 @@ struct Class {
     reason: Reason,
     key_id: Option<String>,
     operation: Option<&'static str>,
-    /// Set for management operations, so that failures cannot hide one that takes effect.
+    /// Set for management operations and the console, so that failures cannot hide one that takes effect.
     outcome: Option<&'static str>,
 }
 
@@ -142,7 +153,7 @@ impl Log {
             outcome = record.outcome,
             key_id = key.map(|key| key.id.as_str()).or(claimed),
             user = key.map(|key| key.user.as_str()),
-            account = key.map(|key| key.account.as_str()),
+            account = key.map(|key| key.account.as_str()).or(record.account),
             client = %SocketAddr::new(request.client.ip().to_canonical(), request.client.port()),
             resource = record.resource.map(shortened),
             other_resource = record.other_resource.map(shortened),
@@ -152,6 +163,7 @@ impl Log {
             match record.reason {
                 Reason::Management => "a client requested a management operation",
                 Reason::Denied | Reason::Unauthenticated => "a request was denied",
+                Reason::Console => "the console requested an operation on items",
             }
         );
     }
@@ -166,7 +178,8 @@ impl Log {
             key_id: record.key.map(|key| key.id.clone()),
             // These need no key, so the choice of operations must not multiply their limit.
             operation: (record.request.operation).filter(|_| reason != Reason::Unauthenticated),
-            outcome: (reason == Reason::Management).then_some(record.outcome),
+            outcome: matches!(reason, Reason::Management | Reason::Console)
+                .then_some(record.outcome),
         };
         let mut window = self.window.lock();
         window.start.get_or_insert_with(Instant::now);

@@ -95,7 +95,7 @@ fn forwarded_denial(body: &[u8]) -> Option<String> {
 }
 
 /// Returns the resource of an operation, and its target or source.
-fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2] {
+pub(crate) fn resources(operation: Operation, body: &[u8]) -> [Option<String>; 2] {
     // An operation also runs if its body has a lone surrogate, or invalid UTF-8 in an unknown
     // member. Neither may hide the resource, whose name is ASCII.
     let mut repaired = input::replace_lone_surrogates(body);
@@ -157,7 +157,7 @@ fn written_tables(operation: Operation, body: &[u8]) -> Option<String> {
 
 /// Returns the string at a path of members that are separated by dots. Of duplicate members, the
 /// last one counts, as it does for the operations.
-fn member(mut json: &[u8], path: &str) -> Option<String> {
+pub(crate) fn member(mut json: &[u8], path: &str) -> Option<String> {
     for name in path.split('.') {
         let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
         json = members.remove(name)?.get().as_bytes();

@@ -9,6 +9,7 @@
 //! - `http`, `cors`, `gzip`, `request_id`: HTTP framing, headers and compression.
 //! - `auth`, `clock`, `policy`: SigV4 signatures, their clock, and resource-based policies.
 //! - [`exponents`]: the short form of numbers in very large responses.
+//! - `direct`: the calls of the operator and the web console, which have no signature.
 //! - `audit`: what the audit log records about a request.
 //! - [`requests`]: the typed requests that HTTP, gRPC and PartiQL share. See [`Context::call`].
 //! - `input`, `values`, `keys`: decoding and validation of request bodies.
@@ -31,6 +32,7 @@ mod capacity;
 mod clock;
 mod cors;
 mod describe;
+mod direct;
 mod error;
 mod exceeded;
 pub mod exponents;
@@ -53,10 +55,9 @@ mod values;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use kv_access::{Access, Grant, Protocol, Role};
-use kv_api::Caller;
+use kv_access::{Access, Protocol};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -64,11 +65,12 @@ pub use audit::denied_table;
 pub use auth::{Principal, Verifier, account_of, check_transport};
 pub use capacity::Consumed;
 pub use clock::WallClock;
+pub use direct::{ConsoleCall, run_as_root};
 pub use error::{Error, Reason, shortened};
 use kv_api::Database;
-use kv_frontend::{Limits, Listener, Reservation, Timeouts};
+use kv_frontend::{Limits, Listener, Timeouts};
 pub use memory::ItemWriter;
-pub use metrics::Metrics;
+pub use metrics::{LATENCY_BOUNDS, Metrics, Totals};
 pub use operations::{
     BatchGetOutput, BatchWriteOutput, Change, Context, Execute, GetOutput, Operation, PageOutput,
     TransactGetOutput, TransactWriteOutput, WriteOutput, check_update_item,
@@ -143,42 +145,6 @@ impl Default for Config {
             cannot_serve: Arc::default(),
             clock: Arc::default(),
             proxy: None,
-        }
-    }
-}
-
-/// Runs an operation as the root of the caller's account, and returns the status and the body that
-/// HTTP would. It resizes `memory` to what it needs.
-pub async fn run_as_root(
-    database: &Arc<dyn Database>,
-    operation: Operation,
-    caller: Caller,
-    deadline: Instant,
-    memory: &Arc<Reservation>,
-    body: &[u8],
-) -> (u16, Vec<u8>) {
-    let own = database.global_tables().regions().own;
-    let context = operations::Context {
-        database,
-        operation,
-        caller,
-        permissions: &Permissions::new(Grant::unlimited(Role::Admin)),
-        region: if own.is_empty() { DEFAULT_REGION } else { &own },
-        endpoint: None,
-        deadline,
-        memory,
-    };
-    let mut out = Vec::with_capacity(512);
-    let running = async {
-        context.admit(body).await?;
-        operation.run(&context, body, &mut out).await
-    };
-    match running.await {
-        Ok(()) => (200, out),
-        Err(error) => {
-            out.clear();
-            error.write(&mut out);
-            (error.status().as_u16(), out)
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kv_access::Role;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -16,7 +17,7 @@ use thread_local::ThreadLocal;
 use super::operations::Operation;
 
 /// The upper bounds of the latency buckets, in seconds.
-const BUCKETS: [f64; 14] = [
+pub const LATENCY_BOUNDS: [f64; 14] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 10.0,
 ];
 
@@ -30,14 +31,19 @@ struct Latencies(Arc<ThreadLocal<ThreadLatencies>>);
 #[repr(align(64))]
 struct ThreadLatencies {
     /// By bucket. The last one has no upper bound.
-    counts: [AtomicU64; BUCKETS.len() + 1],
+    counts: [AtomicU64; LATENCY_BOUNDS.len() + 1],
     sum_ns: AtomicU64,
 }
 
 impl Latencies {
+    fn count_in(&self, bucket: usize) -> u64 {
+        let threads = self.0.iter();
+        threads.map(|it| it.counts[bucket].load(Relaxed)).sum()
+    }
+
     fn observe(&self, latency: Duration) {
         let (own, seconds) = (self.0.get_or_default(), latency.as_secs_f64());
-        own.counts[BUCKETS.partition_point(|bound| *bound < seconds)].fetch_add(1, Relaxed);
+        own.counts[LATENCY_BOUNDS.partition_point(|bound| *bound < seconds)].fetch_add(1, Relaxed);
         own.sum_ns.fetch_add(latency.as_nanos() as u64, Relaxed);
     }
 }
@@ -48,8 +54,8 @@ impl TypedMetric for Latencies {
 
 impl EncodeMetric for Latencies {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
-        let count_in = |at: usize| self.0.iter().map(|it| it.counts[at].load(Relaxed)).sum();
-        let bounds = BUCKETS.into_iter().chain([f64::INFINITY]);
+        let count_in = |bucket| self.count_in(bucket);
+        let bounds = LATENCY_BOUNDS.into_iter().chain([f64::INFINITY]);
         let buckets: Vec<(f64, u64)> = bounds.zip((0..).map(count_in)).collect();
         let count = buckets.iter().map(|(_, count)| count).sum();
         let sum_ns: f64 = self.0.iter().map(|it| it.sum_ns.load(Relaxed) as f64).sum();
@@ -81,6 +87,62 @@ pub struct Metrics {
     errors: Family<ErrorLabels, Counter>,
     pub connections: Gauge,
     in_flight: Gauge,
+    /// The sums of some of the `errors`, which cannot be read back. See [`Totals`].
+    throttled: Counter,
+    failed: Counter,
+}
+
+/// The number of requests in each bucket of [`LATENCY_BOUNDS`], and above the last bound.
+type Buckets = [u64; LATENCY_BOUNDS.len() + 1];
+
+/// The completed requests of one or more APIs, including those that returned an error.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Totals {
+    /// Operations that read items.
+    pub reads: Buckets,
+    /// Operations that write items.
+    pub writes: Buckets,
+    /// PartiQL, streams, and operations on tables.
+    pub other: Buckets,
+    pub throttled: u64,
+    /// Requests that failed with a server error.
+    pub failed: u64,
+}
+
+impl Totals {
+    /// Returns the totals since the process has started.
+    pub fn of<'a>(apis: impl IntoIterator<Item = &'a Metrics>) -> Totals {
+        let mut totals = Totals::default();
+        for api in apis {
+            totals.throttled += api.throttled.get();
+            totals.failed += api.failed.get();
+            for (operation, (_, latencies)) in Operation::ALL.iter().zip(&api.operations) {
+                let buckets = match operation.role() {
+                    Role::ReadOnly if operation.only_reads_items() => &mut totals.reads,
+                    Role::ReadWrite => &mut totals.writes,
+                    Role::ReadOnly | Role::Admin => &mut totals.other,
+                };
+                for (bucket, count) in buckets.iter_mut().enumerate() {
+                    *count += latencies.count_in(bucket);
+                }
+            }
+        }
+        totals
+    }
+
+    /// Returns the requests that `earlier` does not include.
+    pub fn since(&self, earlier: &Totals) -> Totals {
+        let difference = |now: &Buckets, before: &Buckets| {
+            std::array::from_fn(|bucket| now[bucket].saturating_sub(before[bucket]))
+        };
+        Totals {
+            reads: difference(&self.reads, &earlier.reads),
+            writes: difference(&self.writes, &earlier.writes),
+            other: difference(&self.other, &earlier.other),
+            throttled: self.throttled.saturating_sub(earlier.throttled),
+            failed: self.failed.saturating_sub(earlier.failed),
+        }
+    }
 }
 
 /// Decrements the in-flight gauge when dropped.
@@ -163,6 +225,8 @@ impl Metrics {
             errors,
             connections,
             in_flight,
+            throttled: Counter::default(),
+            failed: Counter::default(),
         }
     }
 
@@ -185,6 +249,13 @@ impl Metrics {
     /// Counts an error. `operation` is `None` if the request did not name a known operation.
     pub fn failed(&self, operation: Option<Operation>, error: &'static str) {
         let operation = operation.map_or("none", Operation::name);
+        match error {
+            "ThrottlingException" | "ProvisionedThroughputExceededException" => {
+                _ = self.throttled.inc()
+            }
+            "InternalServerError" | "ServiceUnavailableException" => _ = self.failed.inc(),
+            _ => {}
+        }
         self.errors
             .get_or_create(&ErrorLabels { operation, error })
             .inc();
@@ -207,7 +278,7 @@ mod tests {
 
     #[test]
     fn the_latencies_of_all_threads_form_one_histogram() {
-        let (latencies, expected) = (Latencies::default(), Histogram::new(BUCKETS));
+        let (latencies, expected) = (Latencies::default(), Histogram::new(LATENCY_BOUNDS));
         assert_eq!(text_of(latencies.clone()), text_of(expected.clone()));
         for latency in [0, 250, 375, 20_000].map(Duration::from_millis) {
             latencies.observe(latency);

@@ -55,11 +55,11 @@ pub struct Pages {
 
 /// The newest open connections of one kind.
 #[derive(Default)]
-struct Newest(Mutex<VecDeque<Weak<CancellationToken>>>);
+pub struct Newest(Mutex<VecDeque<Weak<CancellationToken>>>);
 
 impl Newest {
     /// Adds a connection, and closes the oldest if there are more than `count_max`.
-    fn push(&self, close: &Arc<CancellationToken>, count_max: usize) {
+    pub fn push(&self, close: &Arc<CancellationToken>, count_max: usize) {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         open.retain(|close| close.strong_count() > 0);
         open.push_back(Arc::downgrade(close));

@@ -18,9 +18,9 @@ use kv_proto::admin::{
     ListConflictsResponse, RemoveRegionRequest, RemoveRegionResponse,
 };
 use kv_proto::admin::{
-    DiscardLostRequest, DiscardLostResponse, GetScrubRequest, GetScrubResponse, GetUsageRequest,
-    GetUsageResponse, RepairTableRequest, RepairTableResponse, SetAutoScalingRequest,
-    SetAutoScalingResponse, StartScrubRequest, StartScrubResponse,
+    ConsoleResponse, DiscardLostRequest, DiscardLostResponse, GetScrubRequest, GetScrubResponse,
+    GetUsageRequest, GetUsageResponse, RepairTableRequest, RepairTableResponse,
+    SetAutoScalingRequest, SetAutoScalingResponse, StartScrubRequest, StartScrubResponse,
 };
 use tonic::Status;
 
@@ -179,6 +179,15 @@ pub trait Control: Send + Sync + 'static {
 
     /// Returns the pending moves and index builds, as far as this node knows them.
     fn progress(&self) -> impl Future<Output = Result<GetProgressResponse, ControlError>> + Send;
+
+    /// Runs a method of the web console. Its errors are reported in the response. Unlike the other
+    /// operations, it may write items and must not be retried then.
+    fn console(
+        &self,
+        _call: kv_console::Call,
+    ) -> impl Future<Output = Result<ConsoleResponse, ControlError>> + Send {
+        async { Err(ControlError::NotJoined) }
+    }
 
     /// Returns the service that knows the proxies of the cache tier.
     fn proxy_service(&self) -> Result<&ProxyService, ControlError> {

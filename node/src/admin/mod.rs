@@ -6,8 +6,10 @@
 //! - `handler`: the [`Control`] trait, to which the service delegates every call.
 //! - [`control`]: its implementation on a running node.
 //! - `backups`: the calls for backups and restores.
+//! - [`console`]: the data of the web console.
 
 mod backups;
+pub mod console;
 pub mod control;
 mod handler;
 
@@ -140,7 +142,7 @@ impl<C: Control> Admin for Service<C> {
         request: Request<proto::ControlCacheRequest>,
     ) -> Result<Response<proto::ControlCacheResponse>, Status> {
         let request = request.into_inner();
-        // Keys are data, which the operator may not read.
+        // Keys are data, which the operator reads only for the console.
         if request.action() == proto::CacheAction::ListHotKeys {
             return Err(Status::invalid_argument("only proxies may list hot keys"));
         }
@@ -151,6 +153,25 @@ impl<C: Control> Admin for Service<C> {
             .control(request)
             .await;
         Ok(Response::new(proto::ControlCacheResponse { proxies }))
+    }
+
+    async fn console(
+        &self,
+        request: Request<proto::ConsoleRequest>,
+    ) -> Result<Response<proto::ConsoleResponse>, Status> {
+        let caller = request.extensions().get::<Caller>();
+        let caller = caller.ok_or_else(|| Status::internal("the connection has no caller"))?;
+        let (client, request) = (caller.address, request.into_inner());
+        if request.body.len() > kv_console::BODY_BYTES_MAX {
+            return Err(Status::invalid_argument("body must have at most 6 MiB"));
+        }
+        let call = kv_console::Call {
+            method: request.method,
+            body: request.body,
+            allow_writes: request.allow_writes,
+            client,
+        };
+        respond(self.control.console(call).await)
     }
 
     async fn create_backup(

@@ -94,6 +94,7 @@ impl Node {
             gossip: OnceLock::new(),
             database: OnceLock::new(),
             backups: OnceLock::new(),
+            console: OnceLock::new(),
             scheduler_status: Default::default(),
             trust_reports: Arc::default(),
             proxies: Arc::default(),

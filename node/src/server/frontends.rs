@@ -26,6 +26,15 @@ pub(super) async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> 
     })
 }
 
+/// Opens the web console of a dev node, which may write items.
+///
+/// # Errors
+/// Fails if the address is not available.
+pub async fn open_console(address: SocketAddr) -> Result<kv_console::Console, Failure> {
+    let console = kv_console::Console::new(listen(address).await?, true);
+    console.map_err(|error| Failure::new(ExitStatus::for_listen_error(&error), error))
+}
+
 /// Loads the access configuration from its file. Without a file, only `users` are accepted, or any
 /// signature if there are none.
 pub(super) fn load_access(file: Option<&Path>, users: &[User]) -> Result<Arc<Access>, Failure> {
@@ -69,6 +78,7 @@ impl Frontends {
     }
 
     /// Starts the DynamoDB API, and the gRPC API with the same settings if it has a listener.
+    /// Returns the metrics of each.
     pub(super) fn serve_apis(
         &mut self,
         dynamo: TcpListener,
@@ -76,7 +86,7 @@ impl Frontends {
         database: Arc<dyn Database>,
         mut config: kv_dynamo::Config,
         metrics: &Metrics,
-    ) {
+    ) -> Vec<Arc<kv_dynamo::Metrics>> {
         config.is_stopping = self.is_stopping.clone();
         let kv_config = kv_grpc::Config {
             access: config.access.clone(),
@@ -88,6 +98,7 @@ impl Frontends {
             ..kv_grpc::Config::default()
         };
         let counts = Arc::new(metrics.register(kv_dynamo::Metrics::new));
+        let mut all_counts = vec![counts.clone()];
         let shutdown = self.shutdown.clone();
         self.spawn(kv_dynamo::serve(
             dynamo,
@@ -96,8 +107,9 @@ impl Frontends {
             counts,
             shutdown,
         ));
-        let Some(kv) = kv else { return };
+        let Some(kv) = kv else { return all_counts };
         let counts = Arc::new(metrics.register(kv_dynamo::Metrics::grpc));
+        all_counts.push(counts.clone());
         let serving = kv_grpc::serve(kv, database, kv_config, counts, self.shutdown.clone());
         self.spawn(async move {
             if let Err(error) = serving.await {
@@ -105,6 +117,7 @@ impl Frontends {
                 terminate(&Failure::new(ExitStatus::System, message));
             }
         });
+        all_counts
     }
 
     /// Returns the pages of the probes. `why_not_ready` is asked only until the process stops.

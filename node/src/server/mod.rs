@@ -36,6 +36,8 @@ pub use self::cache::CacheServer;
 pub use self::dev::DevConfig;
 pub use self::failure::Failure;
 use self::frontends::Frontends;
+pub use self::frontends::open_console;
+use crate::admin::console::DevBackend;
 use crate::admin::control::NodeControl;
 use crate::config::NodeConfig;
 use crate::runtime::Runtime;
@@ -93,6 +95,12 @@ impl Node {
     /// flushes the engine.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         self.shutdown().boxed()
+    }
+
+    /// Serves the web console until the node stops.
+    pub fn serve_console(&mut self, console: kv_console::Console) {
+        let backend = DevBackend(self.control.clone());
+        self.frontends.spawn_until_shutdown(console.serve(backend));
     }
 
     /// Makes [`Node::stop`] skip the drain period, in which clients move to other nodes.

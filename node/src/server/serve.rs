@@ -16,6 +16,7 @@ use super::bounds::Bounds;
 use super::failure::Failure;
 use super::frontends::{Frontends, address_of};
 use super::hooks::{apply_write_mode, on_fatal};
+use crate::admin::console::ConsoleState;
 use crate::admin::control::NodeControl;
 use crate::backup;
 use crate::exit::ExitStatus;
@@ -93,13 +94,20 @@ impl Parts {
             cors_origins: self.cors_origins,
             deadline: self.deadline,
             isolate_by_key: self.separate_accounts,
-            limits,
+            limits: limits.clone(),
             cannot_serve: mailboxes.cannot_serve.clone(),
             clock: clock.clone(),
             ..kv_dynamo::Config::default()
         };
         let database = Arc::new(Metered(client.clone()));
-        frontends.serve_apis(listeners.dynamo, listeners.kv, database, config, &metrics);
+        let apis = frontends.serve_apis(
+            listeners.dynamo,
+            listeners.kv,
+            database.clone(),
+            config,
+            &metrics,
+        );
+        let _ = (control.console).set(ConsoleState::new(database, limits, apis));
         start_upkeep(&mut frontends, &control, client, transport.is_some());
         let probes = listeners.metrics.map(|listener| {
             let control = control.clone();
@@ -224,10 +232,10 @@ fn serve_peers(
     limits
 }
 
-/// Starts the tasks that adopt a copy, reload the access keys and record the usage of tables.
+/// Starts the tasks that adopt a copy, reload the access keys and record usage and load.
 fn start_upkeep(
     frontends: &mut Frontends,
-    control: &NodeControl,
+    control: &Arc<NodeControl>,
     client: Arc<Client>,
     clustered: bool,
 ) {
@@ -236,6 +244,7 @@ fn start_upkeep(
         frontends.spawn_until_shutdown(adopt(client.clone(), mailboxes.clone(), command.clone()));
     }
     frontends.spawn_until_shutdown(control.access.clone().run());
+    frontends.spawn_until_shutdown(control.clone().record_history());
     // A dev node has no admin service through which the history could be read.
     if clustered {
         frontends.spawn_until_shutdown(client.record_usage());

@@ -135,6 +135,14 @@ pub enum Error {
     /// The output cannot be written.
     #[error("cannot write the output")]
     Output(#[source] std::io::Error),
+    /// The console cannot open its port.
+    #[error("cannot listen on port {port} for the console; choose another one with --port")]
+    ConsolePort {
+        /// The port on loopback.
+        port: u16,
+        /// The error of the system.
+        source: std::io::Error,
+    },
     /// The output cannot be serialized as JSON.
     #[error("cannot serialize the output as JSON")]
     Json(#[source] serde_json::Error),
@@ -169,7 +177,7 @@ impl Error {
             | Self::NotRequested { .. }
             | Self::WrongClusterId { .. }
             | Self::NotLost { .. } => Exit::Usage,
-            Self::Output(_) => Exit::Io,
+            Self::Output(_) | Self::ConsolePort { .. } => Exit::Io,
             Self::Json(_) | Self::Yaml(_) => Exit::Software,
         }
     }

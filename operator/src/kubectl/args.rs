@@ -8,7 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use kv_operator_core::error_chain::chain;
 use kv_operator_core::exit::Exit;
 
-use super::{Error, Options, bundle, handlers, pipeline};
+use super::{Error, Options, bundle, console, handlers, pipeline};
 use crate::args::{
     AdminCommand, AdminRequest, Conflicts, Cost, NoArgs, Output, RegionsCommand, Top,
 };
@@ -57,6 +57,13 @@ enum KubectlCommand {
         name: Option<String>,
         #[command(flatten)]
         format: Output,
+    },
+    /// Serve the web console of a cluster on this machine, until Ctrl-C.
+    Console {
+        /// Name of the KvCluster [default: the only one in the namespace].
+        name: Option<String>,
+        #[command(flatten)]
+        console: crate::console::Arguments,
     },
     /// Preview the effect of a changed manifest without applying it.
     Plan {
@@ -132,6 +139,12 @@ async fn command(arguments: Kubectl) -> Result<(), Error> {
             name,
             format: Output { output },
         } => handlers::status(&options, name.as_deref(), output).await?,
+        KubectlCommand::Console {
+            name,
+            console: arguments,
+        } => {
+            return console::run(&options, name.as_deref(), arguments).await;
+        }
         KubectlCommand::Pipeline(command) => pipeline::run(&options, command).await?,
         KubectlCommand::SupportBundle(arguments) => bundle::run(&options, arguments).await?,
         KubectlCommand::Plan {

@@ -29,7 +29,10 @@ use crate::commands::{
 const STATUS_LAG_MAX: SignedDuration = SignedDuration::from_secs(30);
 
 /// Connects to the API server and fetches the selected cluster.
-async fn cluster(options: &Options, name: Option<&str>) -> Result<(Server, KvCluster), Error> {
+pub(super) async fn cluster(
+    options: &Options,
+    name: Option<&str>,
+) -> Result<(Server, KvCluster), Error> {
     let name = unique_name("clusters", [name, options.cluster.as_deref()])?;
     let server = Server::find(options)?;
     let object = find(&server, name).await?;
@@ -115,7 +118,7 @@ fn unready(status: &KvClusterStatus, pods: &[Pod], now: Timestamp) -> Vec<String
 }
 
 /// Returns a warning if the status does not reflect the current spec.
-fn generation_warning(object: &KvCluster) -> Option<&'static str> {
+pub(super) fn generation_warning(object: &KvCluster) -> Option<&'static str> {
     let is_observed =
         |status: &&KvClusterStatus| status.observed_generation != Some(kv_crd::kstatus::UNOBSERVED);
     let Some(status) = object.status.as_ref().filter(is_observed) else {

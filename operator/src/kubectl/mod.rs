@@ -15,10 +15,12 @@
 //! - `operations`: writes the annotation.
 //! - `salvage`: runs `kv-node salvage` in pods.
 //! - `pipeline`: the commands for a `KvPipeline`.
+//! - `console`: the web console.
 //! - `bundle`: the `support-bundle` command.
 
 pub(super) mod args;
 mod bundle;
+mod console;
 mod error;
 mod forward;
 pub mod handlers;

@@ -4,11 +4,13 @@
 //! - [`run`]: the main loop, with `watch` (the manifest), `signals` and `terminal`.
 //!   `documents` and `hints` serve a manifest with several clusters, and `keys` reads its keys.
 //!   `caches` reads its caches.
+//! - [`console`]: the web console, in the main loop and as a subcommand.
 //! - [`object`], [`operations`]: store the `KvCluster` and the operation requests.
 //! - [`status`], [`admin`], [`stop`], [`delete`]: the subcommands. [`shutdown`] stops all nodes.
 
 pub mod admin;
 mod caches;
+pub mod console;
 pub mod delete;
 mod documents;
 pub mod error;

@@ -40,7 +40,7 @@ use super::shutdown::{self, GRACE};
 use super::signals::Signals;
 use super::terminal::{self, Terminal};
 use super::watch::{Change, Watch};
-use super::{Error, caches, documents, hints, keys, operations, program, status};
+use super::{Error, caches, console, documents, hints, keys, operations, program, status};
 use crate::commands::{self, manifest_file};
 
 /// The poll interval of the manifest, and the reconcile interval while the cluster is starting or
@@ -64,6 +64,8 @@ pub struct Arguments {
     pub node_binary: Option<PathBuf>,
     /// Which ports are tried first.
     pub ports: Preference,
+    /// Whether each cluster gets a web console.
+    pub has_console: bool,
 }
 
 /// Runs the clusters until a signal stops it.
@@ -73,6 +75,9 @@ pub struct Arguments {
 /// interrupts the shutdown.
 pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let mut operators = open_all(&arguments)?;
+    if arguments.has_console {
+        start_consoles(&mut operators, arguments.ports).await?;
+    }
     // The terminal of a single cluster prints its own hints.
     let mut needs_hints = operators.len() > 1;
     let mut signals = Signals::new().map_err(Error::Signals)?;
@@ -149,6 +154,16 @@ fn open_all(arguments: &Arguments) -> Result<Vec<Operator>, Error> {
         Operator::open(file, &text, dir.clone(), options)
     };
     (0..).zip(paths.iter().zip(&dirs)).map(open).collect()
+}
+
+/// Starts the console of each cluster. Their ports descend, because those of the nodes ascend.
+async fn start_consoles(operators: &mut [Operator], ports: Preference) -> Result<(), Error> {
+    for (port, operator) in (1..=kv_console::DEFAULT_PORT).rev().zip(operators) {
+        let port = if ports == Preference::Any { 0 } else { port };
+        let link = console::spawn(operator.dir.clone(), port).await?;
+        operator.terminal.set_console(link);
+    }
+    Ok(())
 }
 
 /// Returns the example commands for several clusters, once this process has seen all of them ready.

@@ -39,6 +39,8 @@ pub struct Terminal {
     prints_hints: bool,
     /// The text before each line, which names the cluster if several share the terminal.
     prefix: String,
+    /// The link to the web console. It contains a token, so it is never saved.
+    console: Option<String>,
 }
 
 impl Terminal {
@@ -79,6 +81,7 @@ impl Terminal {
             under_replicated: None,
             prints_hints: true,
             prefix: String::new(),
+            console: None,
         }
     }
 
@@ -86,6 +89,22 @@ impl Terminal {
     pub fn print_line(&self, line: &str) {
         // A full or read-only disk must not stop the operator.
         let _ = log::append(&self.dir, line);
+        self.print_unsaved(line);
+    }
+
+    /// Sets the link to the web console, and prints it. It is printed again with the hints.
+    pub fn set_console(&mut self, link: String) {
+        self.console = Some(link);
+        self.print_console();
+    }
+
+    fn print_console(&self) {
+        if let Some(link) = &self.console {
+            self.print_unsaved(&format!("Console: {link}"));
+        }
+    }
+
+    fn print_unsaved(&self, line: &str) {
         match &self.spinner {
             Some(_) => self.all.suspend(|| print(line)),
             None => print(&format!("{}{line}", self.prefix)),
@@ -217,6 +236,7 @@ impl Terminal {
             ));
             if self.prints_hints {
                 self.print_line(&hints(after, dir, &program()));
+                self.print_console();
             }
         }
         let ready = condition::find(&after.conditions, ConditionType::Ready);

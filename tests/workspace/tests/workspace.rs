@@ -118,6 +118,7 @@ fn crates_have_no_forbidden_dependencies() {
         ("kv-rules", &["kv-model", "tokio", "kube"]),
         ("kv-operator-core", &["clap", "indicatif"]),
         ("kv-transfer", &["kv-core", "tokio", "object_store"]),
+        ("kv-console", &["kv-core", "kv-proto", "rocksdb", "kube"]),
         ("kv-disk", &["tokio", "rocksdb", "raft-engine"]),
         (
             "kv-fuzz-targets",

@@ -28,6 +28,8 @@ const RECHECK_US: u64 = 5_000_000;
 /// grows by this much for every `GROUPS_PER_LOAD_INTERVAL` partitions.
 const LOAD_INTERVAL_US: u64 = 500_000;
 const GROUPS_PER_LOAD_INTERVAL: u64 = 20_000;
+/// Fewer requests per second count as none, because a decayed rate never reaches zero.
+const IDLE_RATE: f64 = 0.05;
 
 impl Metadata {
     /// The scheduler's status of all groups, or `None` unless this replica is the serving leader.
@@ -74,6 +76,16 @@ impl Metadata {
             }
         }
         Some(status)
+    }
+
+    /// The load of each partition that has requests, or `None` unless this replica is the serving
+    /// leader.
+    pub fn busy_partitions(&self, now: Now) -> Option<Vec<(GroupId, Heat)>> {
+        let reports = self.reports.all_fresh(now.mono_us);
+        let heats = reports.filter_map(|it| Some((GroupId(it.group), it.heat.as_ref()?)));
+        let busy = heats.filter(|(_, it)| it.reads_per_second + it.writes_per_second >= IDLE_RATE);
+        let busy = busy.map(|(group, heat)| (group, heat.clone()));
+        self.serving.then(|| busy.collect())
     }
 
     /// The progress of all index builds. The list is empty unless this replica is the leader.

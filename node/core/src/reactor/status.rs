@@ -11,6 +11,7 @@ use crate::context::replicas::Replica;
 use crate::ids::{GroupId, NodeId};
 use crate::leaderless;
 use crate::meta::View;
+use crate::meta::wire::Heat;
 
 use crate::meta_replica::{IndexBuild, SchedulerStatus};
 use crate::partition::command::ReplicaState;
@@ -64,6 +65,13 @@ impl Reactor {
     pub fn scheduler_status(&self) -> Option<SchedulerStatus> {
         let metadata = self.cx.replicas.get(&GroupId::META)?.metadata()?;
         metadata.scheduler_status(self.cx.now)
+    }
+
+    /// The load of each partition that has requests, or `None` unless this reactor leads the
+    /// metadata.
+    pub fn busy_partitions(&self) -> Option<Vec<(GroupId, Heat)>> {
+        let metadata = self.cx.replicas.get(&GroupId::META)?.metadata()?;
+        metadata.busy_partitions(self.cx.now)
     }
 
     /// The state of the peers, or `None` unless this reactor leads the metadata of a region.

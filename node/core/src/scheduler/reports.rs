@@ -243,6 +243,13 @@ impl Reports {
             .map(|(_, node, report)| (*node, report))
     }
 
+    /// Returns the recent reports of all groups.
+    pub fn all_fresh(&self, now_us: u64) -> impl Iterator<Item = &GroupReport> {
+        let reports = self.groups.values();
+        let fresh = reports.filter(move |(at, _, _)| now_us < at + FRESH_US);
+        fresh.map(|(_, _, report)| report)
+    }
+
     /// Returns each node's CPU time per second, in microseconds.
     pub fn cpu_us(&self) -> BTreeMap<u64, u64> {
         let nodes = self.nodes.iter();

@@ -39,6 +39,8 @@ pub use evaluate::{Decision, RequestContext, user_arn};
 /// declares could deny the calls that replace that policy. The slash keeps a `KvAccessKey`
 /// from having this name.
 pub const OPERATOR: &str = "ringkv/kv-operator";
+/// The principal of the web console. Policies apply to it as to any other user.
+pub const CONSOLE: &str = "ringkv/console";
 
 /// The actions that manage policies.
 const POLICY_ACTIONS: [&str; 3] = [

@@ -5,7 +5,7 @@
 //!
 //! Every call first fetches the latest metadata, so it sees all work whose start was acknowledged.
 
-mod messages;
+pub(super) mod messages;
 mod origin;
 
 use std::sync::Arc;

@@ -58,6 +58,7 @@ pub fn top_tables(state: &MetaState, rates: &UsageRates) -> Vec<TopTable> {
         });
         let index = table.global_index(keyspace).map(|index| index.name.clone());
         let row = TopTable {
+            account: table.account.clone(),
             table: table.name.clone(),
             index: index.unwrap_or_default(),
             read: Some(read),
@@ -71,7 +72,7 @@ pub fn top_tables(state: &MetaState, rates: &UsageRates) -> Vec<TopTable> {
 }
 
 impl NodeControl {
-    pub(super) async fn usage_rates(&self) -> Option<Arc<UsageRates>> {
+    pub(in crate::admin) async fn usage_rates(&self) -> Option<Arc<UsageRates>> {
         let rates = self.mailboxes.inspect(|r| r.usage_rates()).await;
         rates.into_iter().flatten().next()
     }

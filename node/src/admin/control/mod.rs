@@ -40,7 +40,11 @@ use kv_proto::admin::{
 };
 use tokio::sync::{Mutex, oneshot};
 
+pub(super) use self::capacity::top_tables;
+pub(super) use self::scrub::findings;
+pub(super) use self::top::format_boundary;
 use crate::admin::backups::archive_status;
+use crate::admin::console::ConsoleState;
 use crate::admin::{Control, ControlError};
 use crate::backup;
 use crate::proxy_service::ProxyService;
@@ -75,6 +79,8 @@ pub struct NodeControl {
     pub database: OnceLock<Arc<Client>>,
     /// Set before the node serves clients.
     pub backups: OnceLock<Arc<backup::Service>>,
+    /// Set once the node serves clients.
+    pub console: OnceLock<ConsoleState>,
     /// The cached status of the scheduler, and when it was computed.
     pub scheduler_status: Mutex<Option<(Instant, Arc<SchedulerStatus>)>>,
     pub trust_reports: Arc<TrustReports>,
@@ -86,7 +92,7 @@ impl NodeControl {
     /// Returns the scheduler's status of all groups, or `None` if this node is not the metadata
     /// leader. It is cached because it takes a pass over all groups, and callers make several calls
     /// in a row.
-    async fn scheduler_status(&self) -> Option<Arc<SchedulerStatus>> {
+    pub(super) async fn scheduler_status(&self) -> Option<Arc<SchedulerStatus>> {
         let thousands = self.mailboxes.view().state.groups.len().div_ceil(1000);
         let ttl = (SCHEDULER_STATUS_TTL * thousands as u32).min(SCHEDULER_STATUS_TTL_MAX);
         let mut cached = self.scheduler_status.lock().await;
@@ -132,7 +138,7 @@ impl NodeControl {
         }
     }
 
-    fn joined(&self) -> Result<Arc<View>, ControlError> {
+    pub(super) fn joined(&self) -> Result<Arc<View>, ControlError> {
         let view = self.mailboxes.view();
         if view.state.is_loaded() {
             Ok(view)
@@ -646,6 +652,18 @@ impl Control for NodeControl {
         Ok(GetProgressResponse {
             archive: archive_status(&view.state, self.mailboxes.clock.now().wall_ms),
             ..topology::progress(&view, &scheduler_status)
+        })
+    }
+
+    async fn console(
+        &self,
+        call: kv_console::Call,
+    ) -> Result<admin::ConsoleResponse, ControlError> {
+        let reply = self.console_call(call).await;
+        Ok(admin::ConsoleResponse {
+            status: reply.status.into(),
+            body: reply.body,
+            meta_leader: self.confirmed_leader().map_or(0, |leader| leader.0),
         })
     }
 

@@ -84,7 +84,8 @@ impl NodeControl {
     }
 }
 
-fn findings(state: &MetaState) -> Vec<String> {
+/// Returns the damaged nodes and the inconsistencies of the cluster, as sentences.
+pub fn findings(state: &MetaState) -> Vec<String> {
     let nodes = state.damaged_nodes();
     let nodes = nodes.map(|(node, damage)| format!("{} is damaged: {}", node.name, damage.detail));
     let others = state.findings().map(|finding| finding.detail.clone());

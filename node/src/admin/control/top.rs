@@ -237,7 +237,7 @@ fn hot_key(view: &View, table: u64, row: &[u8], rate: f64) -> HotKey {
 }
 
 /// Formats a partition boundary as a key, or as a token if it lies between keys.
-fn format_boundary(view: &View, table: u64, row: &[u8]) -> String {
+pub fn format_boundary(view: &View, table: u64, row: &[u8]) -> String {
     format_key(view, table, row).unwrap_or_else(|| {
         let token = row.get(TABLE_END..row.len().min(TOKEN_END));
         token.map(hex::encode).unwrap_or_default()

@@ -1,0 +1,80 @@
+// Runs PartiQL statements. A statement from the URL is never run by itself, because it may write.
+
+import { useContext, useEffect, useState } from "../vendor/hooks.mjs";
+import { call, dynamo, useLoad } from "../api.js";
+import * as format from "../format.js";
+import { formatMembers } from "../item.js";
+import { setParameters } from "../router.js";
+import { Card, Choice, Empty, Input, Loaded, Notice, Page, Select, Session, html } from "../ui.js";
+import { ItemTable, PAGE_ITEMS, REQUESTS_MAX } from "./items.js";
+
+/** Runs a statement until it has a page of items. Only a `SELECT` returns a token. */
+async function execute(account, statement, token) {
+  const result = { account, statement, items: [], token };
+  const isRead = /^\s*SELECT\b/i.test(statement);
+  const started = performance.now();
+  for (let requests = 0; requests < REQUESTS_MAX; requests += 1) {
+    const input = { Statement: statement, NextToken: result.token, Limit: isRead ? PAGE_ITEMS * (requests ? 10 : 1) : undefined };
+    const response = await dynamo(account, "ExecuteStatement", input);
+    result.items.push(...(response.Items ?? []));
+    result.token = response.NextToken;
+    if (!result.token || result.items.length >= PAGE_ITEMS) break;
+  }
+  return { ...result, isRead, ms: performance.now() - started };
+}
+
+function Result({ result: { items, token, isRead, ms }, isBusy, onNext }) {
+  const [asJson, setAsJson] = useState(false);
+  if (!isRead && !items.length) return html`<${Notice} tone="ok">The statement has run.<//>`;
+  const empty = html`<${Empty} title=${token ? "No match so far" : "No items"}>${token && "Continue to read more of the table."}<//>`;
+  const view = html`<${Choice} label="View" value=${asJson} options=${[[false, "Table"], [true, "DynamoDB JSON"]]} onChange=${setAsJson} />`;
+  return html`<${Card} title="Result" aside=${view}>
+    ${asJson ? html`<pre class="padded">${formatMembers(items)}</pre>` : html`<${ItemTable} items=${items} keyNames=${[]} empty=${empty} />`}
+    <footer>
+      <span>${format.plural(items.length, "item")} in ${format.duration(ms)}</span>
+      <button disabled=${!token || isBusy} onClick=${onNext}>${token && items.length < PAGE_ITEMS ? "Continue" : "Next"}</button>
+    </footer>
+  <//>`;
+}
+
+function Console({ accounts, example, parameters }) {
+  const { allowWrites } = useContext(Session);
+  const account = parameters.account ?? accounts[0];
+  const [statement, setStatement] = useState(parameters.statement ?? "");
+  useEffect(() => setStatement(parameters.statement ?? ""), [parameters.statement]);
+  const [{ result, error, isBusy }, setState] = useState({});
+  const load = async (...request) => {
+    if (isBusy) return;
+    setState({ result, isBusy: true });
+    setState(await execute(...request).then((result) => ({ result }), (error) => ({ error })));
+  };
+  const run = (event) => {
+    event.preventDefault();
+    setParameters({ statement: statement.length < 8192 ? statement : "" });
+    load(account, statement);
+  };
+  const isDenied = error?.type === "AccessDeniedException" && !allowWrites;
+  const message = error && `${error.message}${isDenied ? ". To write items, start the console with --allow-writes." : ""}`;
+  const options = [...new Set([account, ...accounts])].map((it) => [it, format.owner(it) || "default account"]);
+  return html`<form class="card padded editor" onSubmit=${run}>
+      <${Input} label="Statement" rows="5" placeholder=${example} value=${statement} error=${message} onChange=${setStatement}
+        onKeyDown=${(event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && run(event)} />
+      <div class="toolbar">
+        ${options.length > 1 && html`<${Select} aria-label="Owner" value=${account} options=${options} onChange=${(account) => setParameters({ account })} />`}
+        <span class="muted">${allowWrites ? "INSERT, UPDATE and DELETE take effect at once." : "The console is read-only, so only SELECT is allowed."}</span>
+        <span class="spacer" />
+        <span class="muted"><kbd>Ctrl</kbd><kbd>Enter</kbd></span>
+        <button class="primary" aria-busy=${Boolean(isBusy)}>Run</button>
+      </div>
+    </form>
+    ${result && html`<${Result} result=${result} isBusy=${isBusy} onNext=${() => load(result.account, result.statement, result.token)} />`}`;
+}
+
+export function PartiQL({ parameters }) {
+  const state = useLoad(() => call("Tables"), "");
+  return html`<${Page} title="PartiQL" lead="Run one statement at a time. A SELECT without a partition key scans the table.">
+    <${Loaded} state=${state}>${({ tables, accounts }) => (tables.length
+      ? html`<${Console} accounts=${accounts} example=${`SELECT * FROM "${tables[0].name}"`} parameters=${parameters} />`
+      : html`<${Card}><${Empty} title="No tables yet">Statements need a table to work on.<//><//>`)}<//>
+  <//>`;
+}

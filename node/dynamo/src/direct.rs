@@ -1,0 +1,170 @@
+//! Runs operations for the operator and the web console, without HTTP and signatures.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use kv_access::audit::{self, Reason, Record};
+use kv_access::{Access, Grant, Role};
+use kv_api::{Caller, Database};
+use kv_frontend::Reservation;
+
+use crate::operations::{Context, Operation, Permissions, run_admitted};
+use crate::partiql::{self, Statement};
+use crate::{DEFAULT_REGION, Error};
+
+/// Runs an operation as the root of the caller's account, and returns the status and the body that
+/// HTTP would. It resizes `memory` to what it needs.
+pub async fn run_as_root(
+    database: &Arc<dyn Database>,
+    operation: Operation,
+    caller: Caller,
+    deadline: Instant,
+    memory: &Arc<Reservation>,
+    body: &[u8],
+) -> (u16, Vec<u8>) {
+    let context = Context {
+        database,
+        operation,
+        caller,
+        permissions: &Permissions::new(Grant::unlimited(Role::Admin)),
+        region: &own_region(&**database),
+        endpoint: None,
+        deadline,
+        memory,
+    };
+    let mut out = Vec::with_capacity(512);
+    let running = async {
+        context.admit(body).await?;
+        operation.run(&context, body, &mut out).await
+    };
+    let result = running.await;
+    response(result, out)
+}
+
+fn own_region(database: &dyn Database) -> String {
+    let own = database.global_tables().regions().own;
+    if own.is_empty() {
+        DEFAULT_REGION.to_owned()
+    } else {
+        own.to_string()
+    }
+}
+
+fn response(result: Result<(), Error>, mut out: Vec<u8>) -> (u16, Vec<u8>) {
+    let Err(error) = result else {
+        return (200, out);
+    };
+    out.clear();
+    error.write(&mut out);
+    (error.status().as_u16(), out)
+}
+
+/// A request of the web console. Resource policies and capacity limits apply to it.
+#[derive(Debug)]
+pub struct ConsoleCall {
+    pub operation: Operation,
+    /// Its `trace` is the request ID in the audit log.
+    pub caller: Caller,
+    pub role: Role,
+    /// The remote address of the connection over which the request arrived.
+    pub client: SocketAddr,
+    pub deadline: Instant,
+    pub memory: Arc<Reservation>,
+}
+
+impl ConsoleCall {
+    /// Runs the operation, and returns the status and the body that HTTP would. An operation on
+    /// items is written to the audit log, even if the future is dropped.
+    pub async fn run(
+        self,
+        database: &Arc<dyn Database>,
+        access: &Access,
+        body: &[u8],
+    ) -> (u16, Vec<u8>) {
+        let operation = self.operation;
+        let region = match self.caller.account.rsplit_once('/') {
+            // A dev node has an account for each access key and region.
+            Some((_, region)) => region.to_owned(),
+            None => own_region(&**database),
+        };
+        let context = Context {
+            database,
+            operation,
+            caller: self.caller.clone(),
+            permissions: &Permissions::new(Grant::unlimited(self.role)),
+            region: &region,
+            endpoint: None,
+            deadline: self.deadline,
+            memory: &self.memory,
+        };
+        let mut entry = Entry {
+            call: &self,
+            log: &access.audit,
+            table: None,
+            verb: None,
+            outcome: "Abandoned",
+        };
+        let mut out = Vec::with_capacity(512);
+        let running = async {
+            context.admit(body).await?;
+            entry.note_target(body);
+            run_admitted(&context, body, &mut out).await
+        };
+        let result = running.await;
+        entry.outcome = result.as_ref().map_or_else(Error::name, |()| "Success");
+        response(result, out)
+    }
+}
+
+/// The audit record of a [`ConsoleCall`]. It is written on drop.
+struct Entry<'a> {
+    call: &'a ConsoleCall,
+    log: &'a audit::Log,
+    table: Option<String>,
+    /// The first word of a PartiQL statement. The statement itself may contain items.
+    verb: Option<&'static str>,
+    outcome: &'static str,
+}
+
+impl Entry<'_> {
+    fn note_target(&mut self, body: &[u8]) {
+        if !self.call.operation.is_partiql() {
+            [self.table, _] = crate::audit::resources(self.call.operation, body);
+            return;
+        }
+        let text = crate::audit::member(body, "Statement");
+        if let Some(Ok(statement)) = text.map(|text| partiql::parse(&text, &[])) {
+            self.table = Some(statement.table().to_owned());
+            self.verb = Some(match statement {
+                Statement::Select(_) => "SELECT",
+                Statement::Insert { .. } => "INSERT",
+                Statement::Update { .. } => "UPDATE",
+                Statement::Delete { .. } => "DELETE",
+            });
+        }
+    }
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        let operation = self.call.operation;
+        let is_write = operation.role() > Role::ReadOnly;
+        if !(operation.only_reads_items() || operation.is_partiql() || is_write) {
+            return;
+        }
+        let request = audit::Request {
+            api: "console",
+            operation: Some(operation.name()),
+            client: self.call.client,
+            id: &self.call.caller.trace,
+        };
+        self.log.write(&Record {
+            claimed_key_id: Some(&self.call.caller.principal),
+            account: Some(&self.call.caller.account),
+            resource: self.table.as_deref(),
+            detail: self.verb,
+            ..request.record(Reason::Console, self.outcome)
+        });
+    }
+}
