@@ -31,17 +31,17 @@ spec:
   nodes: {nodes}
   # These limits slow the moves down, so that you can watch them.
   rebalance:
-    bytesPerSecond: 400000
+    bytesPerSecond: 100000
     movesPerNode: 1
 """
 #: The relative number of requests in each city.
 CITIES = {"Berlin": 5, "Cairo": 3, "Lagos": 2, "Lima": 1, "London": 6, "Mumbai": 7, "Paris": 3, "Seoul": 4, "Sydney": 1, "Toronto": 2}
 HOT_CITY = "Paris"
-RIDES_PER_CITY = 1500
+RIDES_PER_CITY = 500
 PEOPLE = 400
 #: Requests per second in all cities, and in addition in the hot one.
 USUAL_RATE, HOT_RATE = 200, 900
-THREADS = 12
+THREADS = 24
 #: The seconds after the start of the workload at which the city becomes hot and the node is added.
 HOT_AT, GROW_AT = 20, 55
 #: A cluster without access keys accepts any signature.
@@ -93,7 +93,7 @@ def ride(city, number):
         "paid": {"BOOL": random.random() < 0.7},
         "pickup": {"M": {axis: {"N": f"{random.uniform(-60, 60):.4f}"} for axis in ("lat", "lon")}},
         "state": {"S": random.choice(["open", "accepted", "completed"])},
-        "track": {"B": base64.b64encode(random.randbytes(900)).decode()},
+        "track": {"B": base64.b64encode(random.randbytes(1500)).decode()},
     }
 
 
@@ -116,7 +116,7 @@ def fill(client):
 
 def use_ride(client, city):
     """Reads or updates a ride. One ride in each city is shared by many people, so it is hotter."""
-    key = ride_key(city, 777 if random.random() < 0.06 else random.randrange(RIDES_PER_CITY))
+    key = ride_key(city, 77 if random.random() < 0.06 else random.randrange(RIDES_PER_CITY))
     if random.random() < 0.4:
         client.call("GetItem", TableName="rides", Key=key, ConsistentRead=True)
     else:
@@ -125,8 +125,11 @@ def use_ride(client, city):
 
 
 def use_any_city(client):
-    if random.random() < 0.7:
+    choice = random.random()
+    if choice < 0.6:
         use_ride(client, *random.choices(list(CITIES), CITIES.values()))
+    elif choice < 0.7:
+        client.call("PutItem", TableName="drivers", Item=driver(random.randrange(PEOPLE)))
     else:
         client.call("GetItem", TableName="drivers", Key={"driver": {"S": f"d-{random.randrange(PEOPLE):03}"}})
 

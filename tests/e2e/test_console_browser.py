@@ -92,7 +92,7 @@ def test_the_editor_keeps_every_type_and_the_changes_of_others(node):
         field(page, "Value of number").fill("twelve")
         field(page, "Value of strings").fill('["a", "a"]')
         button(page, "Save").click()
-        expect(error_of(page, "Value of number")).to_contain_text("number")
+        expect(error_of(page, "Value of number")).to_contain_text("cannot be converted to a numeric value")
         expect(error_of(page, "Value of strings")).to_contain_text("duplicates")
         expect(field(page, "Value of number")).to_have_value("twelve")
 
@@ -147,7 +147,7 @@ def test_the_editor_keeps_every_type_and_the_changes_of_others(node):
 
 
 def test_a_leaderless_table_warns_and_is_not_shown_as_idle(node):
-    tags = [{"Key": "ringkv:replication", "Value": "leaderless"}]
+    tags = [{"Key": f"ringkv:{key}", "Value": value} for key, value in {"replication": "leaderless", "n": "1", "r": "1", "w": "1"}.items()]
     node.raw.call("CreateTable", TableName=TABLE, BillingMode="PAY_PER_REQUEST", Tags=tags, **backups.ID_KEY)
     backups.wait_for_table(node.client(), TABLE)
     key = {"id": {"S": "a"}}
@@ -261,7 +261,7 @@ def test_the_demo_shows_a_split_and_a_rebalance_within_two_minutes(tmp_path, log
             page.goto(console.url("/heat"))
             expect(page.get_by_role("region", name="Splits")).to_contain_text("Paris", timeout=120_000)
             split = time.monotonic() - begin
-            expect(page.get_by_role("region", name="Hottest keys")).to_contain_text("Paris · r-00777")
+            expect(page.get_by_role("region", name="Hottest keys")).to_contain_text("Paris · r-00077")
             page.locator("canvas").press("ArrowLeft")
             expect(page.locator(".tooltip")).to_contain_text("per second")
             page.goto(console.url("/"))

@@ -79,7 +79,9 @@ impl Meter {
         if number.is_multiple_of(SAMPLE_INTERVAL)
             && let Some(mut rows) = self.rows.try_lock()
         {
-            rows.add(row, 1);
+            // With a weight of 1, the next halving would drop every row that was sampled once, and
+            // the remaining rows would seem to have all the load.
+            rows.add(row, SAMPLE_INTERVAL);
         }
     }
 
@@ -323,7 +325,7 @@ mod tests {
         leader.add_reads(&follower.take_reads());
         leader.add_reads(&follower.take_reads());
         assert_eq!(leader.totals(), [80, 0, 800]);
-        assert_eq!(leader.rows(), [(row(1), 80 / SAMPLE_INTERVAL)]);
+        assert_eq!(leader.rows(), [(row(1), 80)]);
     }
 
     #[test]
@@ -429,5 +431,19 @@ mod tests {
         );
         let unit = |_: &Bytes| Some(row(0));
         assert_eq!(LoadDistribution::from_sample(&rows, unit).split_key, None);
+    }
+
+    #[test]
+    fn a_halving_does_not_inflate_the_share_of_the_busiest_row() {
+        let meter = Meter::default();
+        for number in 0..480u64 {
+            let sample = number / SAMPLE_INTERVAL;
+            let row = if sample.is_multiple_of(10) { 0 } else { sample };
+            meter.record_write(&row.to_be_bytes(), 0);
+        }
+        meter.decay();
+        let distribution = LoadDistribution::from_sample(&meter.rows(), |row| Some(row.clone()));
+        assert_eq!(distribution.top.map(|(_, share)| share), Some(0.1));
+        assert!(distribution.split_key.is_some());
     }
 }

@@ -75,7 +75,7 @@ function Row({ row, isKey, isNew, isEdited, isReadOnly, error, onChange, onRemov
   };
   const [label, isFixed] = [`Value of ${name}`, isReadOnly || (isKey && !isNew)];
   const hint = type === "S" && isJson ? "The string has control characters, so it is shown as JSON." : type === "B" && "Base64";
-  const lines = Math.min(Math.max(text.split("\n").length, Math.ceil(text.length / 100)), 12);
+  const lines = Math.min(Math.max(text.split("\n").length, Math.ceil(text.length / 100)), type === "B" ? 4 : 12);
   const value = type === "BOOL" || type === "NULL"
     ? html`<div class="field">
         <${Select} aria-label=${label} disabled=${isFixed || type === "NULL"} value=${text}

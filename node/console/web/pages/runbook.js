@@ -32,7 +32,7 @@ function block(text) {
     const [head, , ...rows] = text.split("\n").map((line) => line.split("|").slice(1, -1));
     return html`<table>
       <tr>${head.map((cell) => html`<th>${inline(cell)}</th>`)}</tr>
-      ${rows.map((row) => html`<tr>${row.map((cell) => html`<td class="wide">${inline(cell)}</td>`)}</tr>`)}
+      ${rows.map((row) => html`<tr>${row.map((cell) => html`<td>${inline(cell)}</td>`)}</tr>`)}
     </table>`;
   }
   const [before, ...items] = text.split(/^(?:-|\d+\.) /m);
