@@ -1,9 +1,11 @@
 """The web console's server, through plain HTTP. test_console_browser.py drives its pages."""
 
 import hashlib
+import http.client
 import json
 import re
 import signal
+import socket
 from base64 import b64encode
 
 import pytest
@@ -72,6 +74,22 @@ def test_bad_calls_get_an_error_and_change_nothing(node):
     assert console.dynamo("Scan", TableName=TABLE)[1]["Items"] == [KEY]
 
 
+def test_connections_without_the_token_do_not_displace_those_with_it(node):
+    console = Console(node.process)
+    own = http.client.HTTPConnection(console.address, timeout=30)
+
+    def call():
+        own.request("POST", "/api/Tables", "{}", {"Authorization": f"Bearer {console.token}"})
+        assert json.load(own.getresponse())["total"] == 1
+
+    call()
+    others = [socket.create_connection((own.host, own.port), 20) for _ in range(300)]
+    assert others[0].recv(1) == b"", "the oldest connection is closed"
+    call()
+    for other in others:
+        other.close()
+
+
 def test_a_resource_policy_applies_to_the_console(node):
     arn = node.client().describe_table(TableName=TABLE)["Table"]["TableArn"]
     user = {"AWS": f"arn:aws:iam::{ACCOUNT}:user/ringkv/console"}
@@ -109,7 +127,7 @@ def test_a_cluster_has_a_console_that_outlasts_its_quorum(cluster, tmp_path):
     for operation, parameters in [
         ("PutItem", {"TableName": TABLE, "Item": KEY | {"a": {"S": "b"}}}),
         ("DeleteItem", {"TableName": TABLE, "Key": KEY}),
-        ("ExecuteStatement", {"Statement": f"DELETE FROM {TABLE} WHERE id = 'private-key'"}),
+        ("ExecuteStatement", {"Statement": f"DELETE FROM {TABLE} WHERE id = ?", "Parameters": [KEY["id"]]}),
     ]:
         status, error = reader.try_call("Dynamo", account=ACCOUNT, operation=operation, input=parameters, allowWrites=True)
         assert status == 400 and error["__type"].endswith("AccessDeniedException"), operation

@@ -101,6 +101,9 @@ def test_the_editor_keeps_every_type_and_the_changes_of_others(node):
         field(page, "Value of __proto__").fill('{"n": {"N": 9007199254740993}}')
         button(page, "Save").click()
         expect(error_of(page, "Value of __proto__")).to_contain_text("Write numbers as strings")
+        field(page, "Value of __proto__").fill('{"n": {"S": "\\":"}, "n": {"N": "1"}}')
+        button(page, "Save").click()
+        expect(error_of(page, "Value of __proto__")).to_contain_text("occurs twice")
         field(page, "Value of __proto__").fill('{"n": {"N": "9007199254740993"}}')
         field(page, "Value of lines").fill(field(page, "Value of lines").input_value().replace("two", "three"))
         button(page, "Remove empty").click()
@@ -122,15 +125,26 @@ def test_the_editor_keeps_every_type_and_the_changes_of_others(node):
         button(page, "Save").click()
         expect(error_of(page, "Value of number")).to_contain_text("changed this to 7")
         assert stored(node, key) == expected | {"number": {"N": "7"}}
+        button(page, "replace those changes with yours").click()
+        expect(page.get_by_text("The item was saved.")).to_be_visible()
+        assert stored(node, key) == expected | {"number": {"N": "8"}}
 
         # An edit does not bring a deleted item back.
         node.raw.call("DeleteItem", TableName=TABLE, Key=key)
-        field(page, "Value of number").fill("9" * 38)
         button(page, "Add attribute").click()
-        field(page, "Attribute name").last.fill("new")
+        expect(field(page, "Attribute name").last).to_be_focused()
+        page.keyboard.type("weight")
+        field(page, "Value of weight").press("Enter")
+        page.get_by_role("link", name="Jobs").click()
+        page.go_back()
+        expect(field(page, "Value of weight")).to_have_value("")
         button(page, "Save").click()
-        expect(page.get_by_text("the item has changed")).to_be_visible()
+        expect(page.get_by_text("the item has been deleted")).to_be_visible()
         assert stored(node, key) is None
+        page.get_by_role("link", name="Jobs").click()
+        page.go_back()
+        button(page, "Discard your edits").click()
+        expect(page.get_by_text("The item does not exist")).to_be_visible()
 
         for outcome in "The item was created.", "already exists":
             page.goto(node.console.url("/item", account=ACCOUNT, table=TABLE))
@@ -140,7 +154,10 @@ def test_the_editor_keeps_every_type_and_the_changes_of_others(node):
             expect(page.get_by_text(outcome)).to_be_visible()
             assert stored(node, key) == EVERY_TYPE
         page.goto(node.console.url("/item", account=ACCOUNT, table=TABLE, key=json.dumps(key)))
+        expect(button(page, "Delete")).to_be_visible()
+        set_elsewhere("number", {"N": "7"})
         button(page, "Delete").click()
+        expect(page.get_by_role("dialog")).to_contain_text("Someone else has changed the item")
         button(page, "Delete the item").click()
         expect(page.get_by_text("No items")).to_be_visible()
         assert stored(node, key) is None
@@ -165,7 +182,11 @@ def test_a_leaderless_table_warns_and_is_not_shown_as_idle(node):
 
 def test_scans_queries_and_statements_page_through_a_table(node):
     create_table(node.client(), TABLE, sort_key="n")
-    backups.put_all(node.client(), TABLE, [{"id": {"S": "a"}, "n": {"N": str(n)}, "odd": {"BOOL": n % 2 == 1}, "m": {"N": str(n)}} for n in range(10_120)])
+    backups.put_all(
+        node.client(),
+        TABLE,
+        [{"id": {"S": "a"}, "n": {"N": str(n)}, "odd": {"BOOL": n % 2 == 1}, "m": {"M": {"a.b": {"L": [{"N": str(n)}]}}}} for n in range(10_120)],
+    )
     with browser(node.console) as page:
         numbers = page.locator("tbody td:nth-child(2)")
         page.goto(node.console.url("/table", account=ACCOUNT, table=TABLE))
@@ -175,8 +196,8 @@ def test_scans_queries_and_statements_page_through_a_table(node):
         expect(numbers.first).to_have_text("0")
 
         button(page, "Add filter").click()
-        field(page, "Filter attribute").fill("m")
-        field(page, "Filter type").select_option("N")
+        field(page, "Filter attribute").fill('m."a.b"[0]')
+        expect(field(page, "Filter type")).to_have_value("N")
         field(page, "Filter value").fill("10100")
         button(page, "Run").click()
         expect(page.get_by_text("No match so far")).to_be_visible()
@@ -212,6 +233,7 @@ def test_scans_queries_and_statements_page_through_a_table(node):
         expect(field(page, "Statement")).to_have_value(delete)
         assert stored(node, {"id": {"S": "a"}, "n": {"N": "0"}}), "a link must not run a statement"
         button(page, "Run").click()
+        button(page, "Run the statement").click()
         expect(page.get_by_text("The statement has run.")).to_be_visible()
         field(page, "Statement").fill(f"SELECT FROM {MARKUP}")
         button(page, "Run").click()

@@ -15,7 +15,7 @@ mod guard;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,6 +40,7 @@ pub const DEFAULT_PORT: u16 = 8099;
 /// 400 KB, and JSON needs up to six bytes for a character.
 pub const BODY_BYTES_MAX: usize = 6 << 20;
 
+/// The limit on connections that have sent the token, and the limit on the others.
 const CONNECTIONS_MAX: usize = 256;
 /// The number of calls whose bodies are in memory at the same time. Further calls wait.
 const CALLS_MAX: usize = 16;
@@ -136,6 +137,7 @@ impl Console {
             allow_writes: self.allow_writes,
             policy: files::content_security_policy(),
             calls: Semaphore::new(CALLS_MAX),
+            authorized: Newest::default(),
         });
         let stop = CancellationToken::new();
         let _stop_on_drop = stop.clone().drop_guard();
@@ -164,6 +166,14 @@ struct Server<B> {
     allow_writes: bool,
     policy: String,
     calls: Semaphore,
+    authorized: Newest,
+}
+
+/// The state of one connection.
+struct Connection {
+    client: SocketAddr,
+    /// Closes the connection. It counts against the limit of the [`Newest`] that has this `Arc`.
+    close: Mutex<Arc<CancellationToken>>,
 }
 
 impl<B: Backend> Server<B> {
@@ -173,8 +183,11 @@ impl<B: Backend> Server<B> {
         client: SocketAddr,
         close: Arc<CancellationToken>,
     ) {
+        let closed = CancellationToken::clone(&close);
+        let close = Mutex::new(close);
+        let state = Connection { client, close };
         let service = service_fn(|request| async {
-            let mut response = self.respond(request, client).await;
+            let mut response = self.respond(request, &state).await;
             self.add_security_headers(&mut response);
             Ok::<_, Infallible>(response)
         });
@@ -183,12 +196,12 @@ impl<B: Backend> Server<B> {
             .header_read_timeout(READ_TIMEOUT)
             .max_buf_size(READ_BUFFER_BYTES)
             .serve_connection(TokioIo::new(stream), service);
-        if let Some(Err(error)) = close.run_until_cancelled(connection).await {
+        if let Some(Err(error)) = closed.run_until_cancelled(connection).await {
             tracing::debug!(%error, "a connection for the console failed");
         }
     }
 
-    async fn respond(&self, request: Request<Incoming>, client: SocketAddr) -> Page {
+    async fn respond(&self, request: Request<Incoming>, connection: &Connection) -> Page {
         if let Err(message) = guard::check_origin(request.headers()) {
             return json(Reply::error(403, message));
         }
@@ -196,7 +209,7 @@ impl<B: Backend> Server<B> {
         match (request.method(), path.strip_prefix("/api/")) {
             (&Method::POST, Some(method)) => {
                 let method = method.to_owned();
-                json(self.call(method, request, client).await)
+                json(self.call(method, request, connection).await)
             }
             (&Method::GET | &Method::HEAD, None) => match files::find(path) {
                 Some(file) => page(StatusCode::OK, file.media_type(), file.content.into()),
@@ -206,12 +219,18 @@ impl<B: Backend> Server<B> {
         }
     }
 
-    async fn call(&self, method: String, request: Request<Incoming>, client: SocketAddr) -> Reply {
+    async fn call(
+        &self,
+        method: String,
+        request: Request<Incoming>,
+        connection: &Connection,
+    ) -> Reply {
         if !self.token.authorizes(request.headers()) {
             let message = "The token is missing or outdated. Open the link that was printed when \
                 the console started.";
             return Reply::error(401, message);
         }
+        self.keep_open(connection);
         if method == "Session" {
             return Reply::json(&serde_json::json!({ "allowWrites": self.allow_writes }));
         }
@@ -228,9 +247,16 @@ impl<B: Backend> Server<B> {
             method,
             body,
             allow_writes: self.allow_writes,
-            client,
+            client: connection.client,
         };
         self.backend.call(call).await
+    }
+
+    /// Moves a connection among the authorized ones, so that others cannot displace it.
+    fn keep_open(&self, connection: &Connection) {
+        let mut close = (connection.close.lock()).unwrap_or_else(PoisonError::into_inner);
+        *close = Arc::new(CancellationToken::clone(&close));
+        self.authorized.push(&close, CONNECTIONS_MAX);
     }
 
     fn add_security_headers(&self, response: &mut Page) {

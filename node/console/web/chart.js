@@ -85,11 +85,12 @@ export function Chart({ title, points, lines, show }) {
         <strong>${show(selected?.[line.field])}</strong><span>${line.label}</span>
       </div>`)}
     </div>
+    <small>${top > 0 && `peak ${show(top)}`}</small>
     <svg viewBox="0 0 100 40" preserveAspectRatio="none" aria-hidden="true"
       onPointerMove=${point} onPointerLeave=${() => setPointed(null)}>
       ${lines.toReversed().map((line) => runs(line).map((run) => html`<g class=${line.color}>
         <path class="area" d="M${run[0][0]},40L${run.join("L")}V40Z" />
-        <path class="line" d="M${run.join("L")}" />
+        <path class="line" d="M${run.join("L")}h0" />
       </g>`))}
       ${pointed != null && html`<path class="cursor" d="M${(pointed / last) * 100},0V40" />`}
     </svg>

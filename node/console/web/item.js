@@ -30,12 +30,26 @@ export function typeName(type) {
   return TYPES.find(([code]) => code === type)?.[1] ?? type;
 }
 
-/** Parses DynamoDB JSON. Throws an error for a bare number, which JavaScript would round. */
+/**
+ * Parses DynamoDB JSON. Throws an error where JavaScript would lose data: for a bare number, which
+ * it rounds, and for a repeated name, of which it keeps one value.
+ */
 export function parseExact(text) {
-  return JSON.parse(text, (_, value) => {
+  let members = 0;
+  const parsed = JSON.parse(text, (_, value) => {
     if (typeof value === "number") throw new Error('Write numbers as strings, such as {"N": "12.5"}.');
+    if (value && typeof value === "object" && !Array.isArray(value)) members += Object.keys(value).length;
     return value;
   });
+  const colons = text.replace(/\\./g, "").replace(/"[^"]*"/g, "").split(":").length - 1;
+  if (colons > members) throw new Error("A name occurs twice in the same object.");
+  return parsed;
+}
+
+/** Returns the message for a failed write. It says so if the write may have happened. */
+export function writeMessage({ status, message }) {
+  const isUnknown = (status === 0 || status >= 500) && !message.includes("may have taken effect");
+  return isUnknown ? `${message.replace(/\.$/, "")}. The write may have taken effect.` : message;
 }
 
 /** Formats JSON with one line for each member of the outermost value. */
@@ -100,18 +114,18 @@ export function changedNames(before, after) {
 }
 
 /**
- * Returns the input of an `UpdateItem` that changes only the edited attributes. If `isConditional`,
- * it requires that the item exists, and that those attributes still have their old values.
+ * Returns the input of an `UpdateItem` that changes only the edited attributes. With an `expected`
+ * item, it requires that the item exists, and that those attributes have the expected values.
  */
-export function updateInput(before, after, keyNames, isConditional) {
+export function updateInput(before, after, keyNames, expected) {
   const placeholders = new Placeholders();
   const [sets, removals] = [[], []];
-  const conditions = isConditional ? [`attribute_exists(${placeholders.name(keyNames[0])})`] : [];
+  const conditions = expected ? [`attribute_exists(${placeholders.name(keyNames[0])})`] : [];
   for (const name of changedNames(before, after)) {
-    const [short, old, value] = [placeholders.name(name), attribute(before, name), attribute(after, name)];
+    const [short, old, value] = [placeholders.name(name), attribute(expected, name), attribute(after, name)];
     if (value) sets.push(`${short}=${placeholders.value(value)}`);
     else removals.push(short);
-    if (!isConditional) continue;
+    if (!expected) continue;
     conditions.push(old ? `${short}=${placeholders.value(old)}` : `attribute_not_exists(${short})`);
   }
   const clause = (word, parts) => (parts.length ? `${word} ${parts.join(",")} ` : "");
@@ -119,7 +133,7 @@ export function updateInput(before, after, keyNames, isConditional) {
     Key: pick(before, keyNames),
     UpdateExpression: clause("SET", sets) + clause("REMOVE", removals),
     ConditionExpression: conditions.join(" AND ") || undefined,
-    ReturnValuesOnConditionCheckFailure: isConditional ? "ALL_OLD" : undefined,
+    ReturnValuesOnConditionCheckFailure: expected ? "ALL_OLD" : undefined,
     ReturnValues: "ALL_NEW",
     ...placeholders.members(),
   };

@@ -157,7 +157,7 @@ fn written_tables(operation: Operation, body: &[u8]) -> Option<String> {
 
 /// Returns the string at a path of members that are separated by dots. Of duplicate members, the
 /// last one counts, as it does for the operations.
-pub(crate) fn member(mut json: &[u8], path: &str) -> Option<String> {
+fn member(mut json: &[u8], path: &str) -> Option<String> {
     for name in path.split('.') {
         let mut members: BTreeMap<String, &RawValue> = serde_json::from_slice(json).ok()?;
         json = members.remove(name)?.get().as_bytes();

@@ -10,7 +10,6 @@ use kv_api::{Caller, Database};
 use kv_frontend::Reservation;
 
 use crate::operations::{Context, Operation, Permissions, run_admitted};
-use crate::partiql::{self, Statement};
 use crate::{DEFAULT_REGION, Error};
 
 /// Runs an operation as the root of the caller's account, and returns the status and the body that
@@ -102,13 +101,15 @@ impl ConsoleCall {
             call: &self,
             log: &access.audit,
             table: None,
-            verb: None,
+            permissions: context.permissions,
             outcome: "Abandoned",
         };
         let mut out = Vec::with_capacity(512);
         let running = async {
             context.admit(body).await?;
-            entry.note_target(body);
+            if !operation.is_partiql() {
+                [entry.table, _] = crate::audit::resources(operation, body);
+            }
             run_admitted(&context, body, &mut out).await
         };
         let result = running.await;
@@ -121,29 +122,9 @@ impl ConsoleCall {
 struct Entry<'a> {
     call: &'a ConsoleCall,
     log: &'a audit::Log,
+    permissions: &'a Permissions,
     table: Option<String>,
-    /// The first word of a PartiQL statement. The statement itself may contain items.
-    verb: Option<&'static str>,
     outcome: &'static str,
-}
-
-impl Entry<'_> {
-    fn note_target(&mut self, body: &[u8]) {
-        if !self.call.operation.is_partiql() {
-            [self.table, _] = crate::audit::resources(self.call.operation, body);
-            return;
-        }
-        let text = crate::audit::member(body, "Statement");
-        if let Some(Ok(statement)) = text.map(|text| partiql::parse(&text, &[])) {
-            self.table = Some(statement.table().to_owned());
-            self.verb = Some(match statement {
-                Statement::Select(_) => "SELECT",
-                Statement::Insert { .. } => "INSERT",
-                Statement::Update { .. } => "UPDATE",
-                Statement::Delete { .. } => "DELETE",
-            });
-        }
-    }
 }
 
 impl Drop for Entry<'_> {
@@ -159,11 +140,19 @@ impl Drop for Entry<'_> {
             client: self.call.client,
             id: &self.call.caller.trace,
         };
+        // The statement itself may contain items.
+        let (table, action) = self.permissions.statement().unzip();
+        let verb = action.map(|action| match action {
+            "PutItem" => "INSERT",
+            "UpdateItem" => "UPDATE",
+            "DeleteItem" => "DELETE",
+            _ => "SELECT",
+        });
         self.log.write(&Record {
             claimed_key_id: Some(&self.call.caller.principal),
             account: Some(&self.call.caller.account),
-            resource: self.table.as_deref(),
-            detail: self.verb,
+            resource: table.or(self.table.as_deref()),
+            detail: verb,
             ..request.record(Reason::Console, self.outcome)
         });
     }

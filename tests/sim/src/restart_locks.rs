@@ -165,6 +165,17 @@ impl World {
             return;
         }
         self.counts.restart_locks_granted += 1;
+        // A removal ends a lock at once, but the operator may notice it only seconds later.
+        let records = self
+            .nodes
+            .iter()
+            .flat_map(|it| it.view.state.nodes.values());
+        for node in records.filter(|node| node.state() == records::NodeState::Removed) {
+            self.invariants.restart_locks.on_released(RestartLock {
+                node: node.id,
+                incarnation: node.incarnation,
+            });
+        }
         let groups = self.quorums();
         let (lasts, at_us) = (pending.lasts, pending.at_us);
         let result =

@@ -65,10 +65,10 @@ function draw(canvas, grid) {
       pen.fillRect(x(at), y(cell[0]), x(at + 1) - x(at), Math.max(y(cell[1]) - y(cell[0]), 2 * scale));
     }
   }
-  pen.fillStyle = style.backgroundColor;
+  pen.fillStyle = style.borderColor;
   grid.rows.forEach(([keyspace], row) => {
     const isFirst = row > 0 && grid.rows[row - 1][0] !== keyspace;
-    if (isFirst && grid.keyspaces.length < 60) pen.fillRect(0, y(row) - scale, canvas.width, 3 * scale);
+    if (isFirst && grid.keyspaces.length < 60) pen.fillRect(0, y(row) - scale, canvas.width, 2 * scale);
   });
   const splits = [...grid.columns].flatMap(([at, column]) => column.splits.map(([row]) => [x(at), y(row)]));
   Object.assign(pen, { strokeStyle: style.color, fillStyle: style.backgroundColor, lineWidth: 1.5 * scale });

@@ -1,6 +1,6 @@
 // Scans and queries. The URL holds the form as it was last run, and the start of the page.
 
-import { useEffect, useState } from "../vendor/hooks.mjs";
+import { useEffect, useRef, useState } from "../vendor/hooks.mjs";
 import { dynamo, useLoad } from "../api.js";
 import * as format from "../format.js";
 import { Placeholders, attribute, isInvalidInput, parseExact, pick, preview, rejectedValues, typeName, typeOf } from "../item.js";
@@ -14,6 +14,11 @@ const COLUMNS_MAX = 30;
 const COMPARISONS = ["=", "<", "<=", ">", ">=", "between", "begins with"];
 const FILTERS = [...COMPARISONS, "<>", "contains", "exists", "does not exist"];
 const FILTER_TYPES = ["S", "N", "B", "BOOL"].map((type) => [type, typeName(type)]);
+
+/** By account and table, the URL of the list that was last shown. The editor leads back to it. */
+export const lastLists = new Map();
+/** By search and start key, the `{previous, number}` of each page that this tab has moved to. */
+const pages = new Map();
 
 /** Shows items with a column for each attribute. `link(item)` returns the URL of its editor. */
 export function ItemTable({ items, keyNames, link, empty }) {
@@ -35,13 +40,30 @@ export function ItemTable({ items, keyNames, link, empty }) {
 /** A condition is `{name, type, operator, value, upper}`. */
 function operands({ type, operator, value, upper }) {
   if (operator === "exists" || operator === "does not exist") return [];
-  const typed = (text) => ({ [type]: type === "BOOL" ? text === "true" : text });
+  const typed = (text) => ({ [type]: type === "BOOL" ? text === "true" : type === "S" ? text : text.trim() });
   return (operator === "between" ? [value, upper] : [value]).map(typed);
 }
 
-function expression(conditions, placeholders) {
+/** Splits a path such as `a.b[0]."c.d"` into names and list indexes. Other text is one name. */
+function steps(path) {
+  const found = [...path.matchAll(/(?:^|\.)(?:"([^"]+)"|([^."[]+))|\[(\d{1,9})\]/gy)];
+  const isPath = found.length > 0 && found.map(([text]) => text).join("") === path && !/^[.[]/.test(path);
+  return isPath ? found.map(([, quoted, name, index]) => quoted ?? name ?? Number(index)) : [path];
+}
+
+/** Returns the type that an attribute has in the schema or in some items, if a filter offers it. */
+function knownType(path, sources, items) {
+  const declared = sources.flatMap((it) => [...it.hash, ...it.range]).find(([name]) => name === path);
+  const descend = (value, step) => (typeof step === "number" ? value?.L?.[step] : attribute(value?.M, step));
+  const value = items.map((item) => steps(path).reduce(descend, { M: item })).find(Boolean);
+  const type = declared?.[1] ?? (value && typeOf(value).replace(/^(.)S$/, "$1"));
+  return FILTER_TYPES.find(([code]) => code === type)?.[0];
+}
+
+function expression(conditions, placeholders, split = (name) => [name]) {
   const text = (condition) => {
-    const name = placeholders.name(condition.name);
+    const step = (it, at) => (typeof it === "number" ? `[${it}]` : (at ? "." : "") + placeholders.name(it));
+    const name = split(condition.name).map(step).join("");
     const [first, second] = operands(condition).map((value) => placeholders.value(value));
     return {
       between: `${name} BETWEEN ${first} AND ${second}`,
@@ -82,7 +104,7 @@ function parametersOf({ source, keys, filters, isQuery, isDescending }) {
 
 /** Returns the key conditions of a query. A sort key without a value is left out. */
 function usedKeys({ source, keys, isQuery }) {
-  return keys.filter((it, at) => isQuery && (at < source.hash.length || it.value !== ""));
+  return keys.filter((it, at) => isQuery && (at < source.hash.length || it.value !== "" || (it.operator === "between" && it.upper !== "")));
 }
 
 function inputOf(table, form) {
@@ -91,7 +113,7 @@ function inputOf(table, form) {
     TableName: table,
     IndexName: form.source.name || undefined,
     KeyConditionExpression: expression(usedKeys(form), placeholders),
-    FilterExpression: expression(form.filters, placeholders),
+    FilterExpression: expression(form.filters, placeholders, steps),
     ScanIndexForward: form.isQuery ? !form.isDescending : undefined,
     Limit: form.filters.length ? 1000 : PAGE_ITEMS,
     ...placeholders.members(),
@@ -125,11 +147,11 @@ async function locate(error, account, table, form) {
   if (found.size) return found;
   // Each condition is added in turn, until the API rejects the request.
   const hashes = form.source.hash.length;
-  const steps = [
+  const trials = [
     ...keys.slice(hashes - 1).map(([id], at) => [id, { keys: usedKeys(form).slice(0, hashes + at), filters: [] }]),
     ...filters.map(([id, filter]) => [id, { filters: [filter] }]),
   ];
-  for (const [id, changes] of steps) {
+  for (const [id, changes] of trials) {
     const input = { ...inputOf(table, { ...form, ...changes }), Limit: 1 };
     const rejection = await dynamo(account, form.isQuery ? "Query" : "Scan", input).then(() => null, (it) => it);
     if (rejection && isInvalidInput(rejection)) return new Map([[id, rejection.message]]);
@@ -149,14 +171,15 @@ function Operands({ condition, label, error, onChange }) {
     ${count === 2 && html`<${Input} label="${label}, upper bound" placeholder="and" value=${condition.upper} onChange=${(upper) => onChange({ upper })} />`}`;
 }
 
-function Form({ form, setForm, sources, errors, onRun }) {
+function Form({ form, setForm, sources, items, errors, onRun }) {
   const change = (group, at) => (changes) => setForm({ ...form, [group]: form[group].with(at, { ...form[group][at], ...changes }) });
   const chooseSource = (index) => setForm({ ...form, ...pick(formOf({ index }, sources), ["source", "keys"]) });
   const key = (condition, at) => {
     const [isHash, onChange] = [at < form.source.hash.length, change("keys", at)];
     return html`<div class="condition">
       <span class="name"><code class="clip">${condition.name}</code> <span class="muted">${isHash ? "partition key" : "sort key, optional"}</span></span>
-      <${Select} aria-label="Operator of ${condition.name}" disabled=${isHash} value=${condition.operator} options=${COMPARISONS} onChange=${(operator) => onChange({ operator })} />
+      <${Select} aria-label="Operator of ${condition.name}" disabled=${isHash} value=${condition.operator} options=${COMPARISONS.filter((it) => it !== "begins with" || condition.type !== "N")}
+        onChange=${(operator) => onChange({ operator })} />
       <${Operands} condition=${condition} label=${condition.name} error=${errors.get(`keys ${at}`)} onChange=${onChange} />
     </div>`;
   };
@@ -164,7 +187,8 @@ function Form({ form, setForm, sources, errors, onRun }) {
     const onChange = change("filters", at);
     return html`<div class="condition">
       <span class="name">
-        <${Input} label="Filter attribute" placeholder="Attribute" value=${condition.name} onChange=${(name) => onChange({ name })} />
+        <${Input} label="Filter attribute" placeholder="Attribute or path" value=${condition.name}
+          onChange=${(name) => onChange({ name, type: knownType(name, sources, items) ?? condition.type })} />
         <${Select} aria-label="Filter type" value=${condition.type} options=${FILTER_TYPES} onChange=${(type) => onChange({ type })} />
       </span>
       <${Select} aria-label="Filter operator" value=${condition.operator} options=${FILTERS} onChange=${(operator) => onChange({ operator })} />
@@ -193,23 +217,30 @@ export function Items({ account, table, sources, summary, parameters }) {
   const search = JSON.stringify(parametersOf(ran));
   const [form, setForm] = useState(ran);
   const [runs, setRuns] = useState(0);
-  // The starts of the pages before this one, as far as this view has shown them.
-  const [earlier, setEarlier] = useState([]);
-  useEffect(() => (setForm(ran), setEarlier([])), [search]);
+  useEffect(() => setForm(ran), [search]);
+  const top = useRef();
+  const pageId = (start) => JSON.stringify([account, table, search, start]);
+  const page = parameters.start ? (pages.get(pageId(parameters.start)) ?? {}) : { number: 1 };
+  lastLists.set(`${account} ${table}`, href("/table", { ...parameters, deleted: "" }));
   const keyNames = summary.keys.map(([name]) => name);
   const state = useLoad(async () => {
     try {
+      if (ran.source.name !== (parameters.index ?? "")) throw new Error(`The table has no index ${parameters.index}.`);
       return await readPage(account, table, ran, parameters.start && parseExact(parameters.start), keyNames);
     } catch (error) {
       throw Object.assign(error, { fields: isInvalidInput(error) && (await locate(error, account, table, ran)) });
     }
-  }, `${search} ${parameters.start} ${runs}`);
+  }, `${search} ${parameters.index} ${parameters.start} ${runs}`);
   const go = (form, start) => (location.hash = href("/table", { account, table, ...parametersOf(form), start }));
   const run = () => {
     const before = location.hash;
     go(form);
-    setEarlier([]);
     if (location.hash === before) setRuns(runs + 1);
+  };
+  const turnTo = (start) => {
+    if (state.isLoading) return;
+    go(ran, start);
+    if (top.current.getBoundingClientRect().top < 0) top.current.scrollIntoView();
   };
   const errors = state.error?.fields || new Map();
   const results = ({ items, scanned, next }) => {
@@ -217,21 +248,29 @@ export function Items({ account, table, sources, summary, parameters }) {
     const empty = html`<${Empty} title=${isPaused ? "No match so far" : parameters.start ? "No more items" : "No items"}>
       ${isPaused ? "Continue to read more of the table." : scanned > 0 && "No item matches the filters."}
     <//>`;
+    const forward = () => {
+      if (!state.isLoading) pages.set(pageId(JSON.stringify(next)), { previous: parameters.start, number: page.number && page.number + 1 });
+      turnTo(JSON.stringify(next));
+    };
     const link = (item) => href("/item", { account, table, key: JSON.stringify(pick(item, keyNames)) });
     return html`<${ItemTable} items=${items} keyNames=${keyNames} link=${link} empty=${empty} />
       <footer>
-        <span>${format.plural(items.length, "item")}${scanned > items.length && ` of ${format.count(scanned)} read`}</span>
+        <span>
+          ${page.number && `Page ${page.number}: `}${format.plural(items.length, "item")}
+          ${scanned > items.length && `, after reading ${format.count(scanned)}`}
+        </span>
         <div class="row">
-          <button disabled=${!parameters.start || state.isLoading} onClick=${() => (go(ran, earlier.at(-1)), setEarlier(earlier.slice(0, -1)))}>
-            ${earlier.length || !parameters.start ? "Previous" : "First page"}
+          <button disabled=${!parameters.start} onClick=${() => turnTo(page.previous)}>
+            ${page.number || page.previous ? "Previous" : "First page"}
           </button>
-          <button disabled=${!next || state.isLoading} onClick=${() => (setEarlier([...earlier, parameters.start]), go(ran, JSON.stringify(next)))}>
+          <button disabled=${!next} onClick=${forward}>
             ${isPaused ? "Continue" : "Next"}
           </button>
         </div>
       </footer>`;
   };
-  return html`<${Form} form=${form} setForm=${setForm} sources=${sources} errors=${errors} onRun=${run} />
+  return html`${parameters.deleted && html`<${Notice} tone="ok">The item was deleted.<//>`}
+    <${Form} form=${form} setForm=${setForm} sources=${sources} items=${state.data?.items ?? []} errors=${errors} onRun=${run} />
     ${state.error && !errors.size && html`<${Notice} tone="critical">${state.error.message}<//>`}
-    ${!state.error && html`<div aria-busy=${Boolean(state.isLoading)}><${Card}>${state.data ? results(state.data) : html`<${Loading} />`}<//></div>`}`;
+    ${!state.error && html`<div ref=${top} aria-busy=${Boolean(state.isLoading)}><${Card}>${state.data ? results(state.data) : html`<${Loading} />`}<//></div>`}`;
 }

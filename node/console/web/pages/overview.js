@@ -62,7 +62,7 @@ function verdict({ cluster, health, source }, nodes, conditions) {
   }
   if (health.unavailable) return ["critical", `${share(health.unavailable)} unavailable.`];
   if (worst) return ["critical", `The cluster needs attention: the condition ${worst.type} is ${worst.status}.`];
-  if (!source.hasReports) return ["warning", "The health of the partitions is unknown without a metadata leader."];
+  if (!source.hasReports) return ["warning", down.length ? `The cluster has no metadata leader, and ${downText}.` : "The metadata leader cannot be reached."];
   if (down.length) return ["warning", `The cluster is serving, but ${downText}.`];
   if (health.underReplicated) return ["warning", `The cluster is serving, but ${share(health.underReplicated)} under-replicated.`];
   if (unhealthy) return ["warning", `The cluster is serving, but ${unhealthy.name} is unhealthy.`];
@@ -117,7 +117,7 @@ function NodeTable({ nodes, metaLeader, selected, onSelect }) {
     <a href=${href("/partitions", { node: node.id })} title=${node.live?.version && `Version ${node.live.version}`}>${node.name}</a>
     ${node.id === metaLeader && html` <span class="muted" title="This node leads the metadata.">★</span>`}`;
   const state = (node) => html`<${Badge} tone=${node.badge[1]}>${node.badge[0]}<//>
-    ${node.detail && html`<p class="muted clip" title=${node.detail}>${node.detail}</p>`}`;
+    ${node.detail && html`<p class="muted detail">${node.detail}</p>`}`;
   const requests = (node) => format.rate(node.isDown ? null : requestRate(node.live?.traffic.at(-1)));
   const columns = [
     { title: "Node", cell: name },
@@ -172,7 +172,7 @@ function Cluster({ data, live, conditions, isOutdated }) {
         <${Ring} nodes=${nodes} arcs=${arcs} moves=${moves} ...${selection} />
       <//>
       <div class="stack">
-        <${Card} title="Nodes" aside="${format.bytes(source.hasReports ? nodes.reduce((sum, it) => sum + it.bytes, 0) : null)} in all replicas">
+        <${Card} title="Nodes" aside=${source.hasReports && `${format.bytes(nodes.reduce((sum, it) => sum + it.bytes, 0))} in all replicas`}>
           <${NodeTable} nodes=${nodes} metaLeader=${source.hasReports && cluster.metaLeader} ...${selection} />
         <//>
         <${Card} title="Moves in progress" aside=${left}>

@@ -5,7 +5,7 @@ import { dynamo, useLoad, usePoll } from "../api.js";
 import * as format from "../format.js";
 import { typeName } from "../item.js";
 import { href, setParameters, wholeNumber } from "../router.js";
-import { Badge, Card, Empty, Facts, Input, Loaded, Page, Pager, Progress, Session, Table, html } from "../ui.js";
+import { Badge, Card, Empty, Facts, Input, Loaded, Notice, Page, Pager, Progress, Session, Table, html } from "../ui.js";
 import { Items } from "./items.js";
 
 function Badges({ state, isLeaderless, isGlobal }) {
@@ -47,9 +47,12 @@ export function Tables({ parameters: { search = "", ...parameters } }) {
   const actions = html`<${Input} label="Search" type="search" placeholder="Search tables" value=${search}
     onChange=${(search) => setParameters({ search, offset: "" })} />`;
   return html`<${Page} title="Tables" lead="The tables of all accounts. Sizes are estimates." actions=${actions}>
-    <${Loaded} state=${state}>${(data) => html`<${Card}>
-      <${TableList} tables=${data.tables} search=${search} /><${Pager} offset=${offset} ...${data} />
-    <//>`}<//>
+    <${Loaded} state=${state}>${(data) => html`
+      ${data.tables.some((it) => it.bytes == null) && html`<${Notice} tone="warning">
+        The metadata leader cannot be reached, so this list may be outdated. <a href="#/">Check the cluster.</a>
+      <//>`}
+      <${Card}><${TableList} tables=${data.tables} search=${search} /><${Pager} offset=${offset} ...${data} /><//>
+    `}<//>
   <//>`;
 }
 
@@ -89,8 +92,10 @@ function Schema({ account, table, description, sources: [own, ...indexes], summa
     ...(description.Replicas?.length ? [["Other regions", description.Replicas.map((it) => it.RegionName).join(", ")]] : []),
   ];
   const status = ({ description: { IndexStatus = "ACTIVE" } }) => html`<${Badge} tone=${IndexStatus === "ACTIVE" ? "ok" : "info"}>${word(IndexStatus)}<//>`;
+  const vectors = (description.VectorIndexes ?? []).map((it) => ({ kind: "Vector", name: it.IndexName, hash: [], range: [], description: it }));
+  const name = (it) => (it.kind === "Vector" ? it.name : html`<a href=${href("/table", { account, table, index: it.name })}>${it.name}</a>`);
   const columns = [
-    { title: "Name", cell: (it) => html`<a href=${href("/table", { account, table, index: it.name })}>${it.name}</a>` },
+    { title: "Name", cell: name },
     { title: "Kind", cell: (it) => it.kind },
     { title: "State", cell: status },
     { title: "Partition key", cell: (it) => html`<${Keys} keys=${it.hash} />` },
@@ -100,7 +105,7 @@ function Schema({ account, table, description, sources: [own, ...indexes], summa
   return html`<${Card} title="Settings"><${Facts} facts=${facts} /><//>
     <${Capacity} description=${description} rows=${summary.capacity} />
     <${Card} title="Secondary indexes">
-      <${Table} columns=${columns} rows=${indexes} empty=${html`<${Empty}>The table has no secondary index.<//>`} />
+      <${Table} columns=${columns} rows=${[...indexes, ...vectors]} empty=${html`<${Empty}>The table has no secondary index.<//>`} />
     <//>
     <${Card}><details class="padded"><summary>The response of DescribeTable</summary><pre>${JSON.stringify(description, null, 2)}</pre></details><//>`;
 }

@@ -20,13 +20,15 @@ use super::{Context, Operation};
 use crate::auth::digits_of;
 use crate::error::Error;
 use crate::input::table_name_of;
-use crate::policy::user_arn;
+use crate::policy::{CONSOLE, user_arn};
 
 /// The permissions of one request.
 #[derive(Clone, Debug)]
 pub struct Permissions {
     grant: Grant,
     partial_denial: OnceLock<String>,
+    /// The table and the action of a PartiQL statement of the console, for the audit log.
+    statement: OnceLock<(String, &'static str)>,
 }
 
 impl Permissions {
@@ -34,6 +36,7 @@ impl Permissions {
         Permissions {
             grant,
             partial_denial: OnceLock::new(),
+            statement: OnceLock::new(),
         }
     }
 
@@ -74,6 +77,11 @@ impl Permissions {
         }
     }
 
+    pub(crate) fn statement(&self) -> Option<(&str, &'static str)> {
+        let (table, action) = self.statement.get()?;
+        Some((table, action))
+    }
+
     /// Returns the message of the first statement that was denied.
     pub(crate) fn partial_denial(&self) -> Option<&str> {
         self.partial_denial.get().map(String::as_str)
@@ -96,6 +104,9 @@ impl Context<'_> {
 
     /// Checks the role for a PartiQL statement. `action` is the operation that executes it.
     pub(super) fn check_item_action(&self, table: &str, action: &'static str) -> Result<(), Error> {
+        if self.operation.is_partiql() && self.caller.principal == CONSOLE {
+            (self.permissions.statement).get_or_init(|| (table.to_owned(), action));
+        }
         let is_allowed = self.permissions.grant.role >= Role::ReadWrite
             || !self.operation.is_partiql()
             || matches!(action, "GetItem" | "Query" | "Scan");

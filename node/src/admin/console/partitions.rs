@@ -22,7 +22,7 @@ const PAGE_ROWS: usize = 50;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Health {
-    /// No leader reports, or a majority of the voters is down.
+    /// No leader reports, or too many voters are down for reads or for writes.
     Unavailable,
     /// A voter is missing, down or far behind.
     UnderReplicated,
@@ -101,7 +101,9 @@ impl<'a> Assessor<'a> {
         let expects_report = found.is_some_and(|it| it.has_all_reports && it.without_quorum > 0);
         let may_lack_voters = !is_reported || found.is_some_and(|it| it.under_replicated > 0);
         let quorum = match self.view.state.leaderless(group.table) {
-            Some(table) => table.replication.r.min(table.replication.w) as usize,
+            // Other nodes can stand in for replicas in a sloppy quorum.
+            Some(table) if table.replication.sloppy_quorum => 1,
+            Some(table) => table.replication.r.max(table.replication.w) as usize,
             None if is_reported => 0,
             None => voters().count() / 2 + 1,
         };

@@ -218,16 +218,25 @@ fn unresponsive(inputs: &Inputs<'_>, facts: &Facts<'_>) -> Option<ConditionUpdat
             silent,
             "does not respond, although its process is running; check its log, or run the \
             `restart` command",
+            "do not respond, although their processes are running; check their logs, or run the \
+            `restart` command",
         ),
         (
             unknown,
             "does not respond, and the state of its process is unknown; check the machine that it \
              runs on",
+            "do not respond, and the state of their processes is unknown; check the machines that \
+             they run on",
         ),
     ];
-    let parts = parts.into_iter().filter(|(names, _)| !names.is_empty());
+    let parts = parts.into_iter().filter(|(names, ..)| !names.is_empty());
     let parts: Vec<String> = parts
-        .map(|(names, what)| format!("{names} {what}"))
+        .map(|(names, one, several)| {
+            format!(
+                "{names} {}",
+                if names.contains(", ") { several } else { one }
+            )
+        })
         .collect();
     (!parts.is_empty()).then(|| {
         ConditionUpdate::yes(
