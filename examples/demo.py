@@ -40,7 +40,7 @@ HOT_CITY = "Paris"
 RIDES_PER_CITY = 500
 PEOPLE = 400
 #: Requests per second in all cities, and in addition in the hot one.
-USUAL_RATE, HOT_RATE = 200, 900
+USUAL_RATE, HOT_RATE = 150, 500
 THREADS = 24
 #: The seconds after the start of the workload at which the city becomes hot and the node is added.
 HOT_AT, GROW_AT = 20, 55
@@ -115,12 +115,13 @@ def fill(client):
 
 
 def use_ride(client, city):
-    """Reads or updates a ride. One ride in each city is shared by many people, so it is hotter."""
-    key = ride_key(city, 77 if random.random() < 0.06 else random.randrange(RIDES_PER_CITY))
-    if random.random() < 0.4:
-        client.call("GetItem", TableName="rides", Key=key, ConsistentRead=True)
+    """Lists a few rides, or updates one. One ride in each city is shared, so it is hotter."""
+    numbers = [77 if random.random() < 0.08 else random.randrange(RIDES_PER_CITY) for _ in range(4)]
+    if random.random() < 0.5:
+        keys = [ride_key(city, number) for number in set(numbers)]
+        client.call("BatchGetItem", RequestItems={"rides": {"Keys": keys, "ProjectionExpression": "fare", "ConsistentRead": True}})
     else:
-        values = {":now": {"N": str(int(time.time()))}}
+        key, values = ride_key(city, numbers[0]), {":now": {"N": str(int(time.time()))}}
         client.call("UpdateItem", TableName="rides", Key=key, UpdateExpression="SET seen = :now", ExpressionAttributeValues=values)
 
 

@@ -18,6 +18,7 @@ from harness import backups
 from harness.binaries import REPOSITORY, binary, system
 from harness.client import RawClient, create_table
 from harness.console import ACCOUNT, Console, browser
+from harness.disk import Disk
 from harness.process import Process
 from harness.regions import World, add_replica, wait_until_identical
 from harness.wait import eventually
@@ -273,10 +274,12 @@ def test_empty_and_broken_views_explain_themselves(node):
         expect(page.get_by_role("alert")).to_contain_text("The data below was loaded")
 
 
-def test_the_demo_shows_a_split_and_a_rebalance_within_two_minutes(tmp_path, log_result):
+def test_the_demo_shows_a_split_and_a_rebalance_within_two_minutes(tmp_path, root, log_result):
+    # With its own file system, the screenshots do not show how full this machine is.
+    disk = Disk(tmp_path / "disk", tmp_path / "disk.img", 8192)
     begin = time.monotonic()
     command = (sys.executable, REPOSITORY / "examples/demo.py", binary("kv-operator"), "--any-ports")
-    demo = Process(command, tmp_path / "demo.log", env={"TMPDIR": str(tmp_path)})
+    demo = Process(command, tmp_path / "demo.log", env={"TMPDIR": str(disk.mount_point)})
     try:
         console = Console(demo)
         with browser(console) as page:
@@ -294,13 +297,15 @@ def test_the_demo_shows_a_split_and_a_rebalance_within_two_minutes(tmp_path, log
             expect(page.get_by_role("region", name="Requests per second")).to_contain_text(re.compile(r"\d{3}\s*writes"))
             take_tour(page, console, re.search(r"DynamoDB API: (\S+)", demo.output())[1])
     finally:
-        assert demo.terminate(60) == 0
-    assert not list(tmp_path.glob("ringkv-demo-*"))
+        status = demo.terminate(60)
+        left = list(disk.mount_point.glob("ringkv-demo-*"))
+        disk.close()
+    assert status == 0 and not left
 
 
 def take_tour(page, console, url):
     """Opens the other pages of the demo, for their screenshots."""
-    page.wait_for_timeout(4000)
+    page.wait_for_timeout(12_000)
     screenshot(page, "overview")
     page.goto(console.url("/partitions"))
     expect(page.locator(".replica.leader").first).to_be_visible()
@@ -321,7 +326,7 @@ def take_tour(page, console, url):
     page.goto(console.url("/jobs"))
     expect(page.get_by_role("region", name="Index builds")).to_contain_text("rides / by-driver")
     screenshot(page, "jobs")
-    page.wait_for_timeout(30_000)
+    page.wait_for_timeout(20_000)
     page.emulate_media(color_scheme="dark")
     page.goto(console.url("/heat"))
     screenshot(page, "heat")
@@ -410,17 +415,9 @@ def test_pages_stay_fast_with_5000_partitions(cluster, log_result):
     eventually("5,000 healthy partitions", lambda: console.call("Cluster")["health"] == {"healthy": 5000}, 300, every=2)
     client = RawClient(rides.urls()[0])
     for name in names * 4:
-        client.put(name, name, "value")
+        client.put(name, name, 1)
     pids = [rides.operator.pid, *map(rides.pid, rides.names)]
     with browser(console) as page:
-
-        def cores(url):
-            page.goto(url)
-            page.wait_for_timeout(3000)
-            before = cpu_seconds(pids)
-            page.wait_for_timeout(15_000)
-            return (cpu_seconds(pids) - before) / 15
-
         pages = {"/": ".ring svg", "/heat": "canvas", "/partitions": "tbody tr", "/regions": ".empty", "/jobs": ".empty", "/tables": "tbody tr"}
         for path, selector in pages.items():
             page.goto("about:blank")
@@ -430,8 +427,21 @@ def test_pages_stay_fast_with_5000_partitions(cluster, log_result):
             seconds = time.monotonic() - begin
             log_result(f"{path} appears after {seconds:.2f} s")
             assert seconds < 5
-        rounds = [(cores("about:blank"), cores(console.url("/"))) for _ in range(3)]
-        log_result("percent of a core without and with the overview: " + ", ".join(f"{100 * closed:.1f} and {100 * open:.1f}" for closed, open in rounds))
+
+    def cores(calls):
+        """Returns the cores that the cluster uses while it gets the calls twice per second."""
+        begin, before = time.monotonic(), cpu_seconds(pids)
+        for number in range(1, 21):
+            for method, body in calls.items():
+                console.call(method, **body)
+            time.sleep(max(begin + number / 2 - time.monotonic(), 0))
+        return (cpu_seconds(pids) - before) / (time.monotonic() - begin)
+
+    # At the pages' own intervals, their cost would be lost in the noise of an idle cluster.
+    polls = {"overview": (3, {"Cluster": {}, "Resource": {}, "Nodes": {"steps": 6}}), "heat map": (5, {"Heat": {"periodMs": 900_000}})}
+    for name, (interval, calls) in polls.items():
+        added = [(cores(calls) - cores({})) / (2 * interval) for _ in range(2)]
+        log_result(f"the {name} adds {' and '.join(f'{100 * it:.1f}%' for it in added)} of a core")
 
 
 def test_third_party_files_are_those_of_the_pinned_packages():

@@ -1,5 +1,5 @@
 //! The audit log: one line in the process's log for each management operation, each denied request
-//! and each access to items from the web console. `docs/reference/audit-log.md` describes the lines.
+//! and each access to items from the web console. `docs/reference/audit-log.md` describes them.
 //!
 //! Each combination of reason, verified key and operation has its own rate limit, so that a flood
 //! of one kind cannot hide a record of another. Suppressed records are counted in a summary.
@@ -118,7 +118,8 @@ struct Class {
     reason: Reason,
     key_id: Option<String>,
     operation: Option<&'static str>,
-    /// Set for management operations and the console, so that failures cannot hide one that takes effect.
+    /// Set for management operations and the console, so that failures cannot hide one that takes
+    /// effect.
     outcome: Option<&'static str>,
 }
 

@@ -319,8 +319,8 @@ impl<P: Platform> Shared<P> {
         response.await.map_err(unknown)
     }
 
-    /// Returns the first node that knows a metadata leader. If none does within [`STRAGGLER_WAIT`] of
-    /// the first response, returns the node of that response.
+    /// Returns the first node that knows a metadata leader. If none does within [`STRAGGLER_WAIT`]
+    /// of the first response, returns the node of that response.
     async fn first_responding(&self, located: &Located) -> Result<u64, String> {
         let send = |id: u64| async move {
             let response = self.connections.send(located, id, ping(), P::TIMEOUT);

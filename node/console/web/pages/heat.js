@@ -30,7 +30,7 @@ function color(palette, level) {
   return `rgb(${low.map((value, at) => value + (high[at] - value) * (position % 1))})`;
 }
 
-/** Arranges a response in a grid. A cell's value is its load for each partition that it covers. */
+/** Arranges a response in a grid. */
 function gridOf(data, periodMs, metric) {
   const { stepMs, rows } = data;
   const end = (Math.floor(data.nowMs / stepMs) + 1) * stepMs;
@@ -41,7 +41,7 @@ function gridOf(data, periodMs, metric) {
   const before = [0];
   rows.forEach(([, , partitions]) => before.push(before.at(-1) + partitions));
   const partitionsOf = (cell) => before[cell[1]] - before[cell[0]];
-  const valueOf = (cell) => metric.of(cell) / partitionsOf(cell);
+  const valueOf = metric.of;
   let top = 0;
   for (const column of data.columns) top = Math.max(top, ...column.cells.map(valueOf));
   return { ...data, start, width, columns, partitionsOf, valueOf, top };
@@ -233,7 +233,7 @@ function HeatMap({ data, periodMs, metric }) {
       <footer>
         <span>${isYoung && `The history begins at ${format.clock(data.sinceMs)}, when this metadata leader took over.`}</span>
         ${grid.rows.length > 0 && html`<span class="legend">
-          ◇ Split <span class="spacer" /> 0 <i /> ${metric.show(grid.top)} per second and partition
+          ◇ Split <span class="spacer" /> 0 <i /> ${metric.show(grid.top)} per second
         </span>`}
       </footer>
     <//>

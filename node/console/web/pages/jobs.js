@@ -14,6 +14,12 @@ function Work({ percentDone, secondsLeft }) {
   return html`<${Progress} percent=${percentDone} label="${percentDone}%${left}" />`;
 }
 
+/** The total is an estimate, and is left out if it is evidently too low. */
+function Copied({ done, total }) {
+  if (total <= done) return format.bytes(done);
+  return html`<${Progress} percent=${(100 * done) / total} label="${format.bytes(done)} of ${format.bytes(total)}" />`;
+}
+
 function stateColumn(states) {
   const cell = ({ state, progress, error }) => {
     const [label, tone] = states[state] ?? ["Unknown", "neutral"];
@@ -30,22 +36,19 @@ function list(names) {
 /** `names` has the name of each node by its ID. */
 export function MoveTable({ moves, names }) {
   const name = (id) => (id ? (names[id] ?? `node ${id}`) : "–");
-  const progress = ({ bytes, bytesDone }) => html`<${Progress} percent=${bytes ? (100 * bytesDone) / bytes : 0}
-    label="${format.bytes(bytesDone)} of ${format.bytes(bytes)}" />`;
   const columns = [
     { title: "Partition", cell: (move) => html`${move.group} <span class="muted">${move.table}</span>` },
     { title: "Move", cell: (move) => `${name(move.from)} → ${name(move.to)}` },
     { title: "Step", cell: (move) => html`<${Badge} tone="info">${move.step}<//>` },
-    { title: "Copied", cell: progress },
+    { title: "Copied", cell: (move) => html`<${Copied} done=${move.bytesDone} total=${move.bytes} />` },
   ];
   return html`<${Table} columns=${columns} rows=${moves} empty=${html`<${Empty}>No replica is moving.<//>`} />`;
 }
 
 function Rebalancing({ progress: { moves, movesLeft, bytesDone, bytesLeft, bytesPerSecond }, splits, names }) {
-  const total = bytesDone + bytesLeft;
   const facts = [
     ["Partitions left", format.count(movesLeft)],
-    ["Copied", html`<${Progress} percent=${total ? (100 * bytesDone) / total : 0} label="${format.bytes(bytesDone)} of ${format.bytes(total)}" />`],
+    ["Copied", html`<${Copied} done=${bytesDone} total=${bytesDone + bytesLeft} />`],
     ["Rate", `${format.bytes(bytesPerSecond)}/s`],
     ["Time left", format.duration(bytesPerSecond > 0 ? (1000 * bytesLeft) / bytesPerSecond : null)],
   ];
