@@ -232,7 +232,7 @@ impl Log {
         }
         registry.register(
             "audit_records",
-            "Management operations and denied requests, including those that were not logged",
+            "Records of the audit log, including those that were not logged",
             self.records.clone(),
         );
         registry.register(

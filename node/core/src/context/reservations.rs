@@ -5,10 +5,14 @@
 //! Likewise, a snapshot of the parent from before the split must not be installed once the child
 //! exists. A replica therefore reserves the range before it installs a snapshot.
 //!
+//! A child is initialized only some steps after the split. Until then it cannot reserve a range: it
+//! does not know which rows the split has given it, so a snapshot of a smaller range would leave
+//! the others behind.
+//!
 //! Invariant: no two replicas of a node hold the same row. A replica releases rows only when none
 //! of its pending writes touches them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -22,6 +26,8 @@ type Range = (Bytes, Bytes);
 #[derive(Debug, Default)]
 pub struct RangeReservations {
     ranges: Mutex<BTreeMap<ReplicaId, Range>>,
+    /// The split children that hold rows, but are not initialized yet. It is locked after `ranges`.
+    pending_children: Mutex<BTreeSet<ReplicaId>>,
 }
 
 fn overlap(a: &Range, b: &Range) -> bool {
@@ -32,6 +38,7 @@ impl RangeReservations {
     pub(crate) fn new(ranges: BTreeMap<ReplicaId, Range>) -> RangeReservations {
         RangeReservations {
             ranges: Mutex::new(ranges),
+            pending_children: Mutex::default(),
         }
     }
 
@@ -44,7 +51,7 @@ impl RangeReservations {
     }
 
     /// Extends a replica's reservation to cover `start..end`. Returns false if another replica
-    /// holds some of the rows.
+    /// holds some of the rows, or if the replica is a split child that is not initialized yet.
     pub fn reserve(&self, replica: ReplicaId, start: &Bytes, end: &Bytes) -> bool {
         let mut range = (start.clone(), end.clone());
         let mut ranges = self.ranges.lock();
@@ -52,7 +59,8 @@ impl RangeReservations {
             range = (range.0.min(from.clone()), range.1.max(to.clone()));
         }
         let mut others = ranges.iter().filter(|(other, _)| **other != replica);
-        if others.any(|(_, held)| overlap(held, &range)) {
+        let is_pending = self.pending_children.lock().contains(&replica);
+        if is_pending || others.any(|(_, held)| overlap(held, &range)) {
             return false;
         }
         ranges.insert(replica, range);
@@ -72,7 +80,13 @@ impl RangeReservations {
         if let Some(child) = child {
             let range = (child.start.clone(), child.end.clone());
             ranges.insert(ReplicaId(child.replica), range);
+            (self.pending_children.lock()).insert(ReplicaId(child.replica));
         }
+    }
+
+    /// Records that a child's reactor has learned of the split.
+    pub fn child_initialized(&self, child: ReplicaId) {
+        self.pending_children.lock().remove(&child);
     }
 
     /// Releases the reservation of a destroyed replica. All its writes must have been executed.
@@ -131,5 +145,9 @@ mod tests {
         assert!(reservations.is_free(ReplicaId(2), &bytes("m"), &bytes("z")));
         assert!(!reservations.is_free(ReplicaId(3), &bytes("m"), &bytes("n")));
         assert!(reservations.is_free(ReplicaId(1), &bytes("a"), &bytes("m")));
+        let accepts_snapshot = || reservations.reserve(ReplicaId(2), &bytes("m"), &bytes("p"));
+        assert!(!accepts_snapshot(), "it would leave the rows from p behind");
+        reservations.child_initialized(ReplicaId(2));
+        assert!(accepts_snapshot());
     }
 }

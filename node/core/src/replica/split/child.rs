@@ -34,6 +34,7 @@ impl Lifecycle {
             campaigns,
         } = split_init;
         let (id, replica_id) = (state.group(), ReplicaId(state.replica));
+        cx.config.reservations.child_initialized(replica_id);
         // A cancelled replica may have voted and forgotten its vote. Replaying the parent must not
         // re-create it.
         let may_exist = may_exist(cx, &state);
