@@ -40,55 +40,60 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::WritesUntilEngineStalls
         | Mutant::MeasuresBacklogAtFlush
         | Mutant::MovesWithoutJointQuorum
-        | Mutant::RestartLockForgotten
-        | Mutant::DedupTableStaysFull
         | Mutant::BalancesOntoUnhealthyNode
         | Mutant::ReportsToDeposedLeader
         | Mutant::DamagedLeaderStays
         | Mutant::SkipsStartCheck
         | Mutant::SnapshotIndexMismatch
-        | Mutant::CheckpointMissesChild
         | Mutant::DeletesInheritedObjects
         | Mutant::HintCountsInStrictQuorum
         | Mutant::FiltersBeforeMerge
         | Mutant::CommitsPastFollowerLeases
         | Mutant::ChainReleasesLatchEarly
         | Mutant::FloorsLostAtSplit
-        | Mutant::ExpiresNewerItems
         | Mutant::ReplicaIdReused
         | Mutant::FourVoters
-        | Mutant::RemovesBeforeJoint => 2,
-        Mutant::HorizonPassesHints
+        | Mutant::RemovesBeforeJoint
+        | Mutant::CommitsDeposedCommand
+        | Mutant::SharedFlushCountsForLaterIndexes
+        | Mutant::StreamShardClosedEarly => 2,
+        Mutant::ExpiresNewerItems
+        | Mutant::HorizonPassesHints
         | Mutant::ScrubTrustsLeader
         | Mutant::RecoveryInventsCommitTimestamp
         | Mutant::AcceptsDotsBelowHorizon
-        | Mutant::CheckpointsResetAtSplit => 3,
-        Mutant::NeverRelays
+        | Mutant::CheckpointsResetAtSplit
+        | Mutant::IntentsLostAtSplit => 3,
+        Mutant::CheckpointMissesChild
+        | Mutant::NeverRelays
         | Mutant::GrantsWholeUnits
         | Mutant::LearnerTakesHints
         | Mutant::PurgesTombstonesEarly => 4,
-        Mutant::StampsBelowRemote | Mutant::StopsWithoutLeader | Mutant::ReadsPastIntents => 5,
+        Mutant::StampsBelowRemote
+        | Mutant::StopsWithoutLeader
+        | Mutant::ReadsPastIntents
+        | Mutant::PagesFromLiveMetadata
+        | Mutant::BatchKeepsOneRequestId => 5,
         Mutant::ServesAfterLease | Mutant::ScrubTrustsSilence => 6,
-        Mutant::EvaluatesBeforeOwnTerm | Mutant::CommitsWithoutRecord => 7,
-        Mutant::SlownessIgnoresPeers | Mutant::PagesFromLiveMetadata => 8,
+        Mutant::SlownessIgnoresPeers => 8,
         Mutant::TrustsRolledBackRegion => 9,
-        Mutant::IntentsLostAtSplit | Mutant::ProxyRetryIsCertain => 10,
-        Mutant::SkipsDeleteOfAbsent
-        | Mutant::PurgesByAge
-        | Mutant::AcceptsBelowHorizon
-        | Mutant::LeaseKeptOverSplit => 12,
-        Mutant::LeaseAfterAbortedTransfer | Mutant::TransfersWithFollowerLeases => 13,
+        Mutant::AddsConsumerDespiteIntents => 10,
+        Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
+        Mutant::LeaseAfterAbortedTransfer => 13,
         Mutant::CopiesBeforeEpoch => 14,
-        Mutant::SnapshotAcrossRangeChange => 16,
+        Mutant::EvaluatesBeforeOwnTerm | Mutant::WritesAfterStreamEnd => 16,
         Mutant::DeadlinesFromWallClock => 17,
         Mutant::RestartLockBelowQuorum => 19,
-        Mutant::VotesWithinLeaseAfterRestart | Mutant::BackfillsBeforeAllFeeds => 20,
+        Mutant::DedupTableStaysFull => 25,
         Mutant::RequestIdsLostAtSplit => 29,
-        Mutant::NoScanAfterRemoval | Mutant::HorizonWithoutChild => 31,
-        Mutant::TieKeepsLocal => 39,
+        Mutant::BackfillsBeforeAllFeeds => 31,
+        Mutant::LeaseKeptOverSplit => 32,
+        Mutant::RestartLockForgotten => 35,
+        Mutant::TransfersWithFollowerLeases | Mutant::TieKeepsLocal => 39,
+        Mutant::SnapshotAcrossRangeChange => 41,
+        Mutant::VotesWithinLeaseAfterRestart => 42,
         Mutant::ServesBelowHorizon => 44,
-        Mutant::AddsConsumerDespiteIntents => 54,
-        Mutant::AbandonedAttemptIsCertain => 117,
+        Mutant::ProxyRetryIsCertain => 65,
         _ => 1,
     }
 }
