@@ -198,6 +198,15 @@ def test_wrong_and_missing_keys_damage_nothing(cluster, bucket):
     assert_no_keys(rides)
 
 
+def test_a_key_that_is_removed_while_the_nodes_are_down_is_reported(cluster, bucket):
+    rides = cluster()
+    protected(rides, bucket)
+    rides.stop()
+    store_keys(rides, only(2))
+    rides.start(wait=False)
+    assert "key 1, which is missing" in rides.wait_for_condition("Degraded", "True", "EncryptionKeyMissing", seconds=120)
+
+
 def test_swapped_and_truncated_objects_fail_a_restore(cluster, bucket):
     rides = cluster()
     client, backup, items = protected(rides, bucket)

@@ -84,7 +84,8 @@ struct State {
     failure: Option<String>,
     /// The last read of the cluster's own objects that lacked its key.
     missing: Option<(Instant, String)>,
-    /// When a key was last removed, in ms since the Unix epoch.
+    /// When this process last saw a key go, in ms since the Unix epoch. The register records only
+    /// the first removal of a key, by the first node.
     removed_ms: u64,
 }
 
@@ -154,7 +155,7 @@ impl OwnKeys {
         KeyStatus {
             active: active.map_or(0, |active| active.key.number()),
             rotated_ms: active.map_or(0, |active| active.rotated_ms),
-            removed_ms: state.removed_ms,
+            removed_ms: active.map_or(0, |active| active.removed_ms.max(state.removed_ms)),
         }
     }
 
@@ -223,7 +224,11 @@ mod tests {
         Accepted {
             location: "s3://b".to_owned(),
             cluster_id: "own".to_owned(),
-            active: active.map(|key| Active { key, rotated_ms: 0 }),
+            active: active.map(|key| Active {
+                key,
+                rotated_ms: 0,
+                removed_ms: 0,
+            }),
             keys,
         }
     }

@@ -3,9 +3,12 @@
 //! ```text
 //!   <cluster>/keys/used/<number>-<fingerprint>-<ms>      empty; the key encrypts from then on
 //!   <cluster>/keys/loaded/<number>-<fingerprint>-<node>  empty; the node has an unused key
+//!   <cluster>/keys/removed/<number>-<fingerprint>-<ms>   empty; a node first lacked a used key
 //! ```
 //! Invariant: a key is recorded before it encrypts. The record is in the location, so it outlives
 //! every configuration, and reveals a key that was replaced or an encryption that was switched off.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -35,18 +38,26 @@ pub struct Active {
     pub key: Key,
     /// When it took over from another key, in ms since the Unix epoch. 0 if it is the first one.
     pub rotated_ms: u64,
+    /// When a node last found that another key was gone, in ms since the Unix epoch, or 0.
+    pub removed_ms: u64,
+}
+
+/// The number and the fingerprint of a key.
+type Identity = (u64, u64);
+
+fn identity(key: &Key) -> Identity {
+    (u64::from(key.number), key.fingerprint)
 }
 
 struct Record {
-    number: u64,
-    fingerprint: u64,
+    key: Identity,
     /// A time or a node's ID.
     value: u64,
 }
 
 impl Record {
     fn is_of(&self, key: &Key) -> bool {
-        (self.number, self.fingerprint) == (u64::from(key.number), key.fingerprint)
+        self.key == identity(key)
     }
 }
 
@@ -63,19 +74,16 @@ impl Register<'_> {
                 return Ok(records);
             };
             if let Some([number, fingerprint, value]) = format::numbers(&name) {
-                records.push(Record {
-                    number,
-                    fingerprint,
-                    value,
-                });
+                let key = (number, fingerprint);
+                records.push(Record { key, value });
             }
         }
         let prefix = self.prefix(kind);
         Err(Error::Bucket(format!("{prefix} has too many objects")))
     }
 
-    async fn write(&self, kind: &str, key: &Key, value: u64) -> Result<()> {
-        let (prefix, number, fingerprint) = (self.prefix(kind), key.number, key.fingerprint);
+    async fn write(&self, kind: &str, (number, fingerprint): Identity, value: u64) -> Result<()> {
+        let prefix = self.prefix(kind);
         let name = format!("{prefix}{number:016x}-{fingerprint:016x}-{value:016x}");
         self.bucket.put(&name, Bytes::new()).await
     }
@@ -92,6 +100,26 @@ impl Register<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// Records each used key that is not among `keys`, and returns the time of the last such
+    /// record. A node that was down during a removal has no other way to learn of it.
+    async fn record_removals(&self, used: &[Record], keys: &Keyring) -> Result<u64> {
+        let is_gone = |record: &&Record| !keys.0.iter().any(|key| record.is_of(key));
+        let gone: BTreeSet<Identity> = used.iter().filter(is_gone).map(|it| it.key).collect();
+        if gone.is_empty() {
+            return Ok(0);
+        }
+        let (removed, mut last_ms) = (self.read("removed").await?, 0);
+        for key in gone {
+            let times = removed.iter().filter(|it| it.key == key).map(|it| it.value);
+            let recorded_ms = times.max();
+            if recorded_ms.is_none() {
+                self.write("removed", key, self.now_ms).await?;
+            }
+            last_ms = last_ms.max(recorded_ms.unwrap_or(self.now_ms));
+        }
+        Ok(last_ms)
     }
 
     /// Returns the newest of the keys that is recorded, or `None` if there are no keys. If none is
@@ -112,7 +140,7 @@ impl Register<'_> {
             ));
         };
         let is_used = |key: &Key| used.iter().any(|record| record.is_of(key));
-        let is_taken = |key: &Key| used.iter().any(|it| it.number == u64::from(key.number));
+        let is_taken = |key: &Key| used.iter().any(|it| it.key.0 == u64::from(key.number));
         if let Some(key) = keys.0.iter().find(|key| is_taken(key) && !is_used(key)) {
             return Err(Error::Key(format!(
                 "key {} is not the key that has encrypted backups under that number: put the \
@@ -138,7 +166,7 @@ impl Register<'_> {
                             .to_owned(),
                     ));
                 }
-                self.write("used", newest, self.now_ms).await?;
+                self.write("used", identity(newest), self.now_ms).await?;
                 newest
             }
         };
@@ -148,6 +176,7 @@ impl Register<'_> {
         Ok(Some(Active {
             key: key.clone(),
             rotated_ms: if is_first { 0 } else { since_ms },
+            removed_ms: self.record_removals(&used, keys).await?,
         }))
     }
 
@@ -156,7 +185,7 @@ impl Register<'_> {
     /// # Errors
     /// [`Error::Bucket`].
     pub async fn announce(&self, key: &Key, node: u64) -> Result<()> {
-        self.write("loaded", key, node).await
+        self.write("loaded", identity(key), node).await
     }
 
     /// Records a key as used if all `nodes` have announced it.
@@ -167,7 +196,7 @@ impl Register<'_> {
         let loaded = self.read("loaded").await?;
         let has_it = |node: &u64| loaded.iter().any(|it| it.is_of(key) && it.value == *node);
         if nodes.iter().all(has_it) {
-            self.write("used", key, self.now_ms).await?;
+            self.write("used", identity(key), self.now_ms).await?;
             format::delete_until(self.bucket, self.prefix("loaded"), "").await?;
         }
         Ok(())

@@ -145,6 +145,20 @@ fn a_new_key_encrypts_once_all_nodes_have_it() {
 }
 
 #[test]
+fn the_time_of_a_removal_outlives_the_node_that_found_it() {
+    let bucket = MemoryBucket::default();
+    let removed_ms = |now_ms, keys: &[(u32, u8)]| {
+        let active = ready(register(&bucket, now_ms).check(&keyring(keys)));
+        active.unwrap().unwrap().removed_ms
+    };
+    assert_eq!(removed_ms(10, &[(1, 1)]), 0);
+    assert_eq!(removed_ms(20, &[(2, 2)]), 20);
+    assert_eq!(removed_ms(30, &[(2, 2)]), 20);
+    assert_eq!(removed_ms(40, &[(1, 1), (2, 2)]), 0);
+    assert_eq!(removed_ms(50, &[(3, 3)]), 50);
+}
+
+#[test]
 fn keys_that_contradict_the_location_change_nothing() {
     let bucket = MemoryBucket::default();
     assert_eq!(check(&bucket, &[]), Ok(None));
