@@ -415,7 +415,9 @@ def test_a_cutover_that_keeps_the_stream_notices_writes_and_can_be_interrupted(n
 
     # Only the scan of the target looks up keys in the source, after the source was scanned.
     amazon.intercept = lambda operation, _: operation == "BatchGetItem" and RawClient(node.url).put(TABLE, "new", 1)
+    amazon.empty_pages = 24
     fails(pipeline, "was written during the comparison", "cutover", "--yes", "--keep-stream")
+    amazon.empty_pages = 0
     wait_until_equal(node.client(), home.client())
 
     amazon.intercept = lambda operation, _: operation == "Scan" and time.sleep(2)

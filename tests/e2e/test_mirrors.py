@@ -162,6 +162,17 @@ def test_postgres_writes_only_to_the_table_that_got_the_snapshot(dev, tmp_path):
     pipeline.run("reset", "--to", "snapshot")
     worker.wait_for_state("Running")
 
+    # Both statements give the table a new file, but only one of them loses rows.
+    server.sql(f"VACUUM FULL {TABLE}")
+    source.put(TABLE, "after the vacuum", 1)
+    wait_until_equal(client, server)
+    server.sql(f"TRUNCATE {TABLE}")
+    source.put(TABLE, "after the truncation", 1)
+    assert "was truncated" in worker.wait_for_state("Misconfigured")
+    assert server.documents(TABLE) == {}
+    pipeline.run("reset", "--to", "snapshot")
+    worker.wait_for_state("Running")
+
     server.sql("DROP TABLE ringkv_fences")
     source.put(TABLE, "new", 2)
     assert "pause the pipeline" in worker.wait_for_state("SinkUnavailable")

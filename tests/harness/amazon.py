@@ -22,18 +22,22 @@ STREAM_OPERATIONS = ("DescribeStream", "GetShardIterator", "GetRecords")
 SEQUENCE_OFFSET = 10**39
 #: How long a child is missing from the listings.
 CHILD_SECONDS = 2
+#: An iterator has this prefix once for each empty page that precedes its records.
+EMPTY_PAGE = "~"
 
 
 class Amazon:
     """`remote` is the field of a KvPipeline that leads here.
 
     `intercept(operation, request)` is called before each request is passed on. It may block, or
-    raise `ApiError`. `units` has (time, capacity units) of each scan.
+    raise `ApiError`. `units` has (time, capacity units) of each scan. A new iterator returns
+    `empty_pages` empty pages first, unless it starts at the end of its shard.
     """
 
     def __init__(self, url, seed, is_unreliable=True):
         self.url, self.random, self.is_unreliable = url, random.Random(seed), is_unreliable
         self.intercept, self.units, self.listed_at = lambda operation, request: None, [], {}
+        self.empty_pages = 0
         self.servers = [self._serve(is_for_streams) for is_for_streams in (False, True)]
         endpoint, streams = (f"http://127.0.0.1:{server.server_port}" for server in self.servers)
         self.remote = {"region": REGION, "endpoint": endpoint, "streamsEndpoint": streams}
@@ -80,6 +84,8 @@ class Amazon:
             raise ApiError(400, "LimitExceededException" if operation in STREAM_OPERATIONS else "ThrottlingException", "Rate exceeded")
         if operation == "GetRecords" and self._happens(0.2):
             return json.dumps({"Records": [], "NextShardIterator": request["ShardIterator"]})
+        if operation == "GetRecords" and request["ShardIterator"].startswith(EMPTY_PAGE):
+            return json.dumps({"Records": [], "NextShardIterator": request["ShardIterator"].removeprefix(EMPTY_PAGE)})
         request.pop("RingkvProgress", None)
         if "SequenceNumber" in request:
             request["SequenceNumber"] = f"{int(request['SequenceNumber']) - SEQUENCE_OFFSET:021}"
@@ -88,6 +94,8 @@ class Amazon:
             response = client.call(operation, **request)
         if operation == "Scan" and "ConsumedCapacity" in response:
             self.units.append((time.monotonic(), response["ConsumedCapacity"]["CapacityUnits"]))
+        if operation == "GetShardIterator" and request["ShardIteratorType"] != "LATEST":
+            response["ShardIterator"] = EMPTY_PAGE * self.empty_pages + response["ShardIterator"]
         if operation == "DescribeStream":
             stream = response["StreamDescription"]
             stream["Shards"] = [shard for shard in stream["Shards"] if self._is_listed(shard)]

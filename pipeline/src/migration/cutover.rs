@@ -20,7 +20,7 @@ use kv_pipeline_spec::spec::Start;
 use kv_pipeline_spec::status::State;
 use serde_json::{Value, json};
 
-use super::quiet::{self, Writes};
+use super::quiet::{self, Watch, Writes};
 use super::{POLL, check_state, describe, discover, not_now, require_copy, say, verify, view_of};
 use crate::balance::View;
 use crate::client::streams::Stream;
@@ -301,7 +301,7 @@ impl<'a> Cutover<'a> {
         Mirror::Table.revoke_leases(context, control).await?;
         // The comparison misses a write to an item that it has already passed.
         let is_compared = AtomicBool::new(false);
-        let mut watch = pin!(quiet::watch(context, control, &is_compared));
+        let mut watch = pin!(Watch::start(context, control).await?.run(&is_compared));
         let remedy = "the copy continues. Run verify, and then cutover again";
         tokio::select! {
             outcome = self.compare(remedy) => outcome?,

@@ -1,5 +1,5 @@
 //! Checks that the source of a copy gets no writes: [`wait`] while the workers read its stream,
-//! and [`watch`] while they are paused. Neither compares the clocks of different machines.
+//! and [`Watch`] while they are paused. Neither compares the clocks of different machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -139,54 +139,86 @@ pub async fn wait(context: &Context, control: &Control) -> Result<Writes, Proble
     }
 }
 
-/// Reads the stream from the checkpoints of a paused pipeline, and fails at the first change other
-/// than a deletion by TTL. Succeeds when it has caught up after `may_end` was set.
-pub async fn watch(
-    context: &Context,
-    control: &Control,
-    may_end: &AtomicBool,
-) -> Result<(), Problem> {
-    let source = context.source(control.reversed);
-    let (mut readers, mut ended) = (BTreeMap::new(), BTreeSet::new());
-    let (mut is_complete, mut rounds) = (false, 0);
-    while rounds < CAUGHT_UP_ROUNDS {
-        let is_ending = may_end.load(Ordering::Relaxed);
-        if is_ending || !is_complete {
-            let view;
-            (view, is_complete) = read_all(context, control, &ended).await?;
-            let is_open = |one: &&Checkpoint| !one.finished && !ended.contains(&one.id);
-            for shard in view.checkpoints.iter().filter(is_open) {
-                readers.entry(shard.id.clone()).or_insert_with(|| {
-                    rounds = 0;
-                    Reader::new(context, control, shard)
-                });
-            }
+/// Reads the stream of a paused pipeline during a comparison.
+pub struct Watch<'a> {
+    context: &'a Context,
+    control: &'a Control,
+    readers: BTreeMap<String, Reader<'a>>,
+    /// The shards that have been read to their ends.
+    ended: BTreeSet<String>,
+}
+
+impl<'a> Watch<'a> {
+    /// Returns a watch that gets every later change. The comparison must cover the earlier ones.
+    pub async fn start(context: &'a Context, control: &'a Control) -> Result<Self, Problem> {
+        let mut watch = Watch {
+            context,
+            control,
+            readers: BTreeMap::new(),
+            ended: BTreeSet::new(),
+        };
+        watch.add_shards().await?;
+        for reader in watch.readers.values_mut() {
+            reader.skip_empty_pages().await?;
         }
-        let reads = readers.iter_mut().map(|(id, reader)| async move {
-            match reader.next().await {
-                Ok((page, _)) if !page.end.has_writes => Ok((id.clone(), page.end)),
-                Ok(_) => Err(not_now(format!(
-                    "{source} was written during the comparison; stop all writes to it, and run \
-                    cutover again. The copy continues"
-                ))),
-                Err(_) => Err(not_now(format!("changes of {source} have expired"))),
-            }
-        });
-        let ends = try_join_all(reads).await?;
-        for (id, _) in ends.iter().filter(|(_, end)| end.is_last) {
-            readers.remove(id);
-            ended.insert(id.clone());
-            is_complete = false;
-        }
-        let is_caught_up = ends
-            .iter()
-            .all(|(_, end)| end.is_caught_up || end.seems_caught_up);
-        rounds += usize::from(is_ending && is_complete && is_caught_up);
-        if !is_complete {
-            tokio::time::sleep(POLL).await;
-        }
+        Ok(watch)
     }
-    Ok(())
+
+    /// Adds a reader for each new shard, and returns whether all shards are known.
+    async fn add_shards(&mut self) -> Result<bool, Problem> {
+        let (view, is_complete) = read_all(self.context, self.control, &self.ended).await?;
+        for shard in view.checkpoints {
+            if !shard.finished && !self.ended.contains(&shard.id) {
+                let new = || Reader::new(self.context, self.control, &shard);
+                self.readers.entry(shard.id.clone()).or_insert_with(new);
+            }
+        }
+        Ok(is_complete)
+    }
+
+    /// Fails at the first change other than a deletion by TTL. Succeeds when it has caught up after
+    /// `may_end` was set.
+    pub async fn run(mut self, may_end: &AtomicBool) -> Result<(), Problem> {
+        let source = self.context.source(self.control.reversed);
+        let (mut is_complete, mut rounds) = (false, 0);
+        while rounds < CAUGHT_UP_ROUNDS {
+            let is_ending = may_end.load(Ordering::Relaxed);
+            if is_ending || !is_complete {
+                let before = self.readers.len();
+                is_complete = self.add_shards().await?;
+                if self.readers.len() > before {
+                    rounds = 0;
+                }
+            }
+            let reads = self.readers.iter_mut().map(|(id, reader)| async move {
+                match reader.next().await {
+                    Ok((page, _)) if !page.end.has_writes => Ok((id.clone(), page.end)),
+                    Ok(_) => Err(not_now(format!(
+                        "{source} was written during the comparison; stop all writes to it, and \
+                        run cutover again. The copy continues"
+                    ))),
+                    Err(_) => Err(not_now(format!(
+                        "the command has lost its position in the stream of {source}; run cutover \
+                        again. The copy continues"
+                    ))),
+                }
+            });
+            let ends = try_join_all(reads).await?;
+            for (id, _) in ends.iter().filter(|(_, end)| end.is_last) {
+                self.readers.remove(id);
+                self.ended.insert(id.clone());
+                is_complete = false;
+            }
+            let is_caught_up = ends
+                .iter()
+                .all(|(_, end)| end.is_caught_up || end.seems_caught_up);
+            rounds += usize::from(is_ending && is_complete && is_caught_up);
+            if !is_complete {
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

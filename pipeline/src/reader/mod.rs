@@ -96,6 +96,16 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Moves to the end of a shard if its service reports no progress, because any number of empty
+    /// pages can lie between a checkpoint and the next change. That also skips unread records. The
+    /// reader expires if it loses this position.
+    pub async fn skip_empty_pages(&mut self) -> Result<(), Problem> {
+        let Kind::Shard(reader) = &mut self.kind else {
+            return Ok(());
+        };
+        Ok(reader.skip_empty_pages().await?)
+    }
+
     /// Returns the next page, which may be empty. Keep the permit as long as the records.
     pub async fn next(&mut self) -> Result<(Page, Option<SemaphorePermit<'a>>), Interruption> {
         match &self.kind {

@@ -38,6 +38,8 @@ pub struct ShardReader<'a> {
     shard: String,
     position: Sequence,
     iterator: Option<String>,
+    /// Whether the iterator is the only record of the position.
+    has_skipped: bool,
     pause: Duration,
     /// Set if the service reports no progress.
     estimate: Option<Estimate>,
@@ -99,6 +101,7 @@ impl<'a> ShardReader<'a> {
             shard: checkpoint.id.clone(),
             position: checkpoint.position,
             iterator: None,
+            has_skipped: false,
             pause: Duration::ZERO,
             estimate: control.not_before_ms.map(|not_before_ms| Estimate {
                 not_before_ms,
@@ -137,6 +140,16 @@ impl<'a> ShardReader<'a> {
         (self.position, self.iterator, self.pause) = (position, None, Duration::ZERO);
     }
 
+    pub async fn skip_empty_pages(&mut self) -> Result<(), client::Error> {
+        if self.estimate.is_some() {
+            let latest = self
+                .client
+                .shard_iterator(self.arn, &self.shard, Origin::Latest);
+            (self.iterator, self.has_skipped) = (Some(latest.await?), true);
+        }
+        Ok(())
+    }
+
     /// Waits until the next page is due.
     pub async fn wait(&self) {
         if !self.pause.is_zero() {
@@ -167,6 +180,9 @@ impl<'a> ShardReader<'a> {
     }
 
     pub async fn read(&mut self, limit: u32) -> Result<Page, Error> {
+        if self.has_skipped && self.iterator.is_none() {
+            return Err(Error::Expired);
+        }
         let outcome = self.fetch(limit).await;
         let has_position = self.position != Sequence::default();
         let is_trimmed = |error: &client::Error| error.is("TrimmedDataAccessException");

@@ -4,6 +4,7 @@
 //!
 //! A *claim* ties a pipeline to the table that has received its snapshot. It refers to the table as
 //! a `regclass`, which a recreated table does not match, but which survives a dump and an upgrade.
+//! It also records the table's file, which `TRUNCATE` replaces.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -37,6 +38,9 @@ const CLAIMS: &str = "ringkv_claims";
 /// limits (<https://www.postgresql.org/docs/current/errcodes-appendix.html>).
 const DATA_ERRORS: [&str; 3] = ["22", "23", "54"];
 
+/// The file of a claim's table. A partitioned table has none.
+const FILE: &str = "coalesce(pg_relation_filenode(target), 0)";
+
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub struct Postgres {
@@ -66,6 +70,7 @@ struct Claim {
     /// Is random, and stays the same as long as the table exists. The control item has it too.
     id: String,
     owner: String,
+    has_new_file: bool,
 }
 
 impl Claim {
@@ -209,24 +214,45 @@ impl Postgres {
             return Ok(None);
         }
         let claims = &self.claims;
-        let sql = format!("SELECT id, owner FROM {claims} WHERE target = to_regclass($1)");
+        let sql = format!(
+            "SELECT id, owner, file <> {FILE} FROM {claims} WHERE target = to_regclass($1)"
+        );
         let rows = self.run(&sql, &[(&self.table, Type::TEXT)]).await?;
         let claim = |row: &Row| {
-            let (id, owner) = (row.try_get(0)?, row.try_get(1)?);
-            Ok(Claim { id, owner })
+            Ok(Claim {
+                id: row.try_get(0)?,
+                owner: row.try_get(1)?,
+                has_new_file: row.try_get(2)?,
+            })
         };
         rows.first().map(claim).transpose().map_err(classify)
     }
 
+    /// Records the table's new file if it has rows, as after `VACUUM FULL` or a restored dump. A
+    /// truncated table has none, because no batch is written to a file that is not recorded.
+    async fn accept_new_file(&self) -> Result<bool, Failure> {
+        let (claims, table) = (&self.claims, &self.table);
+        let sql = format!(
+            "UPDATE {claims} SET file = {FILE} WHERE target = to_regclass($1) \
+            AND (file = {FILE} OR EXISTS (SELECT FROM {table})) RETURNING 1"
+        );
+        Ok(!self.run(&sql, &[(table, Type::TEXT)]).await?.is_empty())
+    }
+
     /// Checks that the table is still the one that has received the snapshot.
     pub async fn check_identity(&self, control: &Control) -> Result<(), Problem> {
-        if self.claim().await?.is_some_and(|it| it.is_of(control)) {
-            return Ok(());
-        }
+        let why = match self.claim().await?.filter(|it| it.is_of(control)) {
+            None => format!(
+                "is missing, or according to {CLAIMS} is not the table that the mirror began with; \
+                correct the URL, or empty the table and"
+            ),
+            Some(claim) if claim.has_new_file && !self.accept_new_file().await? => {
+                "was truncated, or was rewritten while it was empty;".to_owned()
+            }
+            Some(_) => return Ok(()),
+        };
         Err(Problem::misconfigured(format!(
-            "the PostgreSQL table {} is missing, or according to {CLAIMS} is not the table that \
-            the mirror began with; correct the URL, or empty the table and reset the pipeline with \
-            --to snapshot",
+            "the PostgreSQL table {} {why} reset the pipeline with --to snapshot",
             self.spec.table
         )))
     }
@@ -296,14 +322,16 @@ impl Postgres {
         // The name is the key, because a dump restores the `regclass` of a dropped table as a
         // number that another table may have.
         let definition = "(name text PRIMARY KEY, target regclass NOT NULL, owner text NOT NULL, \
-            id text NOT NULL)";
+            id text NOT NULL, file oid NOT NULL)";
         self.ensure_fences().await?;
         self.ensure(&self.claims, definition).await?;
         self.ensure(&self.table, &Self::definition(source)).await?;
         let sql = format!(
             "INSERT INTO {} AS stored \
-            SELECT relname, oid, $2, $3 FROM pg_class WHERE oid = to_regclass($1) \
+            SELECT relname, target, $2, $3, {FILE} FROM pg_class, to_regclass($1) AS target \
+            WHERE pg_class.oid = target \
             ON CONFLICT (name) DO UPDATE SET target = excluded.target, owner = excluded.owner, \
+                file = excluded.file, \
                 id = CASE WHEN stored.target = excluded.target THEN stored.id ELSE excluded.id END \
             WHERE stored.target <> excluded.target OR stored.owner = $2 OR stored.id = $4 \
             RETURNING id",
@@ -366,7 +394,8 @@ impl Postgres {
         let claims = &self.claims;
         format!(
             "WITH fence AS ({fence}), \
-            allowed AS (SELECT FROM fence, {claims} WHERE target = to_regclass($3) AND id = $4), \
+            allowed AS (SELECT FROM fence, {claims} \
+                WHERE target = to_regclass($3) AND id = $4 AND file = {FILE}), \
             changes AS (SELECT {typed}, item::jsonb \
                 FROM allowed, unnest($5, {arrays}) AS given (item, {keys})), \
             deleted AS (DELETE FROM {table} AS mirror USING changes \
