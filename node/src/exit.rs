@@ -2,7 +2,7 @@
 //! sentence of advice.
 //!
 //! `docs/runbooks/conditions.md` lists them. The code tells the operator, Kubernetes or an
-//! administrator whether a restart can help. See [`ExitStatus::may_restart`].
+//! administrator whether a restart can help.
 
 use std::io;
 use std::process::ExitCode;
@@ -71,13 +71,6 @@ impl ExitStatus {
         signal_hook::low_level::exit(self.code().into())
     }
 
-    /// Returns the status with this exit code, if there is one.
-    pub fn from_code(code: i32) -> Option<Self> {
-        ExitStatus::ALL
-            .into_iter()
-            .find(|status| i32::from(status.code()) == code)
-    }
-
     /// Returns one sentence of advice, which is printed after the cause.
     pub fn advice(self) -> &'static str {
         match self {
@@ -113,25 +106,6 @@ impl ExitStatus {
             ExitStatus::Config => {
                 "Fix the configuration or certificate that is named above and start the node again."
             }
-        }
-    }
-
-    /// Returns whether a restart with the same disk may succeed without manual intervention.
-    pub fn may_restart(self) -> bool {
-        match self {
-            ExitStatus::Internal
-            | ExitStatus::System
-            | ExitStatus::Temporary
-            | ExitStatus::Io
-            | ExitStatus::DiskFull
-            | ExitStatus::Address
-            | ExitStatus::InUse => true,
-            ExitStatus::Ok
-            | ExitStatus::Usage
-            | ExitStatus::Corrupt
-            | ExitStatus::CantCreate
-            | ExitStatus::WrongIdentity
-            | ExitStatus::Config => false,
         }
     }
 
@@ -176,14 +150,12 @@ mod tests {
         let codes: HashSet<u8> = ExitStatus::ALL.iter().map(|status| status.code()).collect();
         assert_eq!(codes.len(), ExitStatus::ALL.len());
         for status in ExitStatus::ALL {
-            assert_eq!(ExitStatus::from_code(status.code().into()), Some(status));
             let advice = status.advice();
             assert!(
                 advice.ends_with('.') && !advice.trim_end_matches('.').contains(". "),
                 "{advice}"
             );
         }
-        assert_eq!(ExitStatus::from_code(1), None);
     }
 
     #[test]

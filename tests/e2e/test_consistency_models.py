@@ -7,8 +7,8 @@ def test_register_detects_lost_stale_and_unwritten_values():
     key = Register("key")
     for value in (1, 2, 3):
         assert key.begin(value) == value
-    key.acked(1, 0, 1)
-    key.acked(2, 1, 2)
+    key.acked(1)
+    key.acked(2)
     floor = key.begin_read(2)
     assert key.check_read(2, floor) is None
     assert key.check_read(3, floor) is None, "the outcome of 3 is unknown, so it may be visible"
@@ -23,25 +23,25 @@ def test_read_may_miss_a_concurrent_write():
     key = Register("key")
     key.begin(0)
     floor = key.begin_read(1)
-    key.acked(1, 0, 2)
+    key.acked(1)
     assert key.check_read(None, floor) is None
 
 
 def test_counter_detects_lost_and_duplicate_additions():
     counter = Counter("counter")
-    assert counter.acked(counter.begin(0), 1, 0, 1) is None
+    assert counter.acked(counter.begin(0), 1) is None
     one, two = counter.begin(1), counter.begin(1)
-    assert counter.acked(one, 3, 1, 2) is None, "the other addition came first"
-    assert "both answered 3" in counter.acked(two, 3, 1, 2)
+    assert counter.acked(one, 3) is None, "the other addition came first"
+    assert "both answered 3" in counter.acked(two, 3)
     assert counter.check_read(3, counter.begin_read(2)) is None
     assert "it was 3 before" in counter.check_read(2, counter.begin_read(2))
     assert "ever begun" in counter.check_read(4, counter.begin_read(2))
 
     doubled = Counter("doubled")
-    assert "took effect twice" in doubled.acked(doubled.begin(0), 2, 0, 1)
+    assert "took effect twice" in doubled.acked(doubled.begin(0), 2)
     lost = Counter("lost")
-    assert lost.acked(lost.begin(0), 1, 0, 1) is None
-    assert "but the sum was 1 before" in lost.acked(lost.begin(1), 0, 1, 2)
+    assert lost.acked(lost.begin(0), 1) is None
+    assert "but the sum was 1 before" in lost.acked(lost.begin(1), 0)
 
 
 def test_addition_with_unknown_outcome_may_apply_later():
@@ -62,12 +62,12 @@ def test_rejected_addition_must_not_be_visible():
 def test_chain_detects_lost_updates_and_stale_reads():
     chain = Chain("chain")
     a, b = chain.begin(0), chain.begin(0)
-    assert chain.acked(0, a, 0, 1) is None
-    assert "both replaced 0" in chain.acked(0, b, 0, 1)
+    assert chain.acked(0, a) is None
+    assert "both replaced 0" in chain.acked(0, b)
 
     chain = Chain("chain")
     a = chain.begin(0)
-    assert chain.acked(0, a, 0, 1) is None
+    assert chain.acked(0, a) is None
     b = chain.begin(a)
     assert chain.check_read(b, chain.begin_read(1)) is None, "the outcome of b is unknown, so it may be visible"
     assert "was there before" in chain.check_read(a, chain.begin_read(2)), "b was read, so a is stale"

@@ -20,7 +20,6 @@ TABLE = "rides"
 MEBIBYTE = 1 << 20
 #: Enough for the 256 MiB reserve, the 64 MiB ballast and the data that these tests write.
 DISK_MEBIBYTES = 800
-CORRUPT = 65
 
 
 def put(client, key, size=100):

@@ -60,10 +60,6 @@ export LD_PRELOAD={disk}:{source}"""
     def stall_syncs(self, name):
         self._set_delay(name, SYNCS, STALLED)
 
-    def slow_reads(self, name, milliseconds):
-        """Delays each read of a file in the node's data directory, even from the page cache."""
-        self._set_delay(name, READS, milliseconds)
-
     def stall_reads(self, name):
         self._set_delay(name, READS, STALLED)
 

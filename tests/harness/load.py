@@ -63,15 +63,6 @@ class Load:
         self.check()
         return time.monotonic() - begin
 
-    def first_write_to_every_key(self, seconds=60):
-        """Returns the seconds until every register has acknowledged a write that starts later."""
-        since = time.monotonic()
-        for key in self.registers:
-            key.first_ack, key.mark = None, since
-        eventually(f"a write to every key, {self.errors}", lambda: self.violated.is_set() or all(key.first_ack for key in self.registers), seconds, every=0.005)
-        self.check()
-        return max(key.first_ack for key in self.registers) - since
-
     def stop(self):
         self.stopping.set()
         for thread in self.threads:
@@ -130,7 +121,7 @@ class Load:
         condition = {"ConditionExpression": "attribute_not_exists(id) OR v < :v", "ExpressionAttributeValues": {":v": {"N": str(value)}}}
         return self._send(
             lambda: self._put(client, key, value, **condition),
-            lambda response, now: key.acked(value, begin, now),
+            lambda response, now: key.acked(value),
             lambda: key.rejected(value),
             lambda: key.condition_failed(value),
         )
@@ -146,7 +137,7 @@ class Load:
         }
         return self._send(
             lambda: client.call("UpdateItem", TableName=self.table, **update),
-            lambda response, now: key.acked(floor, int(response["Attributes"]["v"]["N"]), begin, now),
+            lambda response, now: key.acked(floor, int(response["Attributes"]["v"]["N"])),
             key.rejected,
         )
 
@@ -154,7 +145,6 @@ class Load:
         ok, old = self._read(client, key)
         if not ok:
             return False
-        begin = time.monotonic()
         value = key.begin(old)
         if old:
             condition = {"ConditionExpression": "v = :old", "ExpressionAttributeValues": {":old": {"N": str(old)}}}
@@ -162,7 +152,7 @@ class Load:
             condition = {"ConditionExpression": "attribute_not_exists(id)"}
         return self._send(
             lambda: self._put(client, key, value, **condition),
-            lambda response, now: key.acked(old, value, begin, now),
+            lambda response, now: key.acked(old, value),
             lambda: key.rejected(old, value),
             lambda: key.condition_failed(old, value),
         )

@@ -26,12 +26,6 @@ class Model:
     def __init__(self, name):
         self.name = name
         self.lock = threading.Lock()
-        self.mark, self.first_ack = NEVER, None
-
-    def record_ack(self, begin, now):
-        """Records when the first write that began after `mark` was acknowledged."""
-        if begin >= self.mark and self.first_ack is None:
-            self.first_ack = now
 
     def violation(self, text):
         return f"{self.name}: {text}"
@@ -47,9 +41,8 @@ class Register(Model):
         self.begun += 1
         return self.begun
 
-    def acked(self, value, begin, now):
+    def acked(self, value):
         self.acked_value = max(self.acked_value, value)
-        self.record_ack(begin, now)
 
     def rejected(self, value):
         self.rejections.add(value)
@@ -84,11 +77,10 @@ class Counter(Model):
             self.begun += 1
             return max(self.count, self.seen)
 
-    def acked(self, floor, total, begin, now):
+    def acked(self, floor, total):
         with self.lock:
             self.count += 1
             self.seen = max(self.seen, total)
-            self.record_ack(begin, now)
             if total in self.sums:
                 return self.violation(f"two ADDs were both answered {total}")
             self.sums.add(total)
@@ -139,9 +131,8 @@ class Chain(Model):
             self.attempts[old] = self.attempts.get(old, 0) + 1
             return self.last
 
-    def acked(self, old, value, begin, now):
+    def acked(self, old, value):
         with self.lock:
-            self.record_ack(begin, now)
             self.deepest = max(self.deepest, self.depth[value])
             other = self.successors.setdefault(old, value)
             return self.violation(f"{other} and {value} both replaced {old}: one of them is lost") if other != value else None
@@ -207,7 +198,6 @@ class Plain(Model):
 
     def acked(self, value, begin, now):
         with self.lock:
-            self.record_ack(begin, now)
             self.newest_begin = max(self.newest_begin, begin)
             if value == self.DELETED:
                 self.open_deletes -= 1

@@ -154,14 +154,6 @@ impl SpaceMonitor {
         file_system_space(&self.dir)
     }
 
-    /// Releases the ballast immediately. Call this when an essential write has hit a full disk.
-    pub fn release_ballast(&self) -> Result<()> {
-        let mut state = self.state.lock();
-        self.release(&mut state)?;
-        state.mode = WriteMode::RecoverOnly;
-        Ok(())
-    }
-
     fn remove_ballast(&self) -> Result<()> {
         match fs::remove_file(&self.ballast) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -319,9 +311,8 @@ mod tests {
                 .map(|found| std::os::unix::fs::MetadataExt::blocks(&found) * 512)
         };
         assert!(blocks().unwrap() >= 1 << 20);
-        monitor.release_ballast().unwrap();
+        monitor.release(&mut monitor.state.lock()).unwrap();
         assert!(blocks().is_err());
-        assert_eq!(monitor.mode(), WriteMode::RecoverOnly);
         assert_eq!(monitor.check().unwrap(), WriteMode::Normal);
         assert!(blocks().unwrap() >= 1 << 20);
         drop(monitor);

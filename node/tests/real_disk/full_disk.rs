@@ -123,7 +123,7 @@ fn flush_succeeds_after_ballast_is_released() {
             .is_some(),
         "reads still work"
     );
-    monitor.release_ballast().expect("release");
+    assert_eq!(monitor.check().expect("check"), WriteMode::RecoverOnly);
     retry("flush", || store.flush());
     let mut batch = Batch::default();
     batch.put(ColumnFamily::Data, "later", "");
@@ -173,7 +173,7 @@ fn log_rejects_append_on_full_disk_and_recovers() {
     assert!(matches!(rejected, Error::Full(_)), "{rejected:?}");
     let found = log.recover().expect("recover");
     assert_eq!(found[0].entries.len() as u64, last);
-    monitor.release_ballast().expect("release");
+    assert_eq!(monitor.check().expect("check"), WriteMode::RecoverOnly);
     append(last + 1).expect("append");
     drop(log);
     let log = EngineLog::open(disk.path().join("log"), &LOG).expect("open");

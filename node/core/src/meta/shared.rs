@@ -53,10 +53,6 @@ impl<T: Clone> SharedMap<T> {
         self.0.iter().map(|(_, record)| record.as_ref())
     }
 
-    pub fn shared_values(&self) -> impl Iterator<Item = &Arc<T>> {
-        self.0.iter().map(|(_, record)| record)
-    }
-
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&u64, &T)> + Clone {
         self.0.iter().map(|(id, record)| (id, record.as_ref()))
     }

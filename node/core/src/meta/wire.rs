@@ -660,11 +660,6 @@ pub struct NodeReport {
     pub reactor: u32,
     #[prost(uint32, tag = "7")]
     pub reactors: u32,
-    /// With `disk_total`, the free and total space of the node's disk, in bytes.
-    #[prost(uint64, tag = "8")]
-    pub disk_free: u64,
-    #[prost(uint64, tag = "9")]
-    pub disk_total: u64,
     /// The node is transferring its leaders away and accepts no new ones.
     #[prost(bool, tag = "10")]
     pub evicts_leaders: bool,
@@ -786,9 +781,6 @@ pub struct Heat {
     pub writes_per_second: f64,
     #[prost(double, tag = "3")]
     pub bytes_per_second: f64,
-    /// CPU time, in µs per second.
-    #[prost(double, tag = "4")]
-    pub cpu_us_per_second: f64,
     /// The split key that halves the load. Empty if there is none, if the load moves across the
     /// rows, or if the load is too low to analyze.
     #[prost(bytes = "bytes", tag = "5")]

@@ -23,9 +23,7 @@ use super::reader::Reader;
 use crate::number::Number;
 use crate::value::AttributeValue;
 
-pub use range::{
-    Range, SortCondition, all_rows, partition_rows, sort_rows, table_rows, token_rows,
-};
+pub use range::{Range, SortCondition, partition_rows, sort_rows, table_rows, token_rows};
 pub use row::{ITEM_INDEX, RowKey, row_key};
 
 /// The maximum number of attributes in a partition key.

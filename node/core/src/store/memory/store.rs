@@ -40,7 +40,6 @@ struct Disk {
     fault: Fault,
     rejects_next_install: bool,
     corrupt: Vec<KeyRange>,
-    space: Option<Space>,
 }
 
 impl MemoryStore {
@@ -76,11 +75,6 @@ impl MemoryStore {
     /// Makes the next small install fail for lack of space, although other writes still fit.
     pub fn reject_next_install(&self) {
         self.disk.lock().rejects_next_install = true;
-    }
-
-    /// Sets the value that [`Store::space`] returns. The default is 1 TiB, all of it free.
-    pub fn set_space(&self, space: Space) {
-        self.disk.lock().space = Some(space);
     }
 
     /// Makes reads that touch `range` report corruption, until an install clears the range.
@@ -281,15 +275,9 @@ impl Store for MemoryStore {
     fn space(&self) -> Result<Space> {
         let disk = self.disk.lock();
         disk.fault.on_read()?;
-        let space = disk.space.unwrap_or(Space {
-            free: 1 << 40,
-            total: 1 << 40,
-        });
-        Ok(if disk.fault == Fault::Full {
-            Space { free: 0, ..space }
-        } else {
-            space
-        })
+        let total = 1 << 40;
+        let free = if disk.fault == Fault::Full { 0 } else { total };
+        Ok(Space { free, total })
     }
 }
 

@@ -55,14 +55,6 @@ pub enum SortCondition<'a> {
     BeginsWith(Part<'a>),
 }
 
-/// Returns the range of all rows of all tables.
-pub fn all_rows() -> Range {
-    Range {
-        start: Bound::Unbounded,
-        end: Bound::Unbounded,
-    }
-}
-
 /// Returns the range of all rows of a table.
 pub fn table_rows(table: u64) -> Range {
     Range::with_prefix(table.to_be_bytes().to_vec())
