@@ -1,7 +1,7 @@
 # Start with `make run` or `make check`. `make help` lists all targets.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help setup build build-local run run-regions demo check test test-full test-status sim operator-sim soak chaos fuzz advisories bench images dist kind-up kind-down generate fmt clean
+.PHONY: help setup build build-local run run-regions demo check test test-full test-status sim operator-sim soak chaos steady fuzz advisories bench images dist kind-up kind-down generate fmt clean
 
 # Build output lives outside the clone. scripts/env.sh has the same default.
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
@@ -57,6 +57,10 @@ soak: setup ## Run both simulators until a seed fails or until Ctrl-C
 chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=1; needs root)
 	@[ -n "$(RINGKV_BIN)" ] || scripts/setup build
 	@scripts/chaos $(SEED:%=--seed %) $(DURATION:%=--duration %) $(THREADS:%=--threads %)
+
+steady: ## Check that memory, files and disk use level off under load (DURATION=2h; needs root)
+	@[ -n "$(RINGKV_BIN)" ] || scripts/setup build
+	@scripts/steady $(DURATION:%=--duration %)
 
 fuzz: setup ## Fuzz a parser (TARGET=condition, SECONDS=60)
 	@scripts/fuzz "$(TARGET)" $(or $(SECONDS),60)

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness import shim
-from harness.cgroup import memory_limit
+from harness.cgroup import start_with_memory_limit
 from harness.client import RawClient, create_table
 from harness.faults import COMPACTIONS, Faults
 from harness.metrics import scrape
@@ -24,20 +24,6 @@ TABLE = "rides"
 MEMORY_MIB, PEAK_MIB_MAX = 512, 460
 #: Several election timeouts.
 OVERLOAD_SECONDS = 8
-
-
-def start_with_little_memory(rides, cleanup):
-    """Starts each node in a cgroup of its own. `cleanup` kills the nodes and removes the groups."""
-    cases = []
-    for name in rides.names:
-        *_, enter, _ = cleanup.enter_context(memory_limit(MEMORY_MIB * MIB))
-        cases.append(f'*/{name}/*) set -- {rides.node_binary} "$@"; {enter} ;;')
-    script = rides.root / "kv-node-limited"
-    script.write_text(f'#!/bin/sh\ncase "$*" in\n{" ".join(cases)}\nesac\nexec {rides.node_binary} "$@"\n')
-    script.chmod(0o755)
-    rides.node_binary = script
-    cleanup.callback(rides.kill_all)
-    rides.start()
 
 
 def peak_mib(rides, name):
@@ -60,7 +46,7 @@ def test_stalled_compactions_throttle_writes_and_cause_no_election(cluster, root
     rides = cluster()
     faults = Faults(rides)
     with contextlib.ExitStack() as cleanup:
-        start_with_little_memory(rides, cleanup)
+        start_with_memory_limit(rides, MEMORY_MIB * MIB, cleanup)
         create_table(rides.client(), TABLE)
         elections = timeout_elections(rides)
         for name in rides.names:
@@ -103,7 +89,7 @@ def test_a_small_node_on_a_host_with_64_cores_stays_within_its_memory(load, clus
     rides = cluster(nodes=1, node_binary=shim.node_with_64_cores(tmp_path))
     [name] = rides.names
     with contextlib.ExitStack() as cleanup:
-        start_with_little_memory(rides, cleanup)
+        start_with_memory_limit(rides, MEMORY_MIB * MIB, cleanup)
         pid, stop = rides.pid(name), threading.Event()
         connections, requests = load(RawClient(rides.url(name)))
         with ThreadPoolExecutor(connections) as pool:

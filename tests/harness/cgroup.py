@@ -24,3 +24,17 @@ def memory_limit(limit_bytes):
     finally:
         eventually("the cgroup is empty", lambda: not (group / "cgroup.procs").read_text())
         group.rmdir()
+
+
+def start_with_memory_limit(rides, limit_bytes, cleanup):
+    """Starts each node in a cgroup of its own. `cleanup` kills the nodes and removes the groups."""
+    cases = []
+    for name in rides.names:
+        *_, enter, _ = cleanup.enter_context(memory_limit(limit_bytes))
+        cases.append(f'*/{name}/*) set -- {rides.node_binary} "$@"; {enter} ;;')
+    script = rides.root / "kv-node-limited"
+    script.write_text(f'#!/bin/sh\ncase "$*" in\n{" ".join(cases)}\nesac\nexec {rides.node_binary} "$@"\n')
+    script.chmod(0o755)
+    rides.node_binary = script
+    cleanup.callback(rides.kill_all)
+    rides.start()

@@ -136,7 +136,7 @@ def test():
             background=True,
         ),
         Step("Test runner", ("scripts/pytest", "tests/runner"), counter=count_pytest),
-        Step("Chaos checkers", ("scripts/pytest", "tests/chaos"), counter=count_pytest),
+        Step("Checkers", ("scripts/pytest", "tests/chaos", "tests/steady"), counter=count_pytest),
         cargo_test("Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT),
         *program_tests(DEV, after_tools=(tools,)),
     ]
