@@ -7,7 +7,7 @@ from typing import NamedTuple
 from .binaries import REPOSITORY
 
 BLOCK = re.compile(r"^(?:<!-- test: (\w+) -->\n)?```(\w*)\n(.*?)^```$", re.M | re.S)
-MARKS = ("", "background", "kubernetes", "output", "skip")
+MARKS = ("", "background", "kubernetes", "release", "output", "skip")
 
 
 class Block(NamedTuple):

@@ -29,7 +29,7 @@ def test_readme_has_only_commands_of_the_page():
 def test_page_installs_what_the_smoke_test_installs():
     page = commands(PAGE)
     chart = str(CHART.relative_to(ROOT))
-    assert ["helm", "install", RELEASE, chart, "-n", NAMESPACE, "--create-namespace"] in page
+    assert ["helm", "install", RELEASE, chart, "-n", NAMESPACE, "--create-namespace", "--wait"] in page
     loaded = [command[3] for command in page if command[:3] == ["kind", "load", "image-archive"]]
     assert loaded == images("~/.cache/ringkv/target/images")[:2]
 

@@ -1,13 +1,19 @@
 """What users install: the files of `make dist`, and the cluster of `make kind-up`."""
 
+import base64
 import os
+import re
+import shutil
 import subprocess
 import tarfile
 
 import pytest
 import yaml
-from kube.kind import BIN, CRDS, ROOT, run
+from harness.client import dynamodb
+from harness.markdown import blocks
+from kube.kind import BIN, CRDS, ROOT, Kind, run
 
+QUICK_START = "docs/getting-started/kubernetes.md"
 REGISTRY = "registry.example.com:5000/me"
 VERSION = yaml.safe_load((ROOT / "charts/ringkv/Chart.yaml").read_text())["version"]
 
@@ -54,6 +60,52 @@ def test_dist_replaces_only_a_release(tmp_path):
     (tmp_path / "mine").touch()
     result = subprocess.run([ROOT / "scripts/dist", "--out", tmp_path], capture_output=True, text=True)
     assert result.returncode == 64 and "holds no release" in result.stderr and (tmp_path / "mine").exists()
+
+
+def follow_quick_start(cluster, folder, tools):
+    """Runs the page's commands in `folder`, and returns their output.
+
+    It leaves out the installation from source, the clean-up, and the client's pod, whose image is
+    on the internet.
+    """
+    _, *common, _ = (block.text for block in blocks(QUICK_START) if block.mark == "kubernetes")
+    (install,) = (block.text for block in blocks(QUICK_START) if block.mark == "release")
+    script = "".join([install, *(text for text in common if "pod.yaml" not in text)])
+    env = os.environ | {"PATH": f"{tools}:{os.environ['PATH']}", "KUBECONFIG": str(cluster.kubeconfig), "KIND_CLUSTER_NAME": cluster.name}
+    output = ""
+    for line in script.replace("sudo ", "").replace("/usr/local/bin", str(tools)).splitlines():
+        creates = line == "kind create cluster"
+        image = f"--image {cluster.versions['node_image']}" if creates else ""
+        output += run("bash", "-ec", f"cd '{folder}'; {line} {image}", env=env, seconds=400)
+        if creates:
+            cluster.write_kubeconfig()
+    return output
+
+
+@pytest.mark.kind
+@pytest.mark.serial
+@pytest.mark.part("kubernetes-production")
+def test_quick_start_needs_only_the_files_of_a_release(kind, tmp_path):
+    cluster, tools = Kind(tmp_path, "ringkv-release-test"), tmp_path / "bin"
+    tools.mkdir()
+    for name in ("kind", "kubectl", "helm"):
+        (tools / name).symlink_to(shutil.which(cluster.versions[f"{name}_program"]))
+    run(ROOT / "scripts/dist", "--bin", BIN, "--out", tmp_path / "dist", seconds=300)
+    try:
+        assert "5 of 5 nodes up" in follow_quick_start(cluster, tmp_path / "dist", tools)
+        secret = cluster.find("secret", "rides-credentials", "default")["data"]
+        keys = [base64.b64decode(secret[name]).decode() for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")]
+        command = (tools / "kubectl", "--kubeconfig", cluster.kubeconfig, "port-forward", "service/rides", ":8000")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as forward:
+            try:
+                address = re.search(r"127\.0\.0\.1:\d+", forward.stdout.readline())[0]
+                assert dynamodb(f"http://{address}", access_key=keys[0], secret_key=keys[1]).list_tables()["TableNames"] == ["bookings"]
+            finally:
+                forward.terminate()
+    finally:
+        cluster.close()
+        if cluster.exists():
+            cluster.delete()
 
 
 @pytest.mark.part("kubernetes-production")

@@ -115,11 +115,11 @@ class Kind(Kubernetes):
     def create(self):
         command = ("create", "cluster", "--name", self.name, "--config", HERE / "kind/cluster.yaml", "--image", self.versions["node_image"])
         run(self.kind, *command, "--kubeconfig", self.kubeconfig, "--wait", "180s", seconds=400)
-        self._write_kubeconfig()
+        self.write_kubeconfig()
         self.kubectl("wait", "--for=condition=Ready", "nodes", "--all", "--timeout=120s", seconds=130)
         self.attach()
 
-    def _write_kubeconfig(self):
+    def write_kubeconfig(self):
         """Uses the control plane's address, because the published port is in Docker's namespace."""
         host = f"{self.name}-control-plane"
         address = run("docker", "inspect", "--format", "{{.NetworkSettings.Networks.kind.IPAddress}}", host)
@@ -128,7 +128,7 @@ class Kind(Kubernetes):
 
     def attach(self):
         """Connects to the running cluster and adds routes to its pods and Services."""
-        self._write_kubeconfig()
+        self.write_kubeconfig()
         for node in self.get("nodes"):
             address = next(one["address"] for one in node["status"]["addresses"] if one["type"] == "InternalIP")
             run("ip", "route", "replace", node["spec"]["podCIDR"], "via", address)
