@@ -167,7 +167,7 @@ impl Metrics {
         );
         registry.register(
             "certificate_expiry_timestamp_seconds",
-            "Unix time at which the node's certificate expires",
+            "Unix time at which the node's certificate or its CA expires",
             self.certificate_expiry.clone(),
         );
         registry.register(
@@ -215,8 +215,10 @@ impl Metrics {
     }
 
     pub(super) fn set_certificate(&self, fingerprint: &Fingerprint) {
+        // The operator cannot renew a CA that an administrator has supplied.
+        let of_issuer = fingerprint.issuer_expires_unix_seconds.unwrap_or(i64::MAX);
         self.certificate_expiry
-            .set(fingerprint.expires_unix_seconds);
+            .set(fingerprint.expires_unix_seconds.min(of_issuer));
     }
 
     pub(super) fn lane(&self, lane: Lane) -> LaneMetrics {

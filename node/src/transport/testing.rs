@@ -33,7 +33,13 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new() -> Self {
+        Authority::expiring_in(4096)
+    }
+
+    /// Returns a CA that expires at the beginning of a year.
+    pub(crate) fn expiring_in(year: i32) -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
         Authority {

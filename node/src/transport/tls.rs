@@ -55,6 +55,8 @@ pub struct Fingerprint {
     pub issuer: String,
     /// When the leaf certificate expires, in seconds since the Unix epoch.
     pub expires_unix_seconds: i64,
+    /// When the issuer expires, likewise. Nodes ignore that, but most clients do not.
+    pub issuer_expires_unix_seconds: Option<i64>,
 }
 
 /// An error from loading certificates. A running node keeps its previous ones.
@@ -356,13 +358,15 @@ fn fingerprint(
         all.update(ca);
     }
     let name = |certificate: &CertificateDer<'_>| hex::encode(Sha256::digest(certificate));
+    let expiry = |certificate| parse(certificate).map(|it| it.validity().not_after.timestamp());
     let issuer = cas.iter().find(|ca| is_issued_by(provider, ca, chain));
     Ok(Fingerprint {
         certificate: name(leaf),
         ca: hex::encode(all.finalize()),
         cas: cas.iter().map(name).collect(),
         issuer: issuer.map(name).unwrap_or_default(),
-        expires_unix_seconds: parse(leaf)?.validity().not_after.timestamp(),
+        expires_unix_seconds: expiry(leaf)?,
+        issuer_expires_unix_seconds: issuer.and_then(|ca| expiry(ca).ok()),
     })
 }
 

@@ -419,7 +419,7 @@ groups:
         The renewal is overdue. When the certificate expires, the node cannot connect to its peers.
         Check that the operator is running, what the Progressing condition of KvCluster
         {{ $labels.ringkv_cluster }} is waiting for, and whether the node's log reports a rejected
-        certificate.
+        certificate. If you supply the CA, replace it.
       condition: Progressing RotatingCertificates
       runbook_url: docs/runbooks/alerts.md#ringkvcertificateexpiringsoon
   - alert: RingkvClientCertificateExpiringSoon

@@ -6,6 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use kv_proto::identity::Identity;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::registry::Registry;
 
 use crate::transport::testing::{Authority, CLUSTER, TestNode, eventually, introduce};
 use crate::transport::tls::{Tls, TlsError};
@@ -39,6 +41,21 @@ fn reissue(node: &TestNode, authority: &Authority) {
 
 async fn reload(node: &TestNode) -> bool {
     node.transport.reload().await.expect("loads")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expired_ca_is_reported_and_does_not_divide_the_cluster() {
+    let authority = Authority::expiring_in(2000);
+    let (a, mut b) = (
+        TestNode::start(&authority, 1).await,
+        TestNode::start(&authority, 2).await,
+    );
+    introduce(&[&a, &b]);
+    assert_delivery(&a, &mut b).await;
+    let (mut registry, mut text) = (Registry::default(), String::new());
+    a.metrics.register(&mut registry);
+    encode(&mut text, &registry).expect("encodes");
+    assert!(text.contains("certificate_expiry_timestamp_seconds 946684800\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
