@@ -3,7 +3,8 @@
 /// Returns whether `text` matches `pattern`. Takes time at most proportional to the product of
 /// their lengths, and does not allocate.
 pub fn matches(pattern: &str, text: &str) -> bool {
-    matches_mapped(pattern, text, |byte| byte)
+    // Most patterns have no wildcard, and a comparison is much faster than the loop.
+    pattern == text || matches_mapped(pattern, text, |byte| byte)
 }
 
 /// Like [`matches()`], for `text` in ASCII lowercase.

@@ -286,7 +286,8 @@ pub fn account_of(account: &str, access_key: &str, region: &str) -> Result<Strin
 
 /// Returns the 12-digit account ID that ARNs show for an internal account name.
 pub fn digits_of(account: &str) -> &str {
-    account.split('/').next().unwrap_or_default()
+    let end = memchr::memchr(b'/', account.as_bytes());
+    end.map_or(account, |end| &account[..end])
 }
 
 /// Checks the `SignedHeaders` parameter, a list of header names that are separated by `;`.
