@@ -435,6 +435,8 @@ def test_a_killed_node_fails_no_request_of_the_others_and_is_repaired(cluster, l
     log_result(load.report())
     assert not failed_requests(load), load.report()
 
+    # Until the next failed attempt to connect, the last writes are queued and would need no repair.
+    time.sleep(2)
     revive(rides, "rides-1")
     eventually("the repair", lambda: total(rides, "ringkv_quorum_repaired_rows_total") >= len(load.keys), CONVERGENCE_SECONDS, every=0.2)
     # The command restarts the running rounds, whose last page would then not be counted.

@@ -123,6 +123,8 @@ def test_a_majority_has_every_transaction_whole(cluster, directory, seed, lost):
     with Ledger(rides.client(), rides.urls(), seed, clients=12) as ledger:
         ledger.wait_for_transfers(100)
         split(rides, "receipts")
+        # A replica counts towards the majority only when it has a log, which a new child lacks.
+        ledger.wait_for_transfers(50)
         rides.kill_all()
     lose(rides, [lost])
     report = salvage(rides, directory)
