@@ -563,6 +563,7 @@ impl Edit<'_> {
         node.clear_downtime();
         let id = node.id;
         self.set(Record::Node(node));
+        self.note_restart_in_histories();
         Ok(id)
     }
 

@@ -238,6 +238,16 @@ impl Edit<'_> {
         }
     }
 
+    pub(in crate::meta) fn note_restart_in_histories(&mut self) {
+        let mut regions = Regions::clone(&self.state.regions);
+        for history in regions.peers.iter_mut().flat_map(|peer| &mut peer.history) {
+            history.has_restarted = true;
+        }
+        if regions != *self.state.regions {
+            self.set(Record::Regions(regions));
+        }
+    }
+
     fn see_mark(&mut self, see: &SeeMark) {
         let mut regions = Regions::clone(&self.state.regions);
         let peer = regions.peers.iter_mut().find(|it| it.name == see.region);

@@ -43,6 +43,9 @@ pub struct RegionHistory {
     /// The latest mark that the peer has shown at its configured address.
     #[prost(message, optional, tag = "3")]
     pub seen: Option<RegionMark>,
+    /// Whether a node has started since the last mark, as all nodes do after a rollback.
+    #[prost(bool, tag = "4")]
+    pub has_restarted: bool,
 }
 
 /// Advances this region's history for each listed peer.
@@ -99,16 +102,24 @@ impl RegionHistory {
         self.eras.last().copied()
     }
 
-    /// Whether the region that has this history has passed through `mark`.
+    fn has_passed(&self, mark: RegionMark) -> bool {
+        let is_in = |era: &RegionMark| era.writer == mark.writer && mark.count <= era.count;
+        // A peer that knows only a dropped mark is outdated itself, which its own history shows.
+        mark.count <= self.floor || self.eras.iter().any(is_in)
+    }
+
+    /// Whether `mark` may be a part of this history that is not known here yet, but may also have
+    /// been lost in a rollback. The next mark decides that.
+    fn is_in_doubt(&self, mark: RegionMark) -> bool {
+        self.has_restarted && !self.has_passed(mark)
+    }
+
+    /// Whether the region that has this history has passed through `mark`, or is about to.
     fn contains(&self, mark: RegionMark) -> bool {
         let is_about_to = |last: RegionMark| {
             last.writer == mark.writer && mark.count <= last.count.saturating_add(LAG_MAX)
         };
-        let has_passed = |era: &RegionMark| era.writer == mark.writer && mark.count <= era.count;
-        // A peer that knows only a dropped mark is outdated itself, which its own history shows.
-        mark.count <= self.floor
-            || self.eras.iter().any(has_passed)
-            || self.latest().is_some_and(is_about_to)
+        self.has_passed(mark) || self.latest().is_some_and(is_about_to)
     }
 
     /// Whether `mark` is well past the seen one, and from the same process. Only the peer at the
@@ -130,6 +141,7 @@ impl RegionHistory {
             Some(last) if last.writer == writer || is_full => last.count = count,
             _ => self.eras.push(RegionMark { writer, count }),
         }
+        self.has_restarted = false;
         let seen = self.seen.map_or(0, |mark| mark.count);
         if let Some(shown) = marks.shown.filter(|shown| shown.count > seen) {
             self.seen = Some(shown);
@@ -176,8 +188,13 @@ impl Regions {
     /// Also fails, for about a second, after the sender has elected a metadata leader.
     pub fn check_sender(&self, peer: &Peer, theirs: &RegionHistory) -> Result<(), HistoryError> {
         self.check_history(peer, theirs)?;
-        let seen = peer.history.as_ref().and_then(|history| history.seen);
-        if seen.is_none_or(|seen| theirs.latest().is_some_and(|it| it.writer == seen.writer)) {
+        let none = RegionHistory::default();
+        let ours = peer.history.as_ref().unwrap_or(&none);
+        let has_same_writer =
+            |seen: RegionMark| theirs.latest().is_some_and(|it| it.writer == seen.writer);
+        let is_in_doubt = ours.seen.is_some_and(|seen| theirs.is_in_doubt(seen))
+            || theirs.seen.is_some_and(|seen| ours.is_in_doubt(seen));
+        if ours.seen.is_none_or(has_same_writer) && !is_in_doubt {
             return Ok(());
         }
         Err(self.unverified(peer))
@@ -271,6 +288,18 @@ mod tests {
             advance(&mut restored, writer, None);
             assert_eq!(outdated(send(&restored, &west)).unwrap(), "east");
         }
+    }
+
+    #[test]
+    fn a_region_that_was_rolled_back_exchanges_nothing_before_its_first_mark() {
+        let (mut east, mut west) = Default::default();
+        exchange(&mut east, 1, &mut west, 5);
+        let mut older = east.clone();
+        exchange(&mut east, 1, &mut west, LAG_MAX);
+        assert_eq!((send(&older, &west), send(&west, &older)), (Ok(()), Ok(())));
+        (older.has_restarted, east.has_restarted) = (true, true);
+        assert!(send(&older, &west).is_err() && send(&west, &older).is_err());
+        assert_eq!((send(&east, &west), send(&west, &east)), (Ok(()), Ok(())));
     }
 
     #[test]
