@@ -319,6 +319,7 @@ def test_a_rename_can_be_reverted_and_a_tag_shares_the_target(dev, tmp_path):
     start("typo", "misspelled").wait_for_state("SourceUnavailable")
     insert(node.url, [{"city": "Oslo"}], "before")
     old = start("old", groupBy=["city"])
+    old.wait_for_state("Running")
     expect(Oslo=1)
     assert old.terminate() == 0
     insert(node.url, [{"city": "Oslo"}, {"city": "Bergen"}], "after")
