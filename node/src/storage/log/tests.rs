@@ -433,6 +433,29 @@ fn disk_usage_is_bounded_under_truncation() {
     );
 }
 
+/// Purges copy short logs to the rewrite queue, which must not keep them after their removal.
+#[test]
+fn disk_usage_is_bounded_while_idle_logs_come_and_go() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let log = EngineLog::open(&path, &SMALL).unwrap();
+    for round in 0..150 {
+        let added = LogWrite {
+            entries: vec![entry(1, 1, 50_000)],
+            ..write(100 + round)
+        };
+        let removed = LogWrite {
+            remove: true,
+            ..write(90 + round)
+        };
+        log.append(&[added, removed], false).unwrap();
+        advance(&log, 100 * round + 1..=100 * round + 100);
+        log.purge().unwrap();
+    }
+    let kept = files(&path, Queue::Rewrite).unwrap();
+    assert!(kept[0].0 > 20 && kept.len() <= 8, "{kept:?}");
+}
+
 #[test]
 fn recovery_reads_a_shared_batch_once() {
     let bytes_read = || -> u64 {
