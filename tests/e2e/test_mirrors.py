@@ -189,6 +189,26 @@ def test_postgres_writes_only_to_the_table_that_got_the_snapshot(dev, tmp_path):
     wait_until_equal(client, server)
 
 
+def test_postgres_reports_a_truncated_partitioned_table(dev, tmp_path):
+    node, server = dev(), Postgres(tmp_path / "server")
+    client, source = node.client(), RawClient(node.url)
+    create_source(client, TABLE)
+    load(node.url, TABLE, numbered(10))
+    server.sql(f"CREATE TABLE {TABLE} (id text PRIMARY KEY, item jsonb) PARTITION BY LIST (id)")
+    server.sql(f"CREATE TABLE others PARTITION OF {TABLE} DEFAULT")
+    worker = mirroring(tmp_path, [node.url], server).start()
+    worker.wait_for_state("Running")
+
+    for key, statement in {"added": f"CREATE TABLE added PARTITION OF {TABLE} FOR VALUES IN ('added')", "vacuumed": f"VACUUM FULL {TABLE}"}.items():
+        server.sql(statement)
+        source.put(TABLE, key, 1)
+        wait_until_equal(client, server)
+    server.sql(f"TRUNCATE {TABLE}")
+    source.put(TABLE, "after the truncation", 1)
+    assert "was truncated" in worker.wait_for_state("Misconfigured")
+    assert server.documents(TABLE) == {}
+
+
 def test_postgres_keeps_generated_columns_and_reports_mistakes(dev, tmp_path):
     node, server = dev(), Postgres(tmp_path / "server")
     create_source(node.client(), TABLE)

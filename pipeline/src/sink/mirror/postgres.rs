@@ -38,8 +38,10 @@ const CLAIMS: &str = "ringkv_claims";
 /// limits (<https://www.postgresql.org/docs/current/errcodes-appendix.html>).
 const DATA_ERRORS: [&str; 3] = ["22", "23", "54"];
 
-/// The file of a claim's table. A partitioned table has none.
-const FILE: &str = "coalesce(pg_relation_filenode(target), 0)";
+/// The file of a claim's table. A partitioned table has none, so the file of one partition stands
+/// for it. That is the lowest, which a new partition does not change.
+const FILE: &str = "coalesce(pg_relation_filenode(target), \
+    (SELECT min(pg_relation_filenode(relid)) FROM pg_partition_tree(target)), 0)";
 
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
