@@ -4,7 +4,9 @@ use super::*;
 use crate::meta::MetaState;
 use crate::meta::fixtures::{apply, attribute, named, single_node_cluster};
 use crate::meta::records::{AutoScaling, Index, ScalingPolicy, Table, TableState, TtlSettings};
-use crate::meta::wire::{Change, CreateTable, IndexChange, MetaRejection, Outcome, UpdateTable};
+use crate::meta::wire::{
+    Change, CreateTable, IndexChange, MetaRejection, Outcome, Register, UpdateTable,
+};
 
 fn peer(name: &str) -> Peer {
     Peer {
@@ -117,6 +119,31 @@ fn a_peer_with_replicas_keeps_its_identity() {
         &mut state,
         configuration("east", vec![peer("south"), rebuilt]),
     );
+}
+
+#[test]
+fn a_history_records_the_start_of_a_node_until_its_next_mark() {
+    let mut state = with_replicas();
+    let mark = RegionChange::AdvanceHistories(AdvanceHistories {
+        writer: 1,
+        peers: vec![PeerMarks {
+            region: "west".into(),
+            ..Default::default()
+        }],
+    });
+    let start = Register {
+        node: 1,
+        incarnation: 1,
+        ..Default::default()
+    };
+    let mut has_restarted_after = |change: Change| {
+        succeed(&mut state, change);
+        let mut histories = state.regions.peers.iter().flat_map(|peer| &peer.history);
+        histories.next().expect("west has a history").has_restarted
+    };
+    assert!(!has_restarted_after(mark.clone().into()));
+    assert!(has_restarted_after(Change::Register(start)));
+    assert!(!has_restarted_after(mark.into()));
 }
 
 #[test]
