@@ -49,9 +49,10 @@ operator-sim: setup ## Replay a seed of the operator simulator (SEED=7)
 	scripts/build test-tools
 	$(CARGO_TARGET_DIR)/debug/operator-sim --seed $(or $(SEED),1) --trace
 
-soak: setup ## Run both simulators until a seed fails or until Ctrl-C
+soak: setup ## Run both simulators with new seeds until one fails or until Ctrl-C (SEED=first seed)
 	scripts/build sim test-tools
-	@$(BIN)/sim --soak & $(BIN)/sim --soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim --soak & \
+	@seed=$(or $(SEED),$$SRANDOM); echo "The first seed is $$seed."; soak="--soak --seed $$seed"; \
+	  $(BIN)/sim $$soak & $(BIN)/sim $$soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim $$soak & \
 	  wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
 
 chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=1; needs root)
