@@ -11,6 +11,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from harness.cgroup import memory_limit
@@ -82,6 +83,7 @@ def repeat(client, operation, parameters, stop):
             response.read()
 
 
+@pytest.mark.part("processes")
 def test_a_small_node_survives_all_attacks_at_once(dev, tmp_path, root, log_result):
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))

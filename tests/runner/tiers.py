@@ -19,25 +19,25 @@ ROOT = Path(__file__).resolve().parents[2]
 #: Plain `cargo test` draws new cases.
 FIXED_CASES = {"PROPTEST_RNG_SEED": "7"}
 
-#: The numbers of seeds in `make test` and in the part `simulation`. Those of `make test` fit into
-#: the CPU time that its other steps leave. Only the full numbers must cover every counted event.
+#: The numbers of seeds in `make test` and in the part `simulation`. Those of `make test` keep a run
+#: from an empty cache within CI's limit. Only the full numbers must cover every counted event.
 SEEDS = {
-    "SEEDS": (60, 1000),
-    "LYING_SEEDS": (6, 24),
-    "GROWTH_SEEDS": (2, 4),
-    "BACKFILL_SEEDS": (8, 24),
-    "BACKUP_SEEDS": (8, 200),
-    "CONTENTION_SEEDS": (2, 6),
-    "SCALE_OUT_SEEDS": (2, 8),
+    "SEEDS": (24, 1000),
+    "LYING_SEEDS": (2, 24),
+    "GROWTH_SEEDS": (1, 4),
+    "BACKFILL_SEEDS": (4, 24),
+    "BACKUP_SEEDS": (4, 200),
+    "CONTENTION_SEEDS": (1, 6),
+    "SCALE_OUT_SEEDS": (1, 8),
     "REGIONS_SEEDS": (3, 240),
-    "CAPACITY_SEEDS": (63, 180),
+    "CAPACITY_SEEDS": (18, 180),
     "LEADERLESS_SEEDS": (8, 300),
-    "LASTING_SEEDS": (18, 360),
+    "LASTING_SEEDS": (9, 360),
     "SEARCH_SEEDS": (1, 20),
-    "CORRUPTION_SEEDS": (14, 280),
+    "CORRUPTION_SEEDS": (7, 280),
     "OVERLOAD_SEEDS": (2, 60),
-    "REPLAY_SEEDS": (2, 4),
-    "OPERATOR_SEEDS": (32, 100),
+    "REPLAY_SEEDS": (1, 4),
+    "OPERATOR_SEEDS": (12, 100),
 }
 TEST_SEEDS = {name: str(count) for name, (count, _) in SEEDS.items()}
 FULL_SEEDS = {name: str(count) for name, (_, count) in SEEDS.items()}
@@ -171,6 +171,12 @@ PARTS = {
             "--nocapture",
             OPERATOR_SIMULATION,
             env=FULL_SEEDS,
+        ),
+        cargo_test(
+            "simulation (reconciler)",
+            (*WORKSPACE, "--test", "reconcile"),
+            "converges_despite_faults",
+            env=FIXED_CASES | {"RECONCILE_CASES": "256"},
         ),
     ],
     "mutants": [

@@ -612,8 +612,13 @@ fn delivery() -> impl Strategy<Value = Delivery> {
     prop_oneof![3 => Just(Delivery::Done), 1 => Just(Delivery::Failed), 1 => Just(Delivery::ResponseLost)]
 }
 
+/// A case takes up to half a second, so only the part `simulation` runs many.
+fn cases() -> u32 {
+    std::env::var("RECONCILE_CASES").map_or(48, |value| value.parse().expect("a number"))
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
+    #![proptest_config(ProptestConfig::with_cases(cases()))]
     #[test]
     fn converges_despite_faults_and_spec_changes(
         first in 1_i32..7,
