@@ -19,8 +19,8 @@ ROOT = Path(__file__).resolve().parents[2]
 #: Plain `cargo test` draws new cases.
 FIXED_CASES = {"PROPTEST_RNG_SEED": "7"}
 
-#: The numbers of seeds in `make test` and in the part `simulation`. Those of `make test` keep a run
-#: from an empty cache within CI's limit. Only the full numbers must cover every counted event.
+#: The numbers of seeds in `make test` and in the part `simulation`. Those of `make test` are small,
+#: because CI limits its time. Only the full numbers must cover every counted event.
 SEEDS = {
     "SEEDS": (24, 1000),
     "LYING_SEEDS": (2, 24),
