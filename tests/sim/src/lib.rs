@@ -9,7 +9,7 @@
 //! ```
 //! A run is a function of its seed, and returns an [`Outcome`].
 //!
-//! - Event loop: [`World`], [`random`], [`trace`] and [`counts`].
+//! - Event loop: [`World`], [`random`], [`trace`] and [`Counts`].
 //! - Environment: [`node`], [`clock`], [`disk`], [`network`] and `bootstrap`.
 //! - Faults: [`schedule`] plans them, and `faults` injects them. `copies` runs copies of disks.
 //! - Clients: [`workload`] for single items, [`ledger`] for transactions, and `barriers` for
