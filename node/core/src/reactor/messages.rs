@@ -11,7 +11,7 @@ use crate::replica::backpressure::on_backpressure;
 use crate::replica::follower_leases::{on_lease_grant, on_lease_request};
 use crate::replica::heartbeats::on_heartbeats;
 use crate::replica::membership::on_transfer_request;
-use crate::replica::metadata::{on_meta_request, on_node_report};
+use crate::replica::metadata::{on_meta_request, on_meta_watch, on_node_report};
 use crate::reporting::load::meter;
 use crate::version::NEWEST;
 use crate::wire;
@@ -92,12 +92,7 @@ impl Reactor {
                 on_meta_request(&mut self.cx, &self.meta_client, request, to);
             }
             PeerMessage::MetaResponse(reply) => self.meta_client.on_response(&mut self.cx, reply),
-            PeerMessage::MetaWatch(watch) => {
-                let now = self.cx.now;
-                self.cx.with_metadata(|metadata, group, sends| {
-                    metadata.on_watch(group, from, 0, &watch, now, sends)
-                });
-            }
+            PeerMessage::MetaWatch(watch) => on_meta_watch(&mut self.cx, from, &watch),
             PeerMessage::MetaEvents(events) => self.on_watch_page(from, &events),
             PeerMessage::TransferLeader(transfer) => {
                 on_transfer_request(&mut self.cx, &self.snapshots, &transfer)

@@ -10,7 +10,7 @@ use crate::context::io::{Lane, Output};
 use crate::context::replicas::{Replica, StateMachine};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
-use crate::meta::wire::{MetaRejection, MetaRequest, MetaResponse, NodeReport, Outcome};
+use crate::meta::wire::{MetaRejection, MetaRequest, MetaResponse, MetaWatch, NodeReport, Outcome};
 use crate::meta_client::MetadataClient;
 use crate::meta_replica::{Metadata, Timing};
 use crate::partition::ReplyTo;
@@ -153,6 +153,19 @@ pub fn on_meta_request(
     cx.with_metadata(|metadata, group, sends| metadata.on_request(group, request, to, now, sends));
 }
 
+/// Passes a node's watch request to the metadata replica, unless its bootstrap is not durable yet.
+///
+/// A node that has received the metadata reports that it belongs to a cluster, so the operator does
+/// not repeat the bootstrap. If a crash then lost the only replica, the cluster would never form.
+pub fn on_meta_watch(cx: &mut Context, from: NodeId, watch: &MetaWatch) {
+    let replica = cx.replicas.get(&GroupId::META);
+    if replica.is_some_and(|it| it.installing.is_some() && it.state().applied_index == 1) {
+        return;
+    }
+    let now = cx.now;
+    cx.with_metadata(|metadata, group, sends| metadata.on_watch(group, from, 0, watch, now, sends));
+}
+
 /// Passes a node's report to the metadata replica.
 pub fn on_node_report(cx: &mut Context, report: NodeReport) {
     let now = cx.now;
@@ -210,5 +223,39 @@ fn timing(cx: &Context) -> Timing {
         now: cx.now,
         phases: cx.config.tuning.index_phases,
         stream_ms: cx.config.tuning.stream_ms,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::context::io::Input;
+    use crate::meta::records::{Node, NodeState};
+    use crate::reactor::{Reactor, fixtures};
+    use crate::store::memory::MemoryStore;
+    use crate::time::Now;
+
+    /// Whether the reactor responds to a watch request of another node.
+    fn responds_to_watch(reactor: &mut Reactor) -> bool {
+        reactor.cx.outbox.outputs.clear();
+        on_meta_watch(&mut reactor.cx, NodeId(2), &MetaWatch::default());
+        !reactor.cx.outbox.outputs.is_empty()
+    }
+
+    #[test]
+    fn sends_the_first_metadata_only_once_it_is_durable() {
+        let (config, now) = (fixtures::config(), Now::default());
+        let mut reactor = Reactor::start(config, &MemoryStore::default(), &[], now).unwrap();
+        let nodes = (1..=3).map(|id| Node {
+            id,
+            state: NodeState::Up as i32,
+            ..Default::default()
+        });
+        let state = MetaState::bootstrap("test".to_owned(), nodes.collect(), 3, 0);
+        reactor.step([Input::Bootstrap(Box::new(state))], now);
+        assert!(!responds_to_watch(&mut reactor));
+
+        reactor.step([Input::Installed(GroupId::META)], now);
+        assert!(responds_to_watch(&mut reactor));
     }
 }
