@@ -49,11 +49,13 @@ operator-sim: setup ## Replay a seed of the operator simulator (SEED=7)
 	scripts/build test-tools
 	$(CARGO_TARGET_DIR)/debug/operator-sim --seed $(or $(SEED),1) --trace
 
+# Background jobs ignore Ctrl-C, so the trap stops them.
 soak: setup ## Run both simulators with new seeds until one fails or until Ctrl-C (SEED=first seed)
 	scripts/build sim test-tools
 	@seed=$(or $(SEED),$$SRANDOM); echo "The first seed is $$seed."; soak="--soak --seed $$seed"; \
+	  trap 'kill $$(jobs -p) 2>/dev/null' EXIT; \
 	  $(BIN)/sim $$soak & $(BIN)/sim $$soak --backfill & $(CARGO_TARGET_DIR)/debug/operator-sim $$soak & \
-	  wait -n; status=$$?; kill $$(jobs -p) 2>/dev/null; exit $$status
+	  wait -n
 
 chaos: ## Check real processes under random faults (SEED=7, DURATION=10m, THREADS=1; needs root)
 	@[ -n "$(RINGKV_BIN)" ] || scripts/setup build
