@@ -8,7 +8,7 @@ use kv_core::reactor::Input;
 use kv_core::regions::REQUEST_TIMEOUT_US;
 use kv_core::regions::wire::{self, Request, Response, RowBatch};
 use kv_model::encoding::record::Record;
-use kv_model::encoding::version::Rank;
+use kv_model::encoding::version::Version;
 
 use super::script::{Cut, Script, Traffic};
 use super::versions::name_of;
@@ -46,7 +46,7 @@ pub struct Links {
     /// The batches of the requests without a result.
     batches: BTreeMap<u64, RowBatch>,
     /// The versions that were acknowledged but never delivered, with their destination and key.
-    lost: BTreeSet<(usize, Bytes, Rank)>,
+    lost: BTreeSet<(usize, Bytes, Version)>,
     next: u64,
     last_duplicate_us: u64,
     now_us: u64,
@@ -155,7 +155,7 @@ impl Globe {
             let rows = feed
                 .into_iter()
                 .flat_map(|feed| feed.rows.iter().zip(records(feed)));
-            let versions = rows.map(|(row, record)| (to, row.key.clone(), record.rank()));
+            let versions = rows.map(|(row, record)| (to, row.key.clone(), record.version()));
             self.links.lost.extend(versions);
             let result = Ok(wire::encode_response(Response::Done(0)));
             self.links
@@ -181,8 +181,9 @@ impl Globe {
         };
         for (row, record) in batch.rows.iter().zip(records(batch)) {
             let rank = record.rank();
-            // The horizon passes a lost version. Only a repair can then write it to an absent row.
-            let was_lost = self.links.lost.contains(&(index, row.key.clone(), rank));
+            // The horizon passes a lost version. Only a repair can then write it to an absent row,
+            // and its expiry finds nothing to delete there.
+            let was_lost = (self.links.lost).contains(&(index, row.key.clone(), rank.version));
             if was_lost && batch.repair_horizon == 0 && rank.version.clock <= global.horizon {
                 continue;
             }
