@@ -15,8 +15,9 @@ use crate::invariants::Result;
 
 /// When the snapshot is taken, in µs.
 const SNAPSHOT_US: u64 = 45 * SECOND;
-/// How long the restored region runs, in µs. Its history grows past the lost part in that time.
-const RESTORED_US: u64 = 25 * SECOND;
+/// How much longer than the time that it has lost the restored region runs, in µs. Until its
+/// history grows past the lost part, the peers reject it for its low count alone.
+const OVERTAKE_US: u64 = 15 * SECOND;
 
 impl Globe {
     /// Restores a region after the regions have converged.
@@ -39,7 +40,8 @@ impl Globe {
         }
         world.ids().for_each(|node| world.start(node));
 
-        let end_us = self.at_us + RESTORED_US;
+        let lost_us = self.at_us - SNAPSHOT_US;
+        let end_us = self.at_us + lost_us + OVERTAKE_US;
         while self.at_us < end_us {
             self.at_us += STEP_US;
             (0..NAMES.len()).try_for_each(|index| self.advance(index))?;
