@@ -56,6 +56,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::RemovesBeforeJoint
         | Mutant::CommitsDeposedCommand
         | Mutant::SharedFlushCountsForLaterIndexes
+        | Mutant::ResolvesPastIntents
         | Mutant::StreamShardClosedEarly => 2,
         Mutant::ExpiresNewerItems
         | Mutant::HorizonPassesHints
@@ -63,11 +64,14 @@ fn likely_seed(mutant: Mutant) -> u64 {
         | Mutant::RecoveryInventsCommitTimestamp
         | Mutant::AcceptsDotsBelowHorizon
         | Mutant::CheckpointsResetAtSplit
+        | Mutant::CommitsWithoutRecord
+        | Mutant::EvaluatesBeforeOwnTerm
         | Mutant::IntentsLostAtSplit => 3,
         Mutant::CheckpointMissesChild
         | Mutant::NeverRelays
         | Mutant::GrantsWholeUnits
         | Mutant::LearnerTakesHints
+        | Mutant::SplitReplayedOverChild
         | Mutant::PurgesTombstonesEarly => 4,
         Mutant::StampsBelowRemote
         | Mutant::StopsWithoutLeader
@@ -79,20 +83,21 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::TrustsRolledBackRegion => 9,
         Mutant::AddsConsumerDespiteIntents => 10,
         Mutant::SkipsDeleteOfAbsent | Mutant::PurgesByAge | Mutant::AcceptsBelowHorizon => 12,
-        Mutant::LeaseAfterAbortedTransfer => 13,
+        Mutant::LeaseAfterAbortedTransfer | Mutant::HorizonWithoutChild => 13,
         Mutant::CopiesBeforeEpoch => 14,
-        Mutant::EvaluatesBeforeOwnTerm | Mutant::WritesAfterStreamEnd => 16,
         Mutant::DeadlinesFromWallClock => 17,
         Mutant::RestartLockBelowQuorum => 19,
+        Mutant::WritesAfterStreamEnd => 23,
         Mutant::DedupTableStaysFull => 25,
         Mutant::RequestIdsLostAtSplit => 29,
         Mutant::BackfillsBeforeAllFeeds => 31,
         Mutant::LeaseKeptOverSplit => 32,
-        Mutant::RestartLockForgotten => 35,
+        Mutant::NoScanAfterRemoval => 37,
         Mutant::TransfersWithFollowerLeases | Mutant::TieKeepsLocal => 39,
-        Mutant::SnapshotAcrossRangeChange => 41,
         Mutant::VotesWithinLeaseAfterRestart => 42,
         Mutant::ServesBelowHorizon => 44,
+        Mutant::RestartLockForgotten => 46,
+        Mutant::SnapshotAcrossRangeChange => 59,
         Mutant::ProxyRetryIsCertain => 65,
         _ => 1,
     }
