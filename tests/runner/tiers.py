@@ -151,7 +151,7 @@ def on_kind(part):
     return [BUILD_PROGRAMS, pytest(part, "kind", part)]
 
 
-#: The parts of `make test-full`. Each must take at most 30 minutes on two cores.
+#: The parts of `make test-full`. Each should take at most 30 minutes on two cores.
 PARTS = {
     "release": [
         RUST_DOCUMENTATION,

@@ -15,8 +15,8 @@ use crate::invariants::Result;
 
 /// When the snapshot is taken, in µs.
 const SNAPSHOT_US: u64 = 45 * SECOND;
-/// How much longer than the time that it has lost the restored region runs, in µs. Until its
-/// history grows past the lost part, the peers reject it for its low count alone.
+/// The restored region runs for the time that it has lost plus this margin, in µs. Its history
+/// counter must pass the value that its peers have seen, or they reject it for that alone.
 const OVERTAKE_US: u64 = 15 * SECOND;
 
 impl Globe {
