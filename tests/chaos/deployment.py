@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import time
 
 from harness import cache
 from harness.disk import Disk
@@ -86,11 +87,12 @@ class Deployment:
         """Injects a fault for the length of a block, and yields its description.
 
         `sick` lists the endpoints that need not serve. After the block, `hits` has the number of
-        disk calls or packets that the fault has affected, if it can count them.
+        disk calls or packets that the fault has affected, if it can count them. `delay` is the
+        number of seconds that passed between the injection and the start of the fault.
         """
         region, faults = self.regions[fault.region], self.faults[fault.region]
         node, other = self._node(region, fault.node), region.names[fault.other]
-        target, sick, count, restore = node, [node], None, None
+        target, sick, count, restore, delay = node, [node], None, None, 0
         match fault.kind:
             case "kill":
                 region.kill_node(node)
@@ -115,6 +117,11 @@ class Deployment:
             case "stalled reads":
                 count = self._call_counter(faults, node, READS)
                 faults.stall_reads(node)
+                # Most reads hit a cache. Until one reaches the disk, neither the node nor a client
+                # can notice the stall, so the fault starts with that read.
+                delay = self._wait_for_hit(count, fault.seconds)
+                if not count():
+                    faults.heal()
             case "broken link" | "one-way link":
                 target, sick, count = f"{node} to {other}", [], self.namespace.dropped
                 (faults.cut if fault.kind == "broken link" else faults.cut_one_way)(node, other)
@@ -130,6 +137,7 @@ class Deployment:
             case _:
                 raise ValueError(f"unknown fault: {fault.kind}")
         description = {"kind": fault.kind, "target": endpoint_name(region, target), "sick": [endpoint_name(region, name) for name in sick]}
+        description["delay"] = delay
         yield description
         if count:
             description["hits"] = count()
@@ -146,6 +154,15 @@ class Deployment:
     def _call_counter(self, faults, node, kind):
         before = faults.affected_calls(node, kind)
         return lambda: faults.affected_calls(node, kind) - before
+
+    @staticmethod
+    def _wait_for_hit(count, seconds):
+        """Waits up to `seconds` for `count()` to be positive. Returns for how long it was 0."""
+        start, waited = time.monotonic(), 0
+        while (elapsed := time.monotonic() - start) < seconds and not count():
+            waited = elapsed
+            time.sleep(0.05)
+        return waited
 
     def _cut_power(self, region, disks, kill):
         """Discards the unsynced data of `disks`. Returns a function that restores the power."""

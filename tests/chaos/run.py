@@ -96,6 +96,7 @@ class Run:
             time.sleep(fault.pause)
             begin = self.history.now()
             with self.deployment.inject(fault) as description:
+                begin += description["delay"]
                 print(f"{begin:6.0f} s  {fault.kind} of {description['target']} for {fault.seconds} s", flush=True)
                 if n == len(faults) // 2:
                     self.midpoint = time.time()
