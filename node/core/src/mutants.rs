@@ -32,6 +32,8 @@ mutants! {
     UnhealthyNodeKeepsLeaders,
     /// Moves all leaders off an unhealthy node except that of the metadata.
     UnhealthyNodeKeepsMetadata,
+    /// Treats a node on probation like one that is still unhealthy.
+    ProbationCountsAsUnhealthy,
     /// Lets the scheduler return leaders to an unhealthy node.
     BalancesOntoUnhealthyNode,
     /// Finds a node unhealthy although its peers are as slow.

@@ -47,6 +47,7 @@ pub fn plan() -> Plan {
         ahead_ms: 0,
         has_proxies: false,
         scrub_interval_ms: 0,
+        probation_us: SECOND,
         drift_ppm: vec![0; NODES as usize],
         faults: vec![(0, Fault::Heal)],
         operator_requests: vec![(GROWS_US, OperatorRequest::Replicas(NODES as u32))],

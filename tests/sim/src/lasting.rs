@@ -1,7 +1,8 @@
 //! The scenario of lasting faults: one node or link is impaired and never heals. The cluster must
 //! serve all requests *during* the fault, and must soon be as fast as before.
 //!
-//! A seed selects the fault, the size of the cluster, and whether the metadata leader is affected.
+//! A seed selects the fault, the size of the cluster, whether the metadata leader is affected, and
+//! what precedes the fault.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,12 @@ use kv_core::api::leaderless::Replication;
 use kv_core::api::{Consistency, Get, Operation, PageResponse, Response};
 use kv_core::ids::NodeId;
 use kv_core::meta::records::TableState;
-use kv_core::meta::wire::{Change, NodeChange};
-use kv_core::reactor::{Input, Output, Request};
+use kv_core::meta::wire::{Change, NodeChange, NodeEvent};
+use kv_core::reactor::{Input, Output, Request, Tuning};
 use kv_core::tables::TableSettingsChange;
 
 use crate::node::REACTORS;
+use crate::schedule::Plan;
 use crate::traffic::{plan, put};
 use crate::workload::{ACCOUNT, caller};
 use crate::world::World;
@@ -57,6 +59,16 @@ const IMPAIRMENTS: [Impairment; 9] = [
     Impairment::Crash,
     Impairment::AllDisksSlow,
 ];
+
+/// What happens to two other nodes just before the fault, and makes them poor choices as leaders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Prelude {
+    Nothing,
+    /// Both are slow in turn, and are still on probation when the fault begins.
+    Probation,
+    /// One is on probation, and the replicas of the other are moving away.
+    ProbationAndDrain,
+}
 
 /// The requests of a run, with times in simulated µs.
 #[derive(Debug, Default)]
@@ -124,27 +136,58 @@ impl Requests {
     }
 }
 
-/// Runs one seed. 36 consecutive seeds cover every case.
+/// Runs one seed. 72 consecutive seeds cover every case.
 pub fn run(options: Options) -> Outcome {
     let (seed, kinds) = (options.seed, IMPAIRMENTS.len() as u64);
     let impairment = IMPAIRMENTS[(seed % kinds) as usize];
     let nodes = [3, 5][(seed / kinds / 2 % 2) as usize];
-    let mut world = World::with_plan(options, plan(nodes));
+    let prelude = match nodes {
+        _ if (seed / kinds / 4).is_multiple_of(2) => Prelude::Nothing,
+        3 => Prelude::Probation,
+        _ => Prelude::ProbationAndDrain,
+    };
+    let plan = match prelude {
+        Prelude::Nothing => plan(nodes),
+        _ => Plan {
+            probation_us: Tuning::default().probation_us,
+            ..plan(nodes)
+        },
+    };
+    let mut world = World::with_plan(options, plan);
     world.requests = Some(Requests::default());
-    let result = world.endure(impairment, (seed / kinds).is_multiple_of(2));
-    world.check(result.map_err(|why| format!("{impairment:?} on {nodes} nodes: {why}")));
+    let result = world.endure(impairment, prelude, (seed / kinds).is_multiple_of(2));
+    world.check(
+        result.map_err(|why| format!("{impairment:?} after {prelude:?} on {nodes} nodes: {why}")),
+    );
     world.outcome()
 }
 
 impl World {
-    fn endure(&mut self, impairment: Impairment, hits_metadata: bool) -> Result<(), String> {
+    fn endure(
+        &mut self,
+        impairment: Impairment,
+        prelude: Prelude,
+        hits_metadata: bool,
+    ) -> Result<(), String> {
         let tables = self.create_lasting_tables()?;
         let mut gateways: Vec<u64> = self.ids().collect();
         self.send_requests(&tables, &gateways, 10 * SECOND);
         let leader = self.nodes[0].view.meta_leader.map_or(1, |node| node.0);
         let next = |node: u64| node % self.plan.nodes + 1;
         let victim = if hits_metadata { leader } else { next(leader) };
-        let (other, began_us, elections) = (next(victim), self.at_us, self.elections());
+        let (other, third) = (next(victim), next(next(victim)));
+        if prelude != Prelude::Nothing {
+            self.put_on_probation(other, &tables, &gateways);
+        }
+        match prelude {
+            Prelude::Nothing => {}
+            Prelude::Probation => self.put_on_probation(third, &tables, &gateways),
+            Prelude::ProbationAndDrain => {
+                gateways.retain(|node| *node != third);
+                self.begin_drain(third, &tables, &gateways);
+            }
+        }
+        let (began_us, elections) = (self.at_us, self.elections());
         self.impair(impairment, victim, other);
         let has_victim = !matches!(
             impairment,
@@ -162,7 +205,10 @@ impl World {
         match impairment {
             // Random loss can spare a node for long enough that it counts as healthy again.
             Impairment::PacketLoss => {}
-            Impairment::AllDisksSlow if self.elections() > elections => {
+            // After a prelude, leaders return to the nodes whose probation ends.
+            Impairment::AllDisksSlow
+                if prelude == Prelude::Nothing && self.elections() > elections =>
+            {
                 return Err("a leader moved".to_owned());
             }
             Impairment::BrokenLink | Impairment::OneWayLink if !names_link => {
@@ -175,6 +221,26 @@ impl World {
         }
         self.run_until(self.at_us + DEADLINE_US);
         self.check_requests(impairment, began_us)
+    }
+
+    /// Makes a node's syncs slow for a while, and lets it recover.
+    fn put_on_probation(&mut self, node: u64, tables: &[u64], gateways: &[u64]) {
+        let usual_us = std::mem::replace(&mut self.node(node).disk.speed.sync_us, 300_000);
+        self.send_requests(tables, gateways, 4 * SECOND);
+        self.node(node).disk.speed.sync_us = usual_us;
+        self.send_requests(tables, gateways, 6 * SECOND);
+    }
+
+    /// Drains a node, and returns at a random step of the first moves.
+    fn begin_drain(&mut self, node: u64, tables: &[u64], gateways: &[u64]) {
+        let drain = NodeChange {
+            node,
+            event: NodeEvent::Drain as i32,
+            ..NodeChange::default()
+        };
+        self.send_meta_request(gateways[0], 0, Change::NodeChange(drain));
+        let for_us = self.random.below(SECOND / 2);
+        self.send_requests(tables, gateways, for_us);
     }
 
     fn impair(&mut self, impairment: Impairment, victim: u64, other: u64) {

@@ -41,8 +41,6 @@ const TOMBSTONE_MS: u64 = 8_000;
 /// The retention of streams. It barely exceeds how far back a client reads, so that change logs are
 /// truncated in a run.
 const STREAM_VISIBLE_MS: u64 = 5_000;
-/// The first probation of a node that was unhealthy.
-const PROBATION_US: u64 = 1_000_000;
 /// The interval between TTL scans.
 const EXPIRE_US: u64 = 100_000;
 /// The phases of a vector index build. Each is long enough for a fault to occur in it.
@@ -121,6 +119,7 @@ pub struct Node {
     pub dedup_entries_max: usize,
     backfill_page_bytes: u64,
     scrub_interval_ms: u64,
+    probation_us: u64,
     /// How long a reactor waits for a CPU whenever it wakes up, in microseconds.
     pub cpu_wait_us: u64,
 }
@@ -143,7 +142,7 @@ impl Node {
             generation: 0,
             slots: Vec::new(),
             view: Arc::default(),
-            health: Arc::new(Monitor::new(NodeId(id), 0, Vec::new(), PROBATION_US)),
+            health: Arc::new(Monitor::new(NodeId(id), 0, Vec::new(), plan.probation_us)),
             transfers: BTreeMap::new(),
             engine: EngineThread::default(),
             crash_after: None,
@@ -153,6 +152,7 @@ impl Node {
             dedup_entries_max: plan.dedup_entries_max,
             backfill_page_bytes: plan.backfill_page_bytes,
             scrub_interval_ms: plan.scrub_interval_ms,
+            probation_us: plan.probation_us,
             cpu_wait_us: 0,
         }
     }
@@ -192,7 +192,7 @@ impl Node {
             node,
             self.disk.incarnation,
             peers,
-            PROBATION_US,
+            self.probation_us,
         ));
         for reactor in 0..REACTORS {
             let config = Config {
@@ -253,7 +253,7 @@ impl Node {
                 entries => entries,
             },
             balance_delay_us: STEADY_US,
-            probation_us: PROBATION_US,
+            probation_us: self.probation_us,
             low_space_backoff_us: LOW_SPACE_US,
             regions: REGIONS,
             leaderless: LEADERLESS,

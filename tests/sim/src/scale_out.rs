@@ -25,6 +25,7 @@ pub fn plan() -> Plan {
         ahead_ms: 0,
         has_proxies: false,
         scrub_interval_ms: 0,
+        probation_us: SECOND,
         drift_ppm: vec![0; NODES_BEFORE as usize],
         faults: vec![(0, Fault::Heal)],
         operator_requests: vec![(10 * SECOND, OperatorRequest::Nodes(NODES_AFTER))],

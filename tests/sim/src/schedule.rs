@@ -226,6 +226,8 @@ pub struct Plan {
     pub has_proxies: bool,
     /// The time between two scrubs, in ms. 0 selects a run without scrubs.
     pub scrub_interval_ms: u64,
+    /// The first probation of a node that was unhealthy, in µs.
+    pub probation_us: u64,
     pub drift_ppm: Vec<i64>,
     pub faults: Vec<(u64, Fault)>,
     /// The requests to the operator, with their times. If there are none, the run has no operator.
@@ -318,6 +320,7 @@ pub fn plan(seed: u64, random: &mut Random) -> Plan {
         ahead_ms,
         has_proxies: seed % 11 == 10,
         scrub_interval_ms: if seed % 13 > 10 { 1_000 } else { 0 },
+        probation_us: SECOND,
         drift_ppm,
         faults,
         operator_requests,

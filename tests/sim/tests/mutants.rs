@@ -92,7 +92,7 @@ fn likely_seed(mutant: Mutant) -> u64 {
         Mutant::RequestIdsLostAtSplit => 29,
         Mutant::BackfillsBeforeAllFeeds => 31,
         Mutant::LeaseKeptOverSplit => 32,
-        Mutant::NoScanAfterRemoval => 37,
+        Mutant::NoScanAfterRemoval | Mutant::ProbationCountsAsUnhealthy => 37,
         Mutant::TransfersWithFollowerLeases | Mutant::TieKeepsLocal => 39,
         Mutant::VotesWithinLeaseAfterRestart => 42,
         Mutant::ServesBelowHorizon => 44,
@@ -159,6 +159,7 @@ fn world(mutant: Mutant) -> fn(Options) -> Outcome {
         | Mutant::FiltersBeforeMerge => run_with_leaderless,
         Mutant::UnhealthyNodeKeepsLeaders
         | Mutant::UnhealthyNodeKeepsMetadata
+        | Mutant::ProbationCountsAsUnhealthy
         | Mutant::BalancesOntoUnhealthyNode
         | Mutant::SlownessIgnoresPeers
         | Mutant::NeverRelays => run_with_lasting_fault,

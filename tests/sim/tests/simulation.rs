@@ -205,6 +205,16 @@ fn simulation_serves_all_requests_during_a_lasting_fault() {
 }
 
 #[test]
+fn simulation_uses_nodes_on_probation_when_another_stalls() {
+    // In seed 37, both other nodes are on probation. In seed 64, one is, and the other is drained.
+    // In seed 352, the drained node is the leader, and must choose between the other two.
+    // In seed 488, only the node on probation can accept a leaderless write.
+    for seed in [37, 64, 352, 488] {
+        run_seeds(run_with_lasting_fault, Some("lasting"), seed, 1);
+    }
+}
+
+#[test]
 fn simulation_throttles_writes_before_an_engine_stalls() {
     let seeds = setting("OVERLOAD_SEEDS", 2);
     run_seeds(run_with_overload, Some("overload"), 0, seeds);

@@ -1,5 +1,6 @@
 //! The local replicas. Each is a Raft group with a partition or the metadata as its state machine.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::Context;
@@ -8,6 +9,7 @@ use super::piggyback::AcknowledgedIndex;
 use super::tick_sets::Place;
 use crate::consensus::{GroupLog, RaftGroup, Tick};
 use crate::events::{LeaderHistory, Reason};
+use crate::health::Standing;
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::meta::MetaState;
 use crate::meta_replica::{Metadata, Sends};
@@ -247,7 +249,10 @@ impl Context {
             let Some(replica) = self.replicas.get_mut(&id) else {
                 continue;
             };
-            if let Some(to) = replica.group.best_successor(&self.health.avoided) {
+            if let Some(to) = replica
+                .group
+                .best_successor(|node| self.health.standing(node))
+            {
                 replica.leaders.transfer(&mut replica.group, to, reason);
                 self.dirty.insert(id);
             }
@@ -256,7 +261,16 @@ impl Context {
 
     /// Transfers the leadership of each group that has a healthy voter to take it. Unlike a node
     /// that stops, an unhealthy one is a better leader than none.
+    ///
+    /// A node on probation is the last choice. It is no choice if only this node's engine lags,
+    /// because that is often due to load, which would make the other node relapse.
     pub fn transfer_leaders_to_healthy_nodes(&mut self) {
+        let standing = |node| self.health.standing(node);
+        let least = if self.health.is_impaired() {
+            Standing::OnProbation
+        } else {
+            Standing::Healthy
+        };
         for (id, replica) in &mut self.replicas {
             let group = &mut replica.group;
             if !group.may_propose()
@@ -273,9 +287,10 @@ impl Context {
             let others: Vec<_> = voters
                 .filter(|it| *it != group.replica && stays(it))
                 .collect();
-            let avoided = &self.health.avoided;
-            let to = group.best_successor_among(&others, avoided, self.now);
-            if let Some(to) = to.filter(|to| !group.is_on(*to, avoided)) {
+            let to = group.best_successor_among(&others, standing, self.now);
+            if let Some(to) =
+                to.filter(|to| group.node_of_replica(*to).map(standing) >= Some(least))
+            {
                 replica.leaders.transfer(group, to, Some(Reason::Unhealthy));
                 self.dirty.insert(*id);
             }
@@ -291,8 +306,12 @@ impl Context {
         let group = &mut replica.group;
         let voters = group.voters().iter().copied().map(ReplicaId);
         let others = voters.filter(|it| *it != group.replica && group.is_caught_up(*it, self.now));
-        let is_avoided = |it: &ReplicaId| group.is_on(*it, &self.health.avoided);
-        let next = others.min_by_key(|it| (is_avoided(it), *it < group.replica, *it));
+        let standing = |it| {
+            group
+                .node_of_replica(it)
+                .map(|node| self.health.standing(node))
+        };
+        let next = others.min_by_key(|it| (Reverse(standing(*it)), *it < group.replica, *it));
         if let Some(to) =
             next.filter(|_| group.may_propose() && !active(Mutant::DamagedLeaderStays))
         {

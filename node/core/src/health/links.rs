@@ -143,6 +143,7 @@ impl Links {
         &self,
         measures: Measures,
         is_avoided: bool,
+        is_on_probation: bool,
         now_us: u64,
     ) -> impl Iterator<Item = (NodeId, Probe)> {
         let bad = self.links.iter().filter(|(_, it)| it.is_bad(self.round));
@@ -154,6 +155,7 @@ impl Links {
                 held_us: now_us.saturating_sub(link.arrived_us),
                 measures,
                 is_avoided,
+                is_on_probation,
                 bad_links: bad_links.clone(),
             };
             (*peer, probe)
@@ -197,8 +199,11 @@ impl Links {
             ..Assessment::default()
         };
         for (peer, link) in &mut self.links {
-            if link.recent(round).is_some_and(|probe| probe.is_avoided) {
+            if let Some(probe) = link.recent(round).filter(|probe| probe.is_avoided) {
                 found.avoided.insert(*peer);
+                found
+                    .on_probation
+                    .extend(probe.is_on_probation.then_some(*peer));
             }
             let percent = link.recent(round).map(|it| it.measures.engine_pressure);
             if let Some(percent) = percent.filter(|percent| *percent > 0) {

@@ -34,6 +34,7 @@ use crate::events::{Event, Kind, Reason};
 use crate::ids::NodeId;
 use crate::meta::View;
 use crate::meta::records::NodeState;
+use crate::mutants::{Mutant, active};
 use crate::store::backlog::{EngineBacklog, Pressure};
 use crate::time::Now;
 use crate::wire::health::{Measures, Probe};
@@ -85,6 +86,16 @@ impl Symptom {
     }
 }
 
+/// How fit a node is to lead and to serve requests. A greater value is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// The node is unhealthy or damaged, or its engine lags.
+    Unfit,
+    /// The node has recovered recently, and may relapse.
+    OnProbation,
+    Healthy,
+}
+
 /// What the monitor has concluded in its latest tick.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Assessment {
@@ -92,8 +103,10 @@ pub struct Assessment {
     /// How long the node has been unhealthy, in µs.
     pub unhealthy_us: u64,
     pub measures: Measures,
-    /// The nodes that are unhealthy or recently were, including this one. They get no leaders.
+    /// The nodes that are unhealthy or recently were, including this one.
     pub avoided: BTreeSet<NodeId>,
+    /// The avoided nodes that have recovered.
+    pub on_probation: BTreeSet<NodeId>,
     /// The peers that respond neither directly nor through a relay.
     pub unreachable: BTreeSet<NodeId>,
     /// By peer: the node that passes frames on to it, because the direct link is broken.
@@ -112,6 +125,17 @@ pub struct Assessment {
 }
 
 impl Assessment {
+    /// The standing of this node or of a peer. A peer without a recent probe counts as healthy.
+    pub fn standing(&self, node: NodeId) -> Standing {
+        if !self.avoided.contains(&node) {
+            Standing::Healthy
+        } else if self.on_probation.contains(&node) && !active(Mutant::ProbationCountsAsUnhealthy) {
+            Standing::OnProbation
+        } else {
+            Standing::Unfit
+        }
+    }
+
     /// Whether other nodes should lead and serve reads in this node's place.
     pub fn is_impaired(&self) -> bool {
         self.symptom.is_some() || self.damage.is_some()
@@ -179,7 +203,7 @@ pub struct Monitor {
 
 impl Monitor {
     /// Creates the monitor for one start of a node. It probes `seeds` until it has a view. A node
-    /// that has recovered gets no leaders for `probation_us`.
+    /// that has recovered is still avoided for `probation_us`.
     pub fn new(node: NodeId, incarnation: u64, seeds: Vec<NodeId>, probation_us: u64) -> Monitor {
         Monitor {
             node,
@@ -266,10 +290,13 @@ impl Monitor {
         if let Some((symptom, since_us)) = history.unhealthy {
             (new.symptom, new.unhealthy_us) = (Some(symptom), now_us - since_us);
         }
+        let is_on_probation = is_avoided && !new.is_impaired() && !lags;
+        new.on_probation
+            .extend(is_on_probation.then_some(self.node));
         let events = self.events(view, &self.assessment(), &new).into_iter();
         let mut actions: Vec<_> = events.map(Box::new).map(MonitorAction::Event).collect();
         if is_due {
-            let probes = links.probes(measures, is_avoided, now_us);
+            let probes = links.probes(measures, is_avoided, is_on_probation, now_us);
             actions.extend(probes.map(|(to, probe)| MonitorAction::Send(to, probe.frame())));
         }
         let disk_stall_us = measures.syncs.stall_us.max(measures.reads.stall_us);

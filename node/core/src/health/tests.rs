@@ -117,13 +117,24 @@ fn the_probation_doubles_after_a_relapse() {
     for probation_us in [PROBATION_US, 2 * PROBATION_US] {
         cluster.syncs[0].0 = 300_000;
         cluster.run(5 * SECOND);
+        assert!(cluster.of(2).on_probation.is_empty());
         cluster.syncs[0].0 = 1_000;
         cluster.run(probation_us);
         assert_eq!(cluster.unhealthy(), [0; 0]);
         assert_eq!(cluster.of(2).avoided, [NodeId(1)].into());
+        assert_eq!(cluster.of(2).on_probation, [NodeId(1)].into());
         cluster.run(6 * SECOND);
         assert!(cluster.of(2).avoided.is_empty());
     }
+}
+
+#[test]
+fn a_damaged_node_is_avoided_and_never_on_probation() {
+    let mut cluster = Cluster::new(3);
+    cluster.monitors[0].on_damage("a block is corrupt");
+    cluster.run(2 * SECOND);
+    assert_eq!(cluster.of(2).avoided, [NodeId(1)].into());
+    assert!(cluster.of(2).on_probation.is_empty());
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::context::Context;
 use crate::context::io::Lane;
 use crate::events::{Event, Kind, Reason};
+use crate::health::Standing;
 use crate::ids::{GroupId, NodeId};
 use crate::meta::records::{GroupRecord, Member, NodeState};
 use crate::wire::quorum::{CallId, ReplicaCall, ReplicaRequest};
@@ -79,10 +80,10 @@ impl Liveness {
         node != cx.config.node && (is_down || cx.gateway.suspects.contains(&node))
     }
 
-    /// Whether a request should prefer other nodes.
+    /// Whether the node is unlikely to respond soon.
     pub fn is_suspect(&self, cx: &Context, node: NodeId) -> bool {
         self.silent.contains(&node)
-            || cx.health.avoided.contains(&node)
+            || cx.health.standing(node) == Standing::Unfit
             || cx.health.unreachable.contains(&node)
             || Liveness::is_reported_down(cx, node)
     }
@@ -95,11 +96,18 @@ impl Liveness {
     }
 
     /// Orders nodes by preference: this node, then the others from a position that depends on
-    /// `spread`, and the suspects last.
+    /// `spread`, then those on probation, and the suspects last.
     pub fn order(&self, cx: &Context, mut nodes: Vec<NodeId>, spread: u64) -> Vec<NodeId> {
         let first = spread % nodes.len().max(1) as u64;
         nodes.rotate_left(first as usize);
-        nodes.sort_by_key(|node| (self.is_suspect(cx, *node), *node != cx.config.node));
+        nodes.sort_by_key(|node| {
+            let is_on_probation = cx.health.standing(*node) == Standing::OnProbation;
+            (
+                self.is_suspect(cx, *node),
+                is_on_probation,
+                *node != cx.config.node,
+            )
+        });
         nodes
     }
 

@@ -73,7 +73,7 @@ fn drive_group_members(cx: &mut Context, id: GroupId) {
     ) {
         Step::Wait => return,
         Step::TransferLeader(among) => {
-            match group.best_successor_among(&among, &cx.health.avoided, now) {
+            match group.best_successor_among(&among, |node| cx.health.standing(node), now) {
                 Some(to) => {
                     let reason = Some(Reason::MembershipChange);
                     replica.leaders.transfer(group, to, reason);
@@ -109,8 +109,10 @@ pub fn on_transfer_request(cx: &mut Context, snapshots: &Snapshots, transfer: &T
     let is_splitting = replica.partition().is_some_and(Partition::is_splitting);
     let group = &replica.group;
     // Probes tell of an unhealthy node up to a second before its report reaches the scheduler.
-    let is_avoided =
-        group.is_on(to, &cx.health.avoided) && !active(Mutant::BalancesOntoUnhealthyNode);
+    let is_avoided = group
+        .node_of_replica(to)
+        .is_some_and(|node| cx.health.avoided.contains(&node))
+        && !active(Mutant::BalancesOntoUnhealthyNode);
     let may = group.is_leader()
         && !is_avoided
         && group.term() == transfer.term

@@ -70,9 +70,12 @@ pub struct Probe {
     pub held_us: u64,
     #[prost(message, required, tag = "3")]
     pub measures: Measures,
-    /// Whether the sender should get no leaders.
+    /// Whether other nodes should lead in the sender's place.
     #[prost(bool, tag = "4")]
     pub is_avoided: bool,
+    /// Whether the sender is avoided although it has recovered.
+    #[prost(bool, tag = "7")]
+    pub is_on_probation: bool,
     /// The nodes to which the sender cannot pass frames on.
     #[prost(uint64, repeated, tag = "5")]
     pub bad_links: Vec<u64>,

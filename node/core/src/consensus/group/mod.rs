@@ -8,7 +8,7 @@ pub mod follower_leases;
 mod messages;
 mod quiesce;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, HardState, Message, MessageType, Snapshot};
@@ -791,23 +791,31 @@ impl RaftGroup {
         !self.installing && self.raw.has_ready()
     }
 
-    /// Whether a replica is on one of these nodes.
-    pub fn is_on(&self, replica: ReplicaId, nodes: &BTreeSet<NodeId>) -> bool {
-        let node = self.members.get(&replica);
-        node.is_some_and(|node| nodes.contains(node))
+    /// Returns the node of a replica, if it is known.
+    pub fn node_of_replica(&self, replica: ReplicaId) -> Option<NodeId> {
+        self.members.get(&replica).copied()
     }
 
-    /// Orders successors by their health and then by the length of their logs.
-    fn rank(&self, replica: ReplicaId, avoided: &BTreeSet<NodeId>) -> impl Ord + use<> {
-        let matched = self.progress(replica).map_or(0, |it| it.matched);
-        let is_healthy = !self.is_on(replica, avoided);
-        (is_healthy, matched, std::cmp::Reverse(replica))
+    /// Returns the candidate whose node has the greatest `standing`, and then the longest log.
+    fn best_of<S: Ord>(
+        &self,
+        candidates: impl Iterator<Item = ReplicaId>,
+        standing: impl Fn(NodeId) -> S,
+    ) -> Option<ReplicaId> {
+        candidates.max_by_key(|id| {
+            let matched = self.progress(*id).map_or(0, |it| it.matched);
+            (
+                self.node_of_replica(*id).map(&standing),
+                matched,
+                std::cmp::Reverse(*id),
+            )
+        })
     }
 
-    /// Returns the other active voter with the longest log, and prefers nodes outside `avoided`.
-    /// Returns `None` if there is none, if this replica is not the leader, or if a transfer is
+    /// Returns the other active voter whose node has the greatest `standing`, and then the longest
+    /// log. Returns `None` if there is none, if this replica is not the leader, or if a transfer is
     /// already in progress.
-    pub fn best_successor(&self, avoided: &BTreeSet<NodeId>) -> Option<ReplicaId> {
+    pub fn best_successor<S: Ord>(&self, standing: impl Fn(NodeId) -> S) -> Option<ReplicaId> {
         if !self.may_propose() {
             return None;
         }
@@ -818,19 +826,18 @@ impl RaftGroup {
             .prs()
             .iter()
             .filter(|(id, p)| **id != self.replica.0 && voters.contains(id) && p.recent_active);
-        let candidates = progress.map(|(id, _)| ReplicaId(*id));
-        candidates.max_by_key(|id| self.rank(*id, avoided))
+        self.best_of(progress.map(|(id, _)| ReplicaId(*id)), standing)
     }
 
     /// Like [`Self::best_successor`], for the voters in `among` that are reachable and caught up.
-    pub fn best_successor_among(
+    pub fn best_successor_among<S: Ord>(
         &self,
         among: &[ReplicaId],
-        avoided: &BTreeSet<NodeId>,
+        standing: impl Fn(NodeId) -> S,
         now: Now,
     ) -> Option<ReplicaId> {
         let caught_up = among.iter().filter(|id| self.is_caught_up(**id, now));
-        caught_up.copied().max_by_key(|id| self.rank(*id, avoided))
+        self.best_of(caught_up.copied(), standing)
     }
 
     /// Sets the node of each replica from a snapshot.
@@ -863,7 +870,7 @@ impl RaftGroup {
 
     /// Returns the node that a message is addressed to.
     pub fn node_of(&self, message: &Message) -> Option<NodeId> {
-        self.members.get(&ReplicaId(message.to)).copied()
+        self.node_of_replica(ReplicaId(message.to))
     }
 
     // ---- Helpers ----

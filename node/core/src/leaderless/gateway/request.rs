@@ -86,6 +86,8 @@ pub(super) struct Pending {
     write: Option<(IssueDot, WriteResponse)>,
     /// The replica that is asked first for a dot, and then the one that was asked last.
     issuer: Option<NodeId>,
+    /// The issuer of each earlier attempt.
+    earlier_issuers: Vec<NodeId>,
     /// The number of attempts to issue a dot that were not rejected.
     attempts: u32,
     /// The message of a replica that has throttled the request.
@@ -113,6 +115,7 @@ impl Pending {
             done: Vec::new(),
             write: None,
             issuer: None,
+            earlier_issuers: Vec::new(),
             attempts: 0,
             throttled: None,
             memory: vec![memory],
@@ -256,10 +259,22 @@ impl Pending {
                 let last = members.iter().position(|node| Some(*node) == self.issuer);
                 let issuer = match last {
                     Some(at) if self.retries == 0 => Some(members[at]),
-                    // The next member that is not suspected, or else the next one.
-                    Some(at) => (1..members.len().max(2))
-                        .map(|offset| members[(at + offset) % members.len()])
-                        .min_by_key(|node| shared.liveness.is_suspect(cx, *node)),
+                    // Another member, and if possible one that is not suspected. Those that were
+                    // asked least go first, or the attempts could alternate between two that fail.
+                    Some(at) => {
+                        self.earlier_issuers.push(members[at]);
+                        let asked = |node| {
+                            self.earlier_issuers
+                                .iter()
+                                .filter(|it| **it == node)
+                                .count()
+                        };
+                        (1..members.len().max(2))
+                            .map(|offset| members[(at + offset) % members.len()])
+                            .min_by_key(|node| {
+                                (shared.liveness.is_suspect(cx, *node), asked(*node))
+                            })
+                    }
                     None => order(members).first().copied(),
                 };
                 self.issuer = issuer;
