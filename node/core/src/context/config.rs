@@ -88,7 +88,7 @@ pub struct Tuning {
     pub balance_delay_us: u64,
     /// How long a node initially rejects learners after it was low on disk space, in µs.
     pub low_space_backoff_us: u64,
-    /// How long a node initially gets no leaders after it was unhealthy, in µs.
+    /// The length of the first probation of a node that was unhealthy, in µs.
     pub probation_us: u64,
     /// The time between two scrubs unless the cluster's settings have one, in ms.
     pub scrub_interval_ms: u64,
