@@ -3,6 +3,7 @@
 No acknowledged write may be lost, no read may be stale, and a majority must keep serving.
 """
 
+import contextlib
 import os
 import random
 import signal
@@ -11,6 +12,8 @@ import time
 
 import pytest
 
+from harness import backups
+from harness.cgroup import start_with_memory_limit
 from harness.client import RawClient, create_table
 from harness.load import FAILURES, Load
 from harness.netns import Namespace
@@ -66,6 +69,42 @@ def test_kill_9_of_all_nodes_at_once(cluster, seed, log_result):
     load.stop()
     load.verify()
     log_result(f"seed {seed}: all killed {len(gaps)} times, next write after {', '.join(f'{gap:.1f}' for gap in gaps)} s; {load.report()}")
+
+
+@pytest.fixture
+def small_nodes(cluster, root):
+    """A running cluster whose nodes reopen their logs after at most 4,096 removed replicas."""
+    rides = cluster()
+    with contextlib.ExitStack() as cleanup:
+        start_with_memory_limit(rides, 1 << 30, cleanup)
+        yield rides
+
+
+def test_writes_survive_the_reopening_of_the_log(small_nodes, seed, log_result):
+    rides = small_nodes
+    client = rides.client(retries=5)
+    create_table(client, TABLE)
+    load = Load(rides.urls(), TABLE, workers=3, think=THINK, seed=seed).start()
+    index = {"KeySchema": backups.ID_KEY["KeySchema"], "Projection": {"ProjectionType": "KEYS_ONLY"}}
+    indexes = [{"IndexName": f"index-{n}", **index} for n in range(20)]
+
+    def have_all_reopened():
+        return all("reopened the log" in (rides.node_dir(name) / "log").read_text() for name in rides.names)
+
+    for n in range(220):
+        client.create_table(TableName=f"table-{n}", BillingMode="PAY_PER_REQUEST", GlobalSecondaryIndexes=indexes, **backups.ID_KEY)
+        backups.wait_for_table(client, f"table-{n}")
+        client.delete_table(TableName=f"table-{n}")
+        if have_all_reopened():
+            break
+    eventually("all nodes have reopened their logs", have_all_reopened, 60)
+    load.wait_for_acks(100)
+    log_result(f"seed {seed}, {n + 1} deleted tables: {load.report()}")
+    for name in rides.names:
+        rides.send_signal(name, signal.SIGKILL)
+    load.wait_for_acks(100, 90)
+    load.stop()
+    load.verify()
 
 
 def test_nodes_recover_with_another_number_of_reactors(cluster, seed, log_result):

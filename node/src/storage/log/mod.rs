@@ -8,6 +8,7 @@
 //!
 //! - `files`: the file system layer below raft-engine.
 //! - `recycle`: spare files that new log files overwrite.
+//! - `reopen`: bounds the memory that raft-engine keeps for removed logs.
 //! - `scan`: recovery before raft-engine opens the files, after which every batch must be valid.
 //!
 //! [`kv_disk::log`] parses and verifies log files. It also holds the sync watermark, which records
@@ -27,6 +28,7 @@
 
 mod files;
 mod recycle;
+mod reopen;
 mod scan;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +39,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use kv_core::ids::ReplicaId;
 use kv_core::store::span::{Span, Spans};
-use kv_core::store::{Error, LogStore, LogWrite, RecoveredLog, Result};
+use kv_core::store::{Error, LogWrite, RecoveredLog, Result};
 use kv_disk::log::{record, synced, verify};
 use parking_lot::{Mutex, RwLock};
 use raft::eraftpb::{Entry, HardState};
@@ -45,6 +47,7 @@ use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, R
 
 use self::files::LogFiles;
 use self::record::{WATERMARK_GROUP, WATERMARK_KEY};
+pub use self::reopen::EngineLog;
 use self::synced::{Queue, WatermarkFile};
 use super::{io_error, sync_dir};
 
@@ -57,8 +60,8 @@ const HARD_STATE: &[u8] = b"h";
 pub struct LogConfig {
     /// The log rotates to a new file when the active file reaches this size.
     pub file_bytes: u64,
-    /// Above this total size, [`LogStore::purge`] rewrites groups that have little data in old
-    /// files, and requests a flush for those that have more.
+    /// Above this total size, a purge rewrites groups that have little data in old files, and
+    /// requests a flush for those that have more.
     pub purge_bytes: u64,
     /// The maximum number of purged files that are kept for reuse.
     pub spare_files: usize,
@@ -84,8 +87,8 @@ impl MessageExt for Entries {
     }
 }
 
-/// The Raft logs of all replicas on a node.
-pub struct EngineLog {
+/// One instance of raft-engine. Its methods follow the rules of [`kv_core::store::LogStore`].
+struct OpenLog {
     engine: Engine<LogFiles>,
     synced: Arc<WatermarkFile>,
     spans: Mutex<Spans>,
@@ -97,21 +100,8 @@ pub struct EngineLog {
     dir: PathBuf,
 }
 
-impl std::fmt::Debug for EngineLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EngineLog")
-            .field("dir", &self.dir)
-            .finish_non_exhaustive()
-    }
-}
-
-impl EngineLog {
-    /// Opens the log in `dir`, and creates the directory if necessary.
-    ///
-    /// # Errors
-    /// Returns [`Error::Corrupt`] if synced data is missing or damaged.
-    pub fn open(dir: impl Into<PathBuf>, config: &LogConfig) -> Result<EngineLog> {
-        let dir = dir.into();
+impl OpenLog {
+    fn open(dir: PathBuf, config: &LogConfig) -> Result<OpenLog> {
         let parent = dir.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(&dir)
             .and_then(|()| sync_dir(parent))
@@ -131,7 +121,7 @@ impl EngineLog {
             .map_err(engine_error)?;
         // raft-engine creates its first file without syncing the directory.
         sync_dir(&dir).map_err(|error| io_error("syncing", &dir, &error))?;
-        let log = EngineLog {
+        let log = OpenLog {
             engine,
             synced,
             spans: Mutex::default(),
@@ -282,9 +272,7 @@ impl EngineLog {
             })
             .collect())
     }
-}
 
-impl LogStore for EngineLog {
     fn append(&self, writes: &[LogWrite], sync: bool) -> Result<()> {
         if writes.is_empty() && !sync {
             return Ok(());
@@ -343,17 +331,6 @@ impl LogStore for EngineLog {
             .filter(|group| *group != WATERMARK_GROUP)
             .map(ReplicaId)
             .collect())
-    }
-
-    /// Returns the total size of the log's files, including spare files.
-    fn bytes(&self) -> u64 {
-        let Ok(entries) = fs::read_dir(&self.dir) else {
-            return 0;
-        };
-        entries
-            .flatten()
-            .filter_map(|entry| Some(entry.metadata().ok()?.len()))
-            .sum()
     }
 }
 

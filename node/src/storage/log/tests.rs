@@ -52,12 +52,16 @@ impl LogHarness for CrashHarness {
         let next = tempfile::tempdir().unwrap();
         let from = self.dir();
         copy_dir(&from, &next.path().join("log"));
-        let synced = log.synced.get().append;
+        let synced = watermark(&log);
         drop(log);
         self.disks = vec![next];
         damage_tail(&self.dir(), synced.seq, synced.offset, choice);
         EngineLog::open(self.dir(), &SMALL).unwrap()
     }
+}
+
+fn watermark(log: &EngineLog) -> FilePosition {
+    log.current().unwrap().synced.get().append
 }
 
 fn copy_dir(from: &Path, to: &Path) {
@@ -109,7 +113,7 @@ fn append_three(dir: &Path) -> Vec<u64> {
     let mut ends = Vec::new();
     for index in 1..=3 {
         log.append(&[write_entry(index)], true).unwrap();
-        ends.push(log.synced.get().append.offset);
+        ends.push(watermark(&log).offset);
     }
     ends
 }
@@ -177,7 +181,7 @@ fn unsynced_appends_may_arrive_out_of_order() {
     let path = dir.path().join("log");
     let log = EngineLog::open(&path, &SMALL).unwrap();
     log.append(&[write_entry(1)], true).unwrap();
-    let synced = log.synced.get().append.offset;
+    let synced = watermark(&log).offset;
     log.append(&[write_entry(2)], false).unwrap();
     log.append(&[write_entry(3)], false).unwrap();
     let copy = dir.path().join("copy");
@@ -398,7 +402,7 @@ fn vote_survives_power_failure_after_purge() {
     assert!(files(&path, Queue::Append).unwrap()[0].0 > 1, "purged");
     let copy = dir.path().join("copy");
     copy_dir(&path, &copy);
-    let synced = log.synced.get().append;
+    let synced = watermark(&log);
     let last = fs::OpenOptions::new().write(true).open(last_file(&copy));
     last.unwrap().set_len(synced.offset).unwrap();
     let logs = EngineLog::open(&copy, &SMALL).unwrap().recover().unwrap();
@@ -454,6 +458,73 @@ fn disk_usage_is_bounded_while_idle_logs_come_and_go() {
     }
     let kept = files(&path, Queue::Rewrite).unwrap();
     assert!(kept[0].0 > 20 && kept.len() <= 8, "{kept:?}");
+}
+
+/// Creates and removes the logs of these replicas.
+fn create_and_remove(log: &EngineLog, replicas: RangeInclusive<u64>) {
+    for replica in replicas {
+        let added = LogWrite {
+            entries: vec![entry(1, 1, 100)],
+            ..write(replica)
+        };
+        let removed = LogWrite {
+            remove: true,
+            ..write(replica)
+        };
+        log.append(&[added, removed], false).unwrap();
+    }
+}
+
+#[test]
+fn removed_logs_do_not_stay_in_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = EngineLog::open(dir.path().join("log"), &SMALL).unwrap();
+    for round in 0..40 {
+        create_and_remove(&log, 10 * round + 10..=10 * round + 19);
+        advance(&log, 100 * round + 1..=100 * round + 100);
+        log.purge().unwrap();
+        let groups = log.current().unwrap().replicas().count();
+        assert!(groups <= 100, "{groups} groups in round {round}");
+    }
+}
+
+#[test]
+fn appends_during_reopening_survive_a_crash() {
+    let mut harness = CrashHarness { disks: Vec::new() };
+    let log = harness.fresh();
+    let mut expected = Vec::new();
+    std::thread::scope(|scope| {
+        let purges = scope.spawn(|| {
+            for round in 0..10 {
+                create_and_remove(&log, 50 * round + 10..=50 * round + 59);
+                advance(&log, 100 * round + 1..=100 * round + 100);
+                log.purge().unwrap();
+            }
+        });
+        while expected.is_empty() || !purges.is_finished() {
+            let index = expected.len() as u64 + 1;
+            log.append(&[write_entry(index)], index.is_multiple_of(4))
+                .unwrap();
+            expected.extend(write_entry(index).entries);
+        }
+    });
+    log.append(&[], true).unwrap();
+    let logs = harness.crash(log, 0).recover().unwrap();
+    assert_eq!(logs.len(), 2);
+    assert_eq!(logs[0].entries, expected);
+}
+
+#[test]
+fn rejects_appends_after_reopening_finds_corruption() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("log");
+    let ends = append_three(&path);
+    let log = EngineLog::open(&path, &SMALL).unwrap();
+    flip(&last_file(&path), ends[0] - 1);
+    create_and_remove(&log, 10..=59);
+    assert!(matches!(log.purge(), Err(Error::Corrupt { .. })));
+    let appended = log.append(&[write_entry(4)], true);
+    assert!(matches!(appended, Err(Error::Failed(_))));
 }
 
 #[test]

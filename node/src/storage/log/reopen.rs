@@ -1,0 +1,112 @@
+//! [`EngineLog`], which reopens raft-engine to release the memory of removed logs.
+//!
+//! When a purge copies the removal of a log, raft-engine 0.4.2 creates an empty group for that log
+//! (in `apply_rewrite_writes`). It keeps the group's 3 KB of memory until it is closed.
+
+use std::fs;
+use std::hash::{BuildHasher, RandomState};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use kv_core::ids::ReplicaId;
+use kv_core::store::{Error, LogStore, LogWrite, RecoveredLog, Result};
+use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
+
+use super::{LogConfig, OpenLog};
+
+/// The log allows at most one removal for this many of its [`LogConfig::purge_bytes`] before it is
+/// reopened. A larger log takes longer to open, and its node has more memory.
+const BYTES_PER_REMOVAL: u64 = 24 << 10;
+
+/// The Raft logs of all replicas on a node.
+pub struct EngineLog {
+    /// This is `None` after a failure to reopen the log.
+    current: RwLock<Option<OpenLog>>,
+    /// The number of removals since the log was last opened.
+    removals: AtomicU64,
+    removals_max: u64,
+    dir: PathBuf,
+    config: LogConfig,
+}
+
+impl std::fmt::Debug for EngineLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EngineLog")
+            .field("dir", &self.dir)
+            .finish_non_exhaustive()
+    }
+}
+
+impl EngineLog {
+    /// Opens the log in `dir`, and creates the directory if necessary.
+    ///
+    /// # Errors
+    /// Returns [`Error::Corrupt`] if synced data is missing or damaged.
+    pub fn open(dir: impl Into<PathBuf>, config: &LogConfig) -> Result<EngineLog> {
+        let dir = dir.into();
+        let limit = config.purge_bytes / BYTES_PER_REMOVAL;
+        // Nodes remove the replicas of a table together, but should not pause together.
+        let jitter = RandomState::new().hash_one(&dir) % (limit / 2 + 1);
+        Ok(EngineLog {
+            current: RwLock::new(Some(OpenLog::open(dir.clone(), config)?)),
+            removals: AtomicU64::new(0),
+            removals_max: limit - jitter,
+            dir,
+            config: *config,
+        })
+    }
+
+    pub(super) fn current(&self) -> Result<MappedRwLockReadGuard<'_, OpenLog>> {
+        RwLockReadGuard::try_map(self.current.read(), Option::as_ref)
+            .map_err(|_| Error::Failed("the log could not be reopened".into()))
+    }
+
+    /// Closes and opens the files as a restart of the node does. Appends wait meanwhile.
+    fn reopen(&self) -> Result<()> {
+        let mut current = self.current.write();
+        let started = Instant::now();
+        // raft-engine locks its directory, so the old instance must be closed first.
+        *current = None;
+        *current = Some(OpenLog::open(self.dir.clone(), &self.config)?);
+        self.removals.store(0, Ordering::Relaxed);
+        drop(current);
+        tracing::info!(
+            seconds = started.elapsed().as_secs_f64(),
+            "reopened the log to release the memory of removed replicas"
+        );
+        Ok(())
+    }
+}
+
+impl LogStore for EngineLog {
+    fn append(&self, writes: &[LogWrite], sync: bool) -> Result<()> {
+        self.current()?.append(writes, sync)?;
+        let removals = writes.iter().filter(|write| write.remove).count();
+        self.removals.fetch_add(removals as u64, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn recover(&self) -> Result<Vec<RecoveredLog>> {
+        self.current()?.recover()
+    }
+
+    fn purge(&self) -> Result<Vec<ReplicaId>> {
+        let need_flush = self.current()?.purge()?;
+        if self.removals.load(Ordering::Relaxed) > self.removals_max {
+            self.reopen()?;
+        }
+        Ok(need_flush)
+    }
+
+    /// Returns the total size of the log's files, including spare files.
+    fn bytes(&self) -> u64 {
+        let Ok(entries) = fs::read_dir(&self.dir) else {
+            return 0;
+        };
+        entries
+            .flatten()
+            .filter_map(|entry| Some(entry.metadata().ok()?.len()))
+            .sum()
+    }
+}
