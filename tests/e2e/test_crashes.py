@@ -13,6 +13,7 @@ import time
 import pytest
 
 from harness import backups
+from harness.binaries import binary
 from harness.cgroup import start_with_memory_limit
 from harness.client import RawClient, create_table
 from harness.load import FAILURES, Load
@@ -74,7 +75,7 @@ def test_kill_9_of_all_nodes_at_once(cluster, seed, log_result):
 @pytest.fixture
 def small_nodes(cluster, root):
     """A running cluster whose nodes reopen their logs after at most 4,096 removed replicas."""
-    rides = cluster()
+    rides = cluster(node_binary=binary("kv-node"))
     with contextlib.ExitStack() as cleanup:
         start_with_memory_limit(rides, 1 << 30, cleanup)
         yield rides
