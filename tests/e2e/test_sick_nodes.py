@@ -11,6 +11,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from botocore.exceptions import ClientError
 
 from harness import backups, cache
 from harness.client import RawClient, create_table
@@ -430,6 +431,26 @@ def test_a_table_without_a_quorum_does_not_affect_other_tables_behind_a_proxy(cl
     traffic, _ = measure(rides, [proxy], write_healthy, flood.start, clients_each=4, think=0.2)
     assert flood.sent >= len(puts)
     assert_only_paused(traffic, log_result, seconds=1)
+
+
+def test_a_proxy_looks_up_a_table_quickly_while_the_metadata_has_no_quorum(cluster):
+    rides = cluster(nodes=3)
+    faults = Faults(rides)
+    [proxy] = cache.start(rides)
+    *frozen, survivor = rides.names
+    create_table(rides.client(survivor), TABLE)
+    for name in frozen:
+        faults.freeze(name)
+    time.sleep(6)
+
+    client, began = rides.client(proxy), time.monotonic()
+    # Only the table's definition shows that this key is invalid, and no partition is needed.
+    with pytest.raises(ClientError, match="does not match the schema"):
+        client.get_item(TableName=TABLE, Key={"other": {"S": "1"}})
+    assert time.monotonic() - began < 1
+    # Only the metadata leader can say that a table does not exist.
+    with pytest.raises(FAILURES, match="metadata leader"):
+        RawClient(rides.url(proxy)).get("missing", "1")
 
 
 def test_clients_of_a_lost_region_work_at_another_endpoint(tmp_path, log_result):

@@ -30,6 +30,8 @@ use crate::router::table_of;
 
 /// How long a node may wait for the metadata leader during a lookup. This outlasts an election.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same if the node's own copy has the table. A confirmation then only allows earlier hits.
+const QUICK_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// The same for the long poll, beyond its wait for a change.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two long polls, which combines rapid changes.
@@ -180,14 +182,33 @@ impl Catalog {
     }
 
     /// Fetches a table, and follows it from then on.
+    ///
+    /// As on a node, only a missing table or a transitional state waits for an election of the
+    /// metadata leader.
     pub async fn fetch(
         &self,
         account: &str,
         name: &str,
         deadline: Instant,
     ) -> Result<Arc<Table>, Error> {
+        let look_up = |timeout| self.look_up(account, name, timeout, deadline);
+        match look_up(QUICK_LOOKUP_TIMEOUT).await {
+            Ok(table) if is_usable(&table) => Ok(table),
+            Err(error @ Error::TableNotFound(_)) => Err(error),
+            _ => look_up(LOOKUP_TIMEOUT).await,
+        }
+    }
+
+    /// Asks a node for a table. After `timeout` without a confirmation, the node's copy counts.
+    async fn look_up(
+        &self,
+        account: &str,
+        name: &str,
+        timeout: Duration,
+        deadline: Instant,
+    ) -> Result<Arc<Table>, Error> {
         let now = Instant::now();
-        let timeout = LOOKUP_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
+        let timeout = timeout.min(deadline.saturating_duration_since(now) / 2);
         let table = KnownTable {
             account: account.to_owned(),
             name: name.to_owned(),
