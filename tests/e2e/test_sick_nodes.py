@@ -449,7 +449,7 @@ def test_a_proxy_looks_up_a_table_quickly_while_the_metadata_has_no_quorum(clust
         client.get_item(TableName=TABLE, Key={"other": {"S": "1"}})
     assert time.monotonic() - began < 1
     # Only the metadata leader can say that a table does not exist.
-    with pytest.raises(FAILURES, match="metadata leader"):
+    with pytest.raises(FAILURES, match="ServiceUnavailableException"):
         RawClient(rides.url(proxy)).get("missing", "1")
 
 
