@@ -31,9 +31,8 @@ const PAGE_ITEMS: u32 = 1000;
 const SUSPECTS_MAX: usize = 5000;
 /// The comparison ends at this number of items that differ or cannot be compared.
 const DIFFERENCES_MAX: usize = 1000;
-/// How often a suspect is read again, and how often it must differ without having changed.
+/// How often a suspect is read again.
 const ROUNDS_MAX: usize = 8;
-const CONFIRMATIONS: usize = 2;
 /// The age that a report of the lag can have.
 const REPORT_AGE: Duration = Duration::from_secs(2);
 const LAG_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -63,6 +62,18 @@ fn difference(source: Option<Summary>, target: Option<Summary>) -> Option<Differ
         (Some(source), None) => (!source.is_expired).then_some(Difference::Missing),
         (None, Some(target)) => (!target.is_expired).then_some(Difference::Extra),
         (None, None) => None,
+    }
+}
+
+/// A suspect's source and copy in the last round in which the source seemed unchanged.
+#[derive(Default)]
+struct Evidence(Option<[Option<Summary>; 2]>);
+
+impl Evidence {
+    /// Records a round, and returns whether it repeats the same difference. One round proves
+    /// nothing, because the source may have changed and changed back between its two reads.
+    fn confirm(&mut self, [before, copy, after]: [Option<Summary>; 3]) -> bool {
+        before == after && self.0.replace([after, copy]) == Some([after, copy])
     }
 }
 
@@ -305,7 +316,10 @@ impl Comparison<'_> {
             return Ok(());
         }
         let suspects = std::mem::take(&mut *self.suspects.lock());
-        let mut left: Vec<(String, usize)> = suspects.into_iter().map(|key| (key, 0)).collect();
+        let mut left: Vec<_> = suspects
+            .into_iter()
+            .map(|key| (key, Evidence::default()))
+            .collect();
         for _ in 0..ROUNDS_MAX {
             let keys: Result<Vec<Item>, _> = left.iter().map(|(key, _)| decode(key)).collect();
             let keys = keys.map_err(client::Error::from)?;
@@ -315,14 +329,13 @@ impl Comparison<'_> {
             let after = self.look_up(0, &keys, 1.0).await?;
             let mut report = self.report.lock();
             report.delay = delay.or(report.delay.take());
-            for (at, (key, confirmed)) in std::mem::take(&mut left).into_iter().enumerate() {
+            for (at, (key, mut evidence)) in std::mem::take(&mut left).into_iter().enumerate() {
                 let found = difference(before[at], copies[at]);
                 let Some(found) = found.and(difference(after[at], copies[at])) else {
                     continue;
                 };
-                let confirmed = confirmed + usize::from(before[at] == after[at]);
-                if confirmed < CONFIRMATIONS {
-                    left.push((key, confirmed));
+                if !evidence.confirm([before[at], copies[at], after[at]]) {
+                    left.push((key, evidence));
                 } else if !report.is_full() {
                     report.differences.insert(key, found);
                 }
@@ -366,6 +379,19 @@ impl Comparison<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_item_is_extra_only_once_its_copy_stops_changing() {
+        let mut evidence = Evidence::default();
+        let confirmed = [1, 2, 3, 3].map(|version| {
+            let copy = Summary {
+                digest: [version; 32],
+                is_expired: false,
+            };
+            evidence.confirm([None, Some(copy), None])
+        });
+        assert_eq!(confirmed, [false, false, false, true]);
+    }
 
     #[test]
     fn an_expired_item_may_be_missing_on_either_side() {
