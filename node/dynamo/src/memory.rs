@@ -33,6 +33,7 @@ const ARRAY_BYTES: usize = 192;
 /// A further element or member, in a vector that is half empty or in a B-tree.
 const ELEMENT_BYTES: usize = 160;
 /// A placeholder or a legacy condition. It is parsed, printed as an expression and parsed again.
+/// This also covers a list element that is decoded into a large structure even if it is empty.
 pub const ENTRY_BYTES: usize = 1024;
 /// A token of an expression or a statement, in each of its trees.
 const TOKEN_BYTES: usize = 512;
@@ -71,6 +72,9 @@ impl Member {
             | b"KeyConditions"
             | b"QueryFilter"
             | b"ScanFilter"
+            | b"GlobalSecondaryIndexUpdates"
+            | b"ReplicaUpdates"
+            | b"VectorIndexUpdates"
             | b"Keys"
             | b"RequestItems"
             | b"Statements"

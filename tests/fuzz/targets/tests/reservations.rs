@@ -152,3 +152,38 @@ fn the_largest_batches_fit_on_the_smallest_node() {
     );
     assert!(status == 200 && !text.contains("Error"), "{text}");
 }
+
+#[test]
+fn long_lists_in_table_operations_stay_within_their_reservations() {
+    use Operation::{CreateTable, RestoreTableToPointInTime as Restore, UpdateTable};
+    let key = r#""KeySchema":[{"AttributeName":"a","KeyType":"HASH"}]"#;
+    let index = format!(r#"{{"IndexName":"abc",{key},"Projection":{{}}}}"#);
+    let required = format!(
+        r#""TableName":"hash","SourceTableName":"hash","TargetTableName":"copy",{key},
+        "AttributeDefinitions":[{{"AttributeName":"a","AttributeType":"S"}}]"#
+    );
+    let mut failed = Vec::new();
+    for (operation, name) in [
+        (UpdateTable, "GlobalSecondaryIndexUpdates"),
+        (UpdateTable, "GlobalTableWitnessUpdates"),
+        (UpdateTable, "ReplicaUpdates"),
+        (UpdateTable, "VectorIndexUpdates"),
+        (CreateTable, "GlobalSecondaryIndexes"),
+        (CreateTable, "LocalSecondaryIndexes"),
+        (CreateTable, "VectorIndexes"),
+        (CreateTable, "Tags"),
+        (Restore, "GlobalSecondaryIndexOverride"),
+        (Restore, "LocalSecondaryIndexOverride"),
+        (Restore, "VectorIndexOverride"),
+    ] {
+        for element in ["{}", "null", r#"{"Key":"a","Value":""}"#, &index] {
+            // A vector has the most unused room just after it has doubled.
+            let elements = joined(8193, |_| element.into());
+            let body = format!(r#"{{{required},"{name}":[{elements}]}}"#);
+            if std::panic::catch_unwind(|| Node::start().call(operation, &body)).is_err() {
+                failed.push((name, element));
+            }
+        }
+    }
+    assert!(failed.is_empty(), "{failed:?}");
+}
