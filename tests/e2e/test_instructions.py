@@ -9,6 +9,7 @@ import json
 import os
 import platform
 import random
+import time
 from collections import Counter
 from functools import partial
 from pathlib import Path
@@ -27,7 +28,7 @@ pytestmark = pytest.mark.part("speed")
 RECORDED = Path(__file__).with_name("instructions.json")
 TABLE = "counted"
 KEYS = 200
-ROUNDS = 3
+ROUNDS = 7
 #: A count may differ from the recorded one by this fraction. A lower count fails too, because a
 #: record that is too high would hide the next regression.
 TOLERANCE = 0.1
@@ -52,18 +53,23 @@ def get(client, key):
 
 
 def per_request(callgrind, pid, request):
-    """Returns the instructions per call of `request`, by function, in the cheapest round.
+    """Returns the instructions per call of `request`, by function.
 
-    The node's timers add instructions in proportion to a round's duration, so the cheapest round is
-    the most accurate one. An uncounted round fills the caches first.
+    The node's timers add instructions in proportion to a round's duration, which depends on the
+    machine, so those of an equally long idle period are subtracted. The median round leaves out
+    rare background work. An uncounted round fills the caches first.
     """
     rounds = []
     for _ in range(1 + ROUNDS):
+        started = time.monotonic()
         for key in range(KEYS):
             request(key)
-        costs = callgrind.take(pid).items()
-        rounds.append(Counter({name: n // KEYS for name, n in costs if EXCLUDED not in name}))
-    return min(rounds[1:], key=Counter.total)
+        seconds = time.monotonic() - started
+        costs = callgrind.take(pid)
+        time.sleep(seconds)
+        costs.subtract(callgrind.take(pid))
+        rounds.append(Counter({name: round(n / KEYS) for name, n in costs.items() if EXCLUDED not in name}))
+    return sorted(rounds[1:], key=Counter.total)[ROUNDS // 2]
 
 
 def test_instructions_per_request(tmp_path, dev, log_result):
