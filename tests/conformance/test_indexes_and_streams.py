@@ -5,7 +5,7 @@ import time
 import pytest
 from botocore.exceptions import ClientError
 
-from harness.client import dynamodb, dynamodb_streams
+from harness.client import RawClient, dynamodb, dynamodb_streams
 from harness.wait import eventually
 
 ACTIVE_SECONDS = 20
@@ -61,6 +61,16 @@ def query_values(client, table, name, key, value, column="a"):
 @pytest.fixture
 def client(dev):
     return dynamodb(dev().url)
+
+
+def test_a_global_index_has_every_write_at_once(dev):
+    node = dev("--shared-db")
+    create_table(node.client(), "fresh", "ab", "a", GlobalSecondaryIndexes=[index("by_b", "b")])
+    raw = RawClient(node.address)
+    for number in map(str, range(500)):
+        raw.call("PutItem", TableName="fresh", Item=strings(a=number, b=number))
+        read = raw.call("Query", TableName="fresh", IndexName="by_b", KeyConditionExpression="b = :b", ExpressionAttributeValues={":b": {"S": number}})
+        assert read["Count"] == 1, f"the index lacks write {number}"
 
 
 def test_local_index_supports_consistent_reads(client):

@@ -626,15 +626,11 @@ impl Database for Client {
     async fn wait_for_indexes(&self, table: u64, deadline: Instant) {
         let deadline = deadline.min(Instant::now() + INDEX_WAIT_TIMEOUT);
         while self.waits_for_indexes && Instant::now() < deadline {
-            {
-                let view = self.mailboxes.view.load();
-                let mut groups = view.state.groups_of(table);
-                if groups.all(|g| {
-                    view.read_delegate(g.group())
-                        .is_none_or(|t| t.indexes_caught_up())
-                }) {
-                    return;
-                }
+            // The only reactor runs the closure between two steps, when the entries that it has
+            // applied are in the engine.
+            let lagging = self.mailboxes.inspect(move |it| it.has_index_lag(table));
+            if tokio::time::timeout_at(deadline.into(), lagging).await == Ok(vec![false]) {
+                return;
             }
             tokio::time::sleep(INDEX_POLL_INTERVAL).await;
         }

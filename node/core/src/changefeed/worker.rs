@@ -380,8 +380,6 @@ impl ChangefeedWorker {
         }
         self.resume_waiting_tasks(cx);
         self.start_jobs(cx, id.group);
-        let has_index_lag = self.has_index_lag(cx, id.group);
-        cx.publish_read_delegate(id.group, has_index_lag);
     }
 
     /// Fails a task's current read, so that it is retried.

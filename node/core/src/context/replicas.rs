@@ -332,7 +332,7 @@ impl Context {
     }
 
     /// Publishes the read delegate: the state that readers outside the reactor may rely on.
-    pub fn publish_read_delegate(&mut self, id: GroupId, has_index_lag: bool) {
+    pub fn publish_read_delegate(&mut self, id: GroupId) {
         let Some(replica) = self.replicas.get_mut(&id) else {
             return;
         };
@@ -349,7 +349,6 @@ impl Context {
         };
         let guarded = partition.has_intents() || replica.guarded_at == Some(self.steps);
         delegate.set_needs_reactor(guarded);
-        delegate.set_indexes_behind(has_index_lag);
         // A reader that does not know yet that the table was deleted must not find it empty,
         // because another table of the same name may exist.
         delegate.set_range(if partition.is_emptied() {

@@ -33,8 +33,6 @@ pub struct ReadDelegate {
     /// Strong reads must go through the reactor despite the lease, because the storage engine may
     /// lack writes that are visible elsewhere.
     needs_reactor: AtomicBool,
-    /// A global index may lack some of this partition's writes.
-    indexes_behind: AtomicBool,
     /// A proxy caches the partition's rows, so the reactor reports the rows that it changes.
     is_watched: AtomicBool,
     /// The load on the local replica.
@@ -91,12 +89,6 @@ impl ReadDelegate {
         self.generation.load(Ordering::Acquire) == guard.0
     }
 
-    /// Whether the global indexes contain all of this partition's writes. Meaningful only on the
-    /// leader.
-    pub fn indexes_caught_up(&self) -> bool {
-        !self.indexes_behind.load(Ordering::Acquire)
-    }
-
     pub fn leader(&self) -> Option<NodeId> {
         Some(self.leader.load(Ordering::Relaxed))
             .filter(|&id| id > 0)
@@ -134,10 +126,6 @@ impl ReadDelegate {
 
     pub(crate) fn set_needs_reactor(&self, needs_reactor: bool) {
         self.needs_reactor.store(needs_reactor, Ordering::Release);
-    }
-
-    pub(crate) fn set_indexes_behind(&self, indexes_behind: bool) {
-        self.indexes_behind.store(indexes_behind, Ordering::Release);
     }
 
     pub(crate) fn set_caught_up_at(&self, at: u64) {

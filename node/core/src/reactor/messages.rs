@@ -46,13 +46,7 @@ impl Reactor {
                 heartbeats,
             }) => {
                 self.cx.note_clock(from, wall_ms, heartbeats.echo);
-                on_heartbeats(
-                    &mut self.cx,
-                    &mut self.lifecycle,
-                    &self.changefeed,
-                    from,
-                    heartbeats,
-                );
+                on_heartbeats(&mut self.cx, &mut self.lifecycle, from, heartbeats);
             }
             Ok(Frame::Message { wall_ms, kind }) => {
                 self.cx.note_clock(from, wall_ms, 0);
@@ -100,9 +94,7 @@ impl Reactor {
             PeerMessage::FollowerLeaseRequest(request) => {
                 on_lease_request(&mut self.cx, from, &request)
             }
-            PeerMessage::FollowerLeaseGrant(grant) => {
-                on_lease_grant(&mut self.cx, &self.changefeed, &grant)
-            }
+            PeerMessage::FollowerLeaseGrant(grant) => on_lease_grant(&mut self.cx, &grant),
             PeerMessage::Backpressure(message) => {
                 on_backpressure(&mut self.cx, GroupId(message.group))
             }

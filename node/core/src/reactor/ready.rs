@@ -44,8 +44,7 @@ impl Reactor {
         self.cx.update_tick_sets(id);
         self.changefeed.start_jobs(&mut self.cx, id);
         self.regions.on_applied(&mut self.cx, id);
-        let has_index_lag = self.changefeed.has_index_lag(&self.cx, id);
-        self.cx.publish_read_delegate(id, has_index_lag);
+        self.cx.publish_read_delegate(id);
     }
 
     /// Lets a partition propose the writes whose records have arrived in this step. The group does

@@ -29,6 +29,12 @@ impl Reactor {
         self.cx.clock_offsets()
     }
 
+    /// Whether a global index may lack writes to the partitions of `table` that this reactor leads.
+    pub fn has_index_lag(&self, table: u64) -> bool {
+        let mut groups = self.cx.view.state.groups_of(table);
+        groups.any(|group| self.changefeed.has_index_lag(&self.cx, group.group()))
+    }
+
     /// The current metadata view.
     pub fn view(&self) -> &Arc<View> {
         &self.cx.view

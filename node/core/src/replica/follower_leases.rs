@@ -12,7 +12,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::changefeed::ChangefeedWorker;
 use crate::context::Context;
 use crate::context::io::Lane;
 use crate::ids::{GroupId, NodeId};
@@ -128,12 +127,11 @@ pub fn on_lease_request(cx: &mut Context, from: NodeId, request: &FollowerLeaseR
     }
 }
 
-pub fn on_lease_grant(cx: &mut Context, changefeed: &ChangefeedWorker, grant: &FollowerLeaseGrant) {
+pub fn on_lease_grant(cx: &mut Context, grant: &FollowerLeaseGrant) {
     let id = GroupId(grant.group);
     if let Some(replica) = cx.replicas.get_mut(&id) {
         replica.group.accept_follower_lease(grant);
-        let has_index_lag = changefeed.has_index_lag(cx, id);
-        cx.publish_read_delegate(id, has_index_lag);
+        cx.publish_read_delegate(id);
     }
 }
 

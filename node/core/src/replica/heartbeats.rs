@@ -14,7 +14,6 @@
 use std::collections::BTreeMap;
 
 use super::lifecycle::Lifecycle;
-use crate::changefeed::ChangefeedWorker;
 use crate::consensus::Tick;
 use crate::context::Context;
 use crate::context::io::{Lane, Output};
@@ -73,13 +72,7 @@ fn send_heartbeats(cx: &mut Context, heartbeats: BTreeMap<NodeId, Vec<Heartbeat>
 }
 
 /// Handles the heartbeats of quiesced leaders, or the responses to this node's heartbeats.
-pub fn on_heartbeats(
-    cx: &mut Context,
-    lifecycle: &mut Lifecycle,
-    changefeed: &ChangefeedWorker,
-    from: NodeId,
-    frame: Heartbeats,
-) {
+pub fn on_heartbeats(cx: &mut Context, lifecycle: &mut Lifecycle, from: NodeId, frame: Heartbeats) {
     let Heartbeats {
         sent_at,
         echo,
@@ -111,8 +104,7 @@ pub fn on_heartbeats(
         };
         cx.counts.heartbeats += 1;
         if needs_publish {
-            let has_index_lag = changefeed.has_index_lag(cx, heartbeat.group);
-            cx.publish_read_delegate(heartbeat.group, has_index_lag);
+            cx.publish_read_delegate(heartbeat.group);
         }
         if sent_at > 0 {
             responses.push(&heartbeat.response());
