@@ -1,6 +1,5 @@
 """Violates each constraint in the service model, one at a time, and expects DynamoDB's error.
 
-DynamoDB Local is not a reference here, because it has its own messages for invalid shapes.
 `differences/constraints.json` lists the responses that differ from what the model predicts, each
 with a rule, a request and a source. The test fails for an unlisted difference and for an obsolete
 entry.

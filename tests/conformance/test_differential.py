@@ -1,33 +1,35 @@
-"""Sends the same requests to `kv-node dev` and DynamoDB Local, and compares the responses.
+"""Sends the same requests to `kv-node dev` and to dynoxide, and compares the responses.
 
-`differences/responses.json` lists the known differences, each with a rule, a request, both
-responses and a source. The test fails for an unlisted difference and for an obsolete entry. Random
-requests avoid the cases in `differences/random_requests.json`.
+dynoxide is an independent implementation, but not an authority. `differences/dynoxide.toml` lists
+the known differences with their sources. The tests fail for any other difference.
 """
 
 import itertools
 import json
 import os
+import re
+import tomllib
 from pathlib import Path
 
 import pytest
-from support.responses import empty_table, full_response, is_same_error_as_cancellation, normalized_response, sort_sets, to_json
+import test_limits
+from support import limits
 from support.cases import ITEM, TABLE, cases
-from harness.dynamodb_local import Local
+from support.error_pairs import singles
 from support.random_indexes import Indexed
 from support.random_legacy import Legacy
 from support.random_requests import Requests
 from support.random_statements import Statements
 from support.random_transactions import Transactions
+from support.responses import create_tables, empty_table, full_response, normalized_response, outcome, sort_sets, to_json
 from support.statements import ITEMS, STATEMENTS
 from support.streams import Stream
-from harness.client import ApiError, RawClient
-from harness.dev import Dev
+from harness.client import RawClient
+from harness.dynoxide import Dynoxide
 
-KNOWN = Path(__file__).parent / "differences" / "responses.json"
-EXCLUDED = Path(__file__).parent / "differences" / "random_requests.json"
+pytestmark = pytest.mark.part("differential")
 
-
+KNOWN = tomllib.loads((Path(__file__).parent / "differences" / "dynoxide.toml").read_text())["difference"]
 #: The request generator and the number of sequences for each family.
 FAMILIES = {
     "items": (Requests, 12),
@@ -40,89 +42,87 @@ REQUESTS = 50
 TABLES = {table["TableName"]: table for generator, _ in FAMILIES.values() for table in generator.TABLES}
 
 
-@pytest.fixture(scope="module")
-def running_servers(tmp_path_factory):
-    """Both servers, with all tables. They are shared because starting them is slow."""
-    folder = tmp_path_factory.mktemp("servers")
-    node, local = Dev(folder), Local(folder)
-    both = [RawClient(node.address), RawClient(local.address)]
+@pytest.fixture
+def servers(dev, tmp_path):
+    """ringkv and dynoxide, with empty tables."""
+    both = [RawClient(server.address, seconds=30) for server in (dev(), Dynoxide(tmp_path))]
     for server in both:
-        for table in TABLES.values():
-            server.call("CreateTable", **table)
+        create_tables(server, [*TABLES.values(), *limits.TABLES])
     yield both
     for server in both:
         server.close()
-    node.kill()
-    local.process.close()
 
 
-@pytest.fixture
-def servers(running_servers):
-    """Both servers, with empty tables and fresh connections."""
-    for server in running_servers:
-        server.close()
-        for table in TABLES.values():
-            empty_table(server, table)
-    return running_servers
+def matches(entry, **values):
+    return all(re.search(entry.get(name, ""), to_json(value).replace('"', "")) for name, value in values.items())
 
 
-def test_responses_match_dynamodb_local(servers, log_result):
-    ours, local = servers
-    known = {json.dumps(entry["request"], sort_keys=True): entry for entry in json.loads(KNOWN.read_text())}
-    mismatches, seen, count = [], set(), 0
+def align_items(servers):
+    """Gives dynoxide the items of ringkv, in each table in which they differ."""
+    for name, table in TABLES.items():
+        ours, theirs = (sorted(sort_sets(server.call("Scan", TableName=name)["Items"]), key=to_json) for server in servers)
+        if ours != theirs:
+            empty_table(servers[1], table)
+            for item in ours:
+                servers[1].call("PutItem", TableName=name, Item=item)
+
+
+def difference(servers, send, operation, parameters, *options):
+    """Sends a request to both servers. Returns their responses if they differ in an unknown way."""
+    request, ours = [operation, parameters], send(servers[0], operation, parameters, *options)
+    known = [entry for entry in KNOWN if matches(entry, ours=ours, request=request)]
+    if any("theirs" not in entry for entry in known):
+        return None
+    theirs = send(servers[1], operation, parameters, *options)
+    if ours == theirs:
+        return None
+    if any(matches(entry, theirs=theirs) for entry in known):
+        align_items(servers)
+        return None
+    return {"ours": ours, "theirs": theirs, "request": request}
+
+
+def assert_no_differences(results):
+    found = [one for one in results if one]
+    report = "\n".join(json.dumps(one)[:3000] for one in found[:10])
+    assert not found, f"{len(found)} of {len(results)} differ:\n{report}"
+
+
+def test_fixed_requests_match(servers):
+    results = []
     for operation, parameters in cases():
         if operation != "DeleteItem":
             for server in servers:
                 server.call("PutItem", TableName=TABLE["TableName"], Item=ITEM)
-        our_response, local_response = (normalized_response(server, operation, {"TableName": TABLE["TableName"]} | parameters)[:2] for server in (ours, local))
-        request = [operation, {name: value for name, value in parameters.items() if name != "Item"}]
-        key, count = json.dumps(request, sort_keys=True), count + 1
-        if key in known:
-            entry = known[key]
-            seen.add(key)
-            if [entry["ours"], entry["local"]] != [our_response, local_response]:
-                mismatches.append({"request": request, "ours": our_response, "local": local_response, "was": entry["rule"]})
-        elif our_response != local_response:
-            mismatches.append({"request": request, "ours": our_response, "local": local_response})
-    obsolete = [entry["rule"] for key, entry in known.items() if key not in seen]
-    report = "\n".join(json.dumps(one) for one in mismatches[:20])
-    assert not mismatches, f"{len(mismatches)} of {count} responses have unlisted differences:\n{report}"
-    assert not obsolete, f"differences that are no longer seen: {obsolete}"
-    log_result(f"{count} requests to both, {len(known)} known differences")
+        results.append(difference(servers, normalized_response, operation, {"TableName": TABLE["TableName"]} | parameters))
+    assert_no_differences(results)
 
 
-def execute(server, statement):
-    """Returns the response to a statement. Items are sorted unless it names a partition key."""
-    try:
-        response = sort_sets(server.call("ExecuteStatement", Statement=statement))
-    except ApiError as error:
-        return [error.name, error.message]
-    response.pop("ConsumedCapacity", None)
-    if "p = " not in statement:
-        response["Items"].sort(key=lambda item: json.dumps(item, sort_keys=True))
-    return ["ok", response]
-
-
-def test_statements_match_dynamodb_local(servers, log_result):
-    mismatches = []
+def test_statements_match(servers):
+    results = []
     for statement in STATEMENTS:
         for server in servers:
-            for item in server.call("Scan", TableName=TABLE["TableName"])["Items"]:
-                server.call("DeleteItem", TableName=TABLE["TableName"], Key={name: item[name] for name in ("p", "r")})
+            empty_table(server, TABLE)
             for item in ITEMS:
                 server.call("PutItem", TableName=TABLE["TableName"], Item=item)
-        ours, local = (execute(server, statement) for server in servers)
-        if ours != local:
-            mismatches.append({"statement": statement, "ours": ours, "local": local})
-    report = "\n".join(json.dumps(one) for one in mismatches)
-    assert not mismatches, f"{len(mismatches)} of {len(STATEMENTS)} responses differ:\n{report}"
-    log_result(f"{len(STATEMENTS)} statements to both")
+        results.append(difference(servers, full_response, "ExecuteStatement", {"Statement": statement}, ... if "p = " in statement else None))
+    assert_no_differences(results)
 
 
-def families():
-    """Returns all families, or only the one that E2E_FAMILY names."""
-    only = os.environ.get("E2E_FAMILY")
-    return {only: FAMILIES[only]} if only else FAMILIES
+def test_errors_match(servers):
+    """Pairs of errors are not compared, because dynoxide finds many errors only when it reads."""
+    for server in servers:
+        server.call("PutItem", TableName=TABLE["TableName"], Item=ITEM)
+    assert_no_differences([difference(servers, outcome, operation, parameters) for operation, _, parameters in singles()])
+
+
+def test_limits_match(servers):
+    """The cases in `differences/limits.json` are left out, because they have their own sources."""
+    recorded = [entry["request"] for entry in json.loads(test_limits.KNOWN.read_text())]
+    assert_no_differences(
+        [difference(servers, outcome, operation, parameters) for name, operation, parameters, _ in limits.cases() if [operation, name] not in recorded]
+    )
+    test_limits.test_batch_get_stops_at_16_mib(servers[1])
 
 
 def seeds(count):
@@ -131,57 +131,33 @@ def seeds(count):
     return range(int(first), int(last or first) + 1) if first else range(1, count + 1)
 
 
-def is_known_difference(operation, ours, local, known):
-    """Returns whether both servers failed, and so changed nothing, with a known pair of errors."""
-    both_failed = all(isinstance(kind, str) and kind != "ok" for kind in (ours[0], local[0]))
-    return both_failed and (to_json([operation, ours, local]) in known or is_same_error_as_cancellation(ours, local))
-
-
-def first_difference(servers, requests, streams, known):
+def first_difference(servers, requests, streams):
     """Returns the first difference in a sequence's responses or stream records, or None."""
-    for number in range(REQUESTS):
+    for _ in range(REQUESTS):
         operation, parameters = requests.next_request()
-        ours, local = (full_response(server, operation, parameters, requests.order_by) for server in servers)
-        if ours != local and not is_known_difference(operation, ours, local, known):
-            return {"number": number, "request": [operation, parameters], "ours": ours, "local": local}
+        found = difference(servers, full_response, operation, parameters, requests.order_by)
+        if found:
+            return found
     for table, pair in streams.items():
-        ours, local = (stream.read(limit=3) for stream in pair)
-        for key in sorted(ours | local):
-            if ours.get(key) != local.get(key):
-                return {"stream": table, "item": key, "ours": ours.get(key), "local": local.get(key)}
+        ours, theirs = (stream.read(limit=3) for stream in pair)
+        for key in sorted(ours | theirs):
+            if ours.get(key) != theirs.get(key):
+                return {"stream": table, "item": key, "ours": ours.get(key), "theirs": theirs.get(key)}
     return None
 
 
-def test_cases_excluded_from_random_requests_differ_as_listed(servers):
-    mismatches = []
-    for entry in json.loads(EXCLUDED.read_text()):
+@pytest.mark.parametrize("family", FAMILIES)
+def test_random_requests_match(servers, family, log_result):
+    (generator, sequences), results = FAMILIES[family], []
+    streamed = [table["TableName"] for table in generator.TABLES if "StreamSpecification" in table]
+    streams = {name: [Stream(server, name) for server in servers] for name in streamed}
+    for seed in seeds(sequences):
         for server in servers:
-            for table in TABLES.values():
+            for table in generator.TABLES:
                 empty_table(server, table)
-            for operation, parameters in entry.get("before", []):
-                server.call(operation, **parameters)
-        responses = [full_response(server, *entry["request"], ...) for server in servers]
-        if responses != [entry["ours"], entry["local"]]:
-            mismatches.append({"rule": entry["rule"], "request": entry["request"], "ours": responses[0], "local": responses[1]})
-    report = "\n".join(json.dumps(one) for one in mismatches)
-    assert not mismatches, f"{len(mismatches)} responses are not as listed:\n{report}"
-
-
-def test_random_requests_match_dynamodb_local(servers, log_result):
-    known = {to_json([entry["request"][0], entry["ours"], entry["local"]]) for entry in json.loads(EXCLUDED.read_text())}
-    mismatches, count = [], 0
-    for family, (generator, sequences) in families().items():
-        streamed = [table["TableName"] for table in generator.TABLES if "StreamSpecification" in table]
-        streams = {name: [Stream(server, name) for server in servers] for name in streamed}
-        for seed in seeds(sequences):
-            for server in servers:
-                for table in generator.TABLES:
-                    empty_table(server, table)
-            for stream in itertools.chain(*streams.values()):
-                stream.read(limit=1000)
-            found, count = first_difference(servers, generator(seed), streams, known), count + REQUESTS
-            if found:
-                mismatches.append({"family": family, "seed": seed} | found)
-    report = "\n".join(json.dumps(one) for one in mismatches[:10])
-    assert not mismatches, f"{len(mismatches)} sequences differ; E2E_SEED=… replays one:\n{report}"
-    log_result(f"{count} random requests to both")
+        for stream in itertools.chain(*streams.values()):
+            stream.read(limit=1000)
+        found = first_difference(servers, generator(seed), streams)
+        results.append(found and {"E2E_SEED": seed} | found)
+    assert_no_differences(results)
+    log_result(f"{len(results) * REQUESTS} random requests")

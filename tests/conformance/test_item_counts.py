@@ -1,13 +1,8 @@
-"""`ItemCount` and the sizes in DescribeTable are exact, also for indexes.
-
-DynamoDB Local also counts items exactly, but its index sizes include attributes that are not
-projected.
-"""
+"""`ItemCount` and the sizes in DescribeTable are exact, also for indexes."""
 
 import random
 
-import pytest
-from harness.dynamodb_local import Local
+from support.responses import create_tables
 from harness.client import RawClient
 from harness.wait import eventually
 
@@ -30,13 +25,9 @@ TABLE = {
 }
 
 
-def describe_table(server):
-    return server.call("DescribeTable", TableName="counted")["Table"]
-
-
 def counts(server):
     """Returns (item count, bytes) by index name. The name of the table itself is ""."""
-    table = describe_table(server)
+    table = server.call("DescribeTable", TableName="counted")["Table"]
     found = {"": (table["ItemCount"], table["TableSizeBytes"])}
     for index in table["GlobalSecondaryIndexes"] + table["LocalSecondaryIndexes"]:
         found[index["IndexName"]] = (index["ItemCount"], index["IndexSizeBytes"])
@@ -49,20 +40,9 @@ def size(item):
 
 
 def scanned(server, index):
-    """Scans an index and returns (item count, bytes)."""
-    items = server.call("Scan", TableName="counted", IndexName=index)["Items"]
+    """Scans an index, or the table if `index` is "", and returns (item count, bytes)."""
+    items = server.call("Scan", TableName="counted", **({"IndexName": index} if index else {}))["Items"]
     return len(items), sum(size(item) for item in items)
-
-
-@pytest.fixture
-def servers(dev, tmp_path):
-    both = [RawClient(dev().address), RawClient(Local(tmp_path).address)]
-    for server in both:
-        server.call("CreateTable", **TABLE)
-        eventually("the table is active", lambda s=server: describe_table(s)["TableStatus"] == "ACTIVE")
-    yield both
-    for server in both:
-        server.close()
 
 
 def requests(seed):
@@ -79,33 +59,26 @@ def requests(seed):
             yield "PutItem", {"Item": key | item}
 
 
-def test_counts_match_dynamodb_local(servers):
-    ours, local = servers
-    assert counts(ours) == counts(local) == {"": (0, 0), "global": (0, 0), "keys": (0, 0), "local": (0, 0)}
+def test_counts_match_scans(dev):
+    server = RawClient(dev().address)
+    create_tables(server, [TABLE])
+    names = ("", "global", "keys", "local")
+    assert counts(server) == dict.fromkeys(names, (0, 0))
     for seed in (1, 2):
         for operation, parameters in requests(seed):
-            for server in servers:
-                server.call(operation, TableName="counted", **parameters)
-        expected = counts(local)
-        items = {name: count for name, (count, _) in expected.items()}
-
+            server.call(operation, TableName="counted", **parameters)
         # Global indexes are updated asynchronously.
-        def counts_match(expected=expected, items=items):
-            found = counts(ours)
-            exact = all(found[name] == expected[name] for name in ("", "global"))
-            return exact and {name: count for name, (count, _) in found.items()} == items
-
-        eventually(f"the counts are {expected}", counts_match, seconds=20)
-        for index in ("global", "keys", "local"):
-            assert counts(ours)[index] == scanned(ours, index), index
+        eventually(
+            lambda: f"counts that match scans, not {counts(server)}", lambda: counts(server) == {name: scanned(server, name) for name in names}, seconds=20
+        )
+    server.close()
 
 
 def test_counts_survive_a_restart(dev, tmp_path):
     options = {"data_dir": str(tmp_path / "data")}
     node = dev(**options)
     server = RawClient(node.address)
-    server.call("CreateTable", **TABLE)
-    eventually("the table is active", lambda: describe_table(server)["TableStatus"] == "ACTIVE")
+    create_tables(server, [TABLE])
     for number in range(10):
         server.call("PutItem", TableName="counted", Item={"p": {"S": "a"}, "r": {"S": str(number)}})
     before = counts(server)

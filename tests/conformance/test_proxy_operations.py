@@ -9,7 +9,12 @@ from test_compression import (
     test_rejects_invalid_compressed_body,
 )
 from test_constraints import test_constraint_violations_use_dynamodb_messages
-from test_limits import servers, test_batch_get_stops_at_16_mib, test_limits_are_enforced_with_expected_messages, test_page_boundaries_match_dynamodb_local
+from test_limits import (
+    server,
+    test_a_page_ends_with_the_item_that_reaches_1_mib,
+    test_batch_get_stops_at_16_mib,
+    test_limits_are_enforced_with_expected_messages,
+)
 from test_operations import test_supported_operations_work, test_unsupported_operations_respond_as_documented
 
 from harness.cache import Proxied

@@ -89,6 +89,7 @@ def test_search_matches_brute_force(client):
     assert search(client, "near", "by_DOT_PRODUCT", query, 1)[0] == found[1]
 
 
+@pytest.mark.part("processes")
 def test_added_index_goes_through_dynamodb_phases(client):
     create_table(client, "later")
     vectors = put_vectors(client, "later", 40)

@@ -13,7 +13,7 @@ from harness import shim
 from harness.amazon import KEY as AMAZON_KEY
 from harness.amazon import Amazon
 from harness.client import ApiError, RawClient, create_table, dynamodb, dynamodb_streams
-from harness.dynamodb_local import Local
+from harness.dynoxide import Dynoxide
 from harness.pipelines import KEY, Churn, Pipeline, Webhook, create_source, disturb, load, numbered, scan, versions
 from harness.wait import eventually
 from test_splits import split
@@ -85,9 +85,9 @@ def rides(cluster):
 
 
 @pytest.mark.part("test")
-def test_a_live_table_moves_from_dynamodb_local_and_back(dev, tmp_path, seed, log_result):
-    local, node = Local(tmp_path), dev()
-    old, new = dynamodb(local.url), node.client()
+def test_a_live_table_moves_from_another_service_and_back(dev, tmp_path, seed, log_result):
+    source, node = dev(), dev()
+    old, new = dynamodb(source.url), node.client()
     index = {"IndexName": "by-v", "KeySchema": [{"AttributeName": "v", "KeyType": "HASH"}], "Projection": {"ProjectionType": "KEYS_ONLY"}}
     old.create_table(
         TableName=TABLE,
@@ -98,9 +98,9 @@ def test_a_live_table_moves_from_dynamodb_local_and_back(dev, tmp_path, seed, lo
         StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_IMAGE"},
     )
     old.update_time_to_live(TableName=TABLE, TimeToLiveSpecification={"Enabled": True, "AttributeName": "until"})
-    load(local.url, TABLE, [EVERY_TYPE, *numbered(1000)])
-    churn = Churn(local.url, TABLE, seed, 1000)
-    pipeline = copying(tmp_path, [node.url], {"region": "us-east-1", "endpoint": local.url})
+    load(source.url, TABLE, [EVERY_TYPE, *numbered(1000)])
+    churn = Churn(source.url, TABLE, seed, 1000)
+    pipeline = from_amazon(tmp_path, [node.url], Amazon(source.url, seed, is_unreliable=False))
     worker = pipeline.start()
     worker.wait_for_state("Running", 120)
     (copied,) = new.describe_table(TableName=COPY)["Table"]["GlobalSecondaryIndexes"]
@@ -110,7 +110,7 @@ def test_a_live_table_moves_from_dynamodb_local_and_back(dev, tmp_path, seed, lo
     churn.close()
     assert fails(pipeline, f"DISABLE THE STREAM of table {TABLE} at", "cutover", "--reverse", answer="no\n") == 64
     assert has_stream(old, TABLE) and not has_stream(new, COPY)
-    log_result(f"the cut-over from DynamoDB Local took {cut_over(pipeline, '--reverse'):.1f} s")
+    log_result(f"the cut-over took {cut_over(pipeline, '--reverse'):.1f} s")
     assert versions(old, TABLE) == versions(new, COPY) and not has_stream(old, TABLE)
     assert new.describe_time_to_live(TableName=COPY)["TimeToLiveDescription"]["AttributeName"] == "until"
     assert new.get_item(TableName=COPY, Key={"id": EVERY_TYPE["id"]})["Item"].keys() == EVERY_TYPE.keys()
@@ -127,16 +127,16 @@ def test_a_live_table_moves_from_dynamodb_local_and_back(dev, tmp_path, seed, lo
     fails(pipeline, "cut over already", "cutover", "--yes", "--reverse")
 
 
-def test_a_copy_from_dynamodb_local_survives_faults(dev, tmp_path, seed):
-    local, node = Local(tmp_path), dev()
-    create_source(dynamodb(local.url), TABLE)
-    load(local.url, TABLE, numbered(3000, 400))
-    churn = Churn(local.url, TABLE, seed, 3000)
-    pipeline = copying(tmp_path, [node.url], {"region": "us-east-1", "endpoint": local.url}, readUnitsPerSecond=20)
+def test_a_copy_from_dynoxide_survives_faults(dev, tmp_path, seed):
+    source, node = Dynoxide(tmp_path), dev()
+    create_source(dynamodb(source.url), TABLE)
+    load(source.url, TABLE, numbered(3000, 400))
+    churn = Churn(source.url, TABLE, seed, 3000)
+    pipeline = copying(tmp_path, [node.url], {"region": "us-east-1", "endpoint": source.url}, readUnitsPerSecond=20)
     disturb(pipeline, churn)
     churn.close()
-    cut_over(pipeline)
-    assert versions(dynamodb(local.url), TABLE) == versions(node.client(), COPY)
+    # A cut-over is not possible, because dynoxide lists its open shard with an end.
+    wait_until_equal(dynamodb(source.url), node.client())
 
 
 def test_a_copy_from_an_unreliable_service_survives_faults_and_splits(rides, dev, tmp_path, seed):

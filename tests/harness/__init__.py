@@ -1,7 +1,7 @@
 """Real processes, clients and file systems for the Python tests.
 
 - Programs: `binaries`, `process`, `dev` (one node), `cluster` (a local cluster) and `regions`
-  (paired clusters). `dynamodb_local` is an independent server of the same API.
+  (paired clusters). `dynoxide` is an independent server of the same API.
 - Clients: `client` (boto3 and raw HTTP), `grpc` and `suites` (SDK tests in other languages).
 - Backups: `s3` (an S3 server), `backups` (requests and waits) and `ledger` (checked transfers).
 - Pipelines: `pipelines` (workers, a webhook and a model), `kafka` (a broker), `mirrors`

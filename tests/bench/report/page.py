@@ -30,7 +30,7 @@ PARTS = [part for parts in SECTIONS.values() for part in parts]
 MAIN = "cluster"
 README_PLOT = re.compile(r"(?<=<!-- begin: benchmark plot -->\n).*?(?=<!-- end: benchmark)", re.S)
 #: The rows of other systems contain one of these names.
-RIVALS = ("etcd", "DynamoDB Local", "constant handler")
+RIVALS = ("etcd", "constant handler")
 #: From this percentage of CPU steal time, latencies mostly reflect the hypervisor.
 STOLEN_PERCENT = 5
 

@@ -1,7 +1,6 @@
 """Stores the results of one benchmark, with the machine and the versions that produced them.
 
 Usage: record.py RESULTS OUTPUT --command COMMAND --seconds N --data DIR [--etcd PROGRAM]
-                 [--dynamodb-local DIR]
 """
 
 import argparse
@@ -40,16 +39,12 @@ def commit():
     return output("git", "rev-parse", "--short", "HEAD") + (" with changes" if is_changed else "")
 
 
-def versions(etcd, dynamodb_local):
+def versions(etcd):
     workspace = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]
     found = [f"ringkv {workspace['package']['version']}"]
     found.append(f"Rust {output('rustc', '--version').split()[1]}")
     if etcd:
         found.append(f"etcd {output(etcd, '--version').split()[2]}")
-    if dynamodb_local:
-        # scripts/baselines names the directory after the version.
-        found.append(f"DynamoDB Local {dynamodb_local.name}")
-        found.append(f"Java {output('java', '--version').split()[1]}")
     return found
 
 
@@ -61,7 +56,6 @@ def main():
     parser.add_argument("--seconds", required=True, type=int)
     parser.add_argument("--data", required=True)
     parser.add_argument("--etcd")
-    parser.add_argument("--dynamodb-local", type=Path)
     parser.add_argument("--seaweedfs", help="ignored, because it is not compared with ringkv")
     arguments = parser.parse_args()
     results = json.loads(arguments.results.read_text()) | {
@@ -70,7 +64,7 @@ def main():
         "date": datetime.date.today().isoformat(),
         "machine": machine(arguments.data),
         "seconds": arguments.seconds,
-        "versions": versions(arguments.etcd, arguments.dynamodb_local),
+        "versions": versions(arguments.etcd),
     }
     arguments.output.parent.mkdir(parents=True, exist_ok=True)
     arguments.output.write_text(json.dumps(results, indent=1, ensure_ascii=False) + "\n")

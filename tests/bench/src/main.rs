@@ -4,7 +4,7 @@
 //! every response is checked, and results are medians of three runs. The server's CPU time per
 //! request is reported next to the throughput, because the load generator shares the cores.
 //!
-//! - [`cases`]: the benchmarks, including the comparisons with DynamoDB Local and etcd.
+//! - [`cases`]: the benchmarks, including the comparisons with etcd.
 //! - [`process`]: starts servers and measures their CPU time and memory.
 //! - [`cgroup`]: limits the CPU time and the memory of servers.
 //! - [`clients`]: clients for the DynamoDB API and for etcd.
@@ -58,7 +58,7 @@ enum Command {
 enum Part {
     /// Strong GetItem of 1 KB on one node, against the constant handler.
     Get,
-    /// Durable PutItem of 1 KB on one node, against DynamoDB Local on disk.
+    /// Durable PutItem of 1 KB on one node.
     Put,
     /// Three nodes: durable puts and linearizable reads of 100 B and 1 KB, against etcd.
     Cluster,
@@ -108,7 +108,7 @@ enum Part {
     Heat,
     /// A snapshot of 1 GiB to a new node, against a plain stream.
     Snapshot,
-    /// Query of 100 items of 1 KB on one node, against DynamoDB Local on disk.
+    /// Query of 100 items of 1 KB on one node, against the constant handler.
     Query,
     /// The cost that two global indexes add to a put.
     Indexes,
@@ -204,9 +204,6 @@ pub struct Setup {
     /// The directory that contains kv-node, kv-operator and sim.
     #[arg(long)]
     bin: PathBuf,
-    /// The directory that contains DynamoDB Local's jars.
-    #[arg(long)]
-    dynamodb_local: Option<PathBuf>,
     /// The etcd binary.
     #[arg(long)]
     etcd: Option<PathBuf>,

@@ -211,6 +211,9 @@ CAPACITY = ["ReturnConsumedCapacity of no kind"]
 #: The order within a stage is unspecified. DynamoDB checks the shape of the request, mutually
 #: exclusive parameters, values, rules specific to the operation, placeholders, expressions, unused
 #: placeholders, and finally what depends on the table's key schema and indexes.
+#: The source is dynalite, whose tests pass against DynamoDB: `checkValidations` and
+#: `validateExpressions` in validations/index.js, each operation's file in validations/ and
+#: actions/, `validateKey` in db/index.js, and test/query.js.
 ORDER = {
     "PutItem": [
         CAPACITY,

@@ -336,8 +336,3 @@ def tables():
 def cases():
     for group in (items, numbers, batches, transactions, expressions, tables):
         yield from group()
-
-
-def pages():
-    """Yields (item bytes, item count). A query page ends with the item that reaches 1 MiB."""
-    yield from ((ITEM_BYTES, 8), (104_857, 21), (104_858, 21), (131_072, 20), (10_000, 120))

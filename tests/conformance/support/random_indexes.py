@@ -91,9 +91,10 @@ class Indexed(Requests):
         value = self.valid_key_value(first)
         text = f"{self.attribute(first)} = {self.placeholder(value)}"
         if others and self.chance(45):
-            # No limit here. If the limit is reached at the end of the key range, DynamoDB returns a
-            # last key, but DynamoDB Local does not.
-            return {"KeyConditionExpression": f"{text} AND {self.range_condition(others[0], may_be_invalid)}"}
+            text += f" AND {self.range_condition(others[0], may_be_invalid)}"
+            if not name:
+                # No limit here, for the reason in `Requests.next_request`.
+                return {"KeyConditionExpression": text}
         limit = {"Limit": self.random.randrange(1, 5)} if self.chance(50) else {}
         if not name and self.chance(20):
             limit["ExclusiveStartKey"] = {"p": value, "r": self.valid_key_value("r")} | (

@@ -7,6 +7,7 @@ from support.cases import TABLE
 from support.random_requests import ATTRIBUTES, HASHES, Requests
 
 #: The number of values that each operator takes, and their allowed types (None means any).
+#: `NOT_CONTAINS` is only in `support.cases`, because dynoxide differs for a missing attribute.
 OPERATORS = {
     "EQ": (1, None),
     "NE": (1, None),
@@ -15,7 +16,6 @@ OPERATORS = {
     "GT": (1, "SNB"),
     "GE": (1, "SNB"),
     "CONTAINS": (1, "SNB"),
-    "NOT_CONTAINS": (1, "SNB"),
     "BEGINS_WITH": (1, "SB"),
     "IN": (2, "SNB"),
     "BETWEEN": (2, None),
@@ -59,7 +59,7 @@ class Legacy(Requests):
             return {"Exists": True}
         return self.comparison(is_invalid)
 
-    def updates(self, may_be_wrong):
+    def updates(self):
         """Returns `AttributeUpdates` of which at most one is invalid, for this item or for any."""
         first, second, third = self.random.sample(ATTRIBUTES, 3)
         changes = {first: {"Value": self.value()} | ({"Action": "PUT"} if self.chance(50) else {})}
@@ -70,7 +70,7 @@ class Legacy(Requests):
             changes[third] = {"Action": "ADD", "Value": self.value(kinds=("N", "NS", "SS"))}
         elif kind == 1:
             changes[third] = {"Action": "DELETE", "Value": self.value(kinds=("NS", "SS"))}
-        elif kind == 2 and may_be_wrong:
+        elif kind == 2:
             changes[third] = {"Action": self.random.choice(["ADD", "DELETE", "PUT"])} | ({"Value": self.value()} if self.chance(50) else {})
         return changes
 
@@ -95,9 +95,7 @@ class Legacy(Requests):
             parameters["Expected"], joined = self.conditions(self.expected)
             parameters |= joined
         if operation == "UpdateItem":
-            # DynamoDB Local evaluates the condition before it validates the updates.
-            updates = self.updates(may_be_wrong="Expected" not in parameters)
-            parameters |= {"AttributeUpdates": updates, "ReturnValues": self.random.choice("ALL_OLD ALL_NEW UPDATED_OLD UPDATED_NEW".split())}
+            parameters |= {"AttributeUpdates": self.updates(), "ReturnValues": self.random.choice("ALL_OLD ALL_NEW UPDATED_OLD UPDATED_NEW".split())}
         if operation in ("GetItem", "Query", "Scan"):
             parameters["ConsistentRead"] = True
             if self.chance(30):

@@ -1,9 +1,9 @@
 """Random item requests that are valid or nearly so. The same seed produces the same requests.
 
-The generator avoids cases in which DynamoDB Local is known to differ from DynamoDB, or in which the
-order of two errors is unspecified: keys that do not match the schema, numbers that are not in their
-shortest form, updates of a new item that set nothing, overlapping paths, `ADD` together with
-`DELETE`, and binary bounds of `BETWEEN`.
+The generator avoids cases in which implementations differ, or in which the order of two errors is
+unspecified: keys that do not match the schema, numbers that are not in their shortest form, updates
+of a new item that set nothing, overlapping paths, `ADD` together with `DELETE`, and binary bounds
+of `BETWEEN`.
 """
 
 import random
@@ -192,7 +192,8 @@ class Requests:
                 condition += f" AND r {self.random.choice(['=', '<', '<=', '>', '>='])} :r"
             else:
                 # Set a limit only without a sort key condition. If the limit is reached at the end
-                # of the key range, DynamoDB returns a last key, but DynamoDB Local does not.
+                # of the key range, dynoxide returns a last key, but ringkv does not (see
+                # `last_row` in node/dynamo/src/operations/target.rs).
                 parameters |= {"Limit": self.random.randrange(1, 4)} if self.chance(50) else {}
             parameters["KeyConditionExpression"] = condition
             parameters["ScanIndexForward"] = self.chance(50)

@@ -79,8 +79,7 @@ class Statements(Indexed):
     def select(self):
         index = self.random.choice(list(KEYS))
         columns = self.projection(projected(index)) if self.chance(40) else "*"
-        # DynamoDB Local fails if a filter uses the keys of an index, and it fetches attributes that
-        # are not projected from the table.
+        # The filter avoids the keys of an index, because dynoxide turns it into key conditions.
         self.paths = filter_paths(index) if index else PATHS
         text = f'SELECT {columns} FROM "{NAME}"' + (f'."{index}"' if index else "") + self.selection(index)
         self.paths = PATHS
@@ -95,10 +94,9 @@ class Statements(Indexed):
         text = f" WHERE {first} = {self.literal(first)}"
         for name in second:
             if self.chance(40):
-                # DynamoDB Local splits `<>` into two queries, which produces more pages.
-                text += f" AND {name} {self.random.choice([one for one in COMPARISONS if one != '<>'])} {self.literal(name)}"
-        # DynamoDB Local also fails on `DESC`, and on ORDER BY together with a negation.
-        return f"{text} ORDER BY {second[0]} ASC" if second and self.chance(30) else text + self.extra_condition(35)
+                text += f" AND {name} {self.random.choice(COMPARISONS)} {self.literal(name)}"
+        text += self.extra_condition(35)
+        return f"{text} ORDER BY {second[0]} {self.random.choice(['ASC', 'DESC'])}" if second and self.chance(30) else text
 
     def get(self):
         return f'SELECT {self.random.choice(["*", "n", "s, m", "m.x, l[0]"])} FROM "{NAME}" WHERE {self.full_key()}'

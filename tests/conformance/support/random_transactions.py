@@ -17,6 +17,18 @@ class Transactions(Requests):
         super().__init__(seed)
         self.seed, self.tokens = seed, []
 
+    # Every write changes its item. Otherwise dynoxide would write a stream record, which DynamoDB
+    # does not (developer guide, "Change data capture for DynamoDB Streams").
+
+    def nonce(self):
+        return {"N": str(self.random.getrandbits(60))}
+
+    def item(self):
+        return super().item() | {"nonce": self.nonce()}
+
+    def update(self):
+        return super().update().replace("SET ", f"SET nonce = {self.placeholder(self.nonce())}, ")
+
     def next_request(self):
         operation = self.random.choice(OPERATIONS.split())
         self.order_by = None
@@ -41,8 +53,8 @@ class Transactions(Requests):
     def get(self, name, key):
         part = {"TableName": name, "Key": key}
         if self.chance(30):
-            # Project the key too, because DynamoDB Local returns an empty item if nothing matches.
-            part["ProjectionExpression"] = ", ".join(self.attribute(name) for name in ["p", *self.random.sample("n s l m flag".split(), 2)])
+            # Project the key too, because dynoxide returns it even if it is not projected.
+            part["ProjectionExpression"] = ", ".join(self.attribute(name) for name in ["p", "r", *self.random.sample("n s l m flag".split(), 2)])
         return self.placeholders(part)
 
     def write(self, kind, name, key):

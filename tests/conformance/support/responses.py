@@ -5,14 +5,12 @@ import json
 import re
 
 from harness.client import ApiError
+from harness.wait import eventually
 
 #: No paginated read in the tests has more pages than this.
 PAGES_MAX = 60
-#: Maps cancellation reasons that DynamoDB Local words differently to those of DynamoDB.
-REASONS = {
-    ("ConditionalCheckFailed", "The conditional request failed."): ("ConditionalCheckFailed", "The conditional request failed"),
-    ("ValidationError", "Duplicate primary key exists in table"): ("DuplicateItem", "Duplicate primary key exists in table"),
-}
+#: `outcome` removes the value from a message that is longer than this.
+SHOWN_MAX = 300
 
 
 def to_json(value):
@@ -26,11 +24,6 @@ def sort_sets(value):
     return [sort_sets(member) for member in value] if isinstance(value, list) else value
 
 
-def normalized_reason(reason):
-    code, message = REASONS.get((reason["Code"], reason.get("Message")), (reason["Code"], reason.get("Message")))
-    return reason | {"Code": code} | ({"Message": message} if message else {})
-
-
 def normalized_response(server, operation, parameters):
     """Returns ["ok", response], or [exception, message, item or cancellation reasons]."""
     try:
@@ -40,17 +33,7 @@ def normalized_response(server, operation, parameters):
         # The attribute names that an index does not project are also listed in no particular order.
         message = re.sub(r"(?<= )\[([\w, ]+)\]$", lambda names: f"[{', '.join(sorted(names[1].split(', ')))}]", message)
         details = {name: value for name, value in error.body.items() if name in ("Item", "CancellationReasons")}
-        if "CancellationReasons" in details:
-            details["CancellationReasons"] = [normalized_reason(reason) for reason in details["CancellationReasons"]]
-            message = message.partition("[")[0] + str([reason["Code"] for reason in details["CancellationReasons"]])
         return [name, message, sort_sets(details)]
-    # DynamoDB Local returns consumed capacity even if it was not requested.
-    if "ReturnConsumedCapacity" not in parameters:
-        response.pop("ConsumedCapacity", None)
-    if operation == "TransactGetItems":
-        # If the projection matches no attribute, DynamoDB Local returns an empty item. DynamoDB
-        # returns no item (API reference, `ItemResponse`).
-        response["Responses"] = [{} if one.get("Item") == {} else one for one in response["Responses"]]
     if operation == "BatchGetItem":
         # The order of the items is unspecified.
         response["Responses"] = {table: sorted(items, key=to_json) for table, items in response["Responses"].items()}
@@ -68,7 +51,7 @@ def pages(server, operation, parameters):
             return responses
         parameters = parameters | {start: token}
         if name == "NextToken":
-            # Tokens are specific to each server, and DynamoDB Local returns no key with them.
+            # Tokens are specific to each server, and the key that accompanies them is optional.
             responses[-1][1] |= {"NextToken": "its own", "LastEvaluatedKey": None}
     raise AssertionError(f"{operation} {to_json(parameters)} returned too many pages")
 
@@ -100,15 +83,38 @@ def full_response(server, operation, parameters, order_by):
     return responses if order_by is ... else merge_pages(responses, order_by)
 
 
-def is_same_error_as_cancellation(ours, local):
-    """Returns whether ringkv cancels a transaction with the message of DynamoDB Local's error.
+def create_tables(server, tables):
+    for table in tables:
+        server.call("CreateTable", **table)
+    names = [table["TableName"] for table in tables]
+    eventually("the tables are active", lambda: all(server.call("DescribeTable", TableName=name)["Table"]["TableStatus"] == "ACTIVE" for name in names))
 
-    If an update is invalid for the stored item, DynamoDB Local rejects the whole request. DynamoDB
-    reports a cancellation reason for that item (API reference, TransactWriteItems, "Validation
-    Error").
-    """
-    reasons = ours[2].get("CancellationReasons", []) if ours[0] == "TransactionCanceledException" else []
-    return local[0] == "ValidationException" and {"Code": "ValidationError", "Message": local[1]} in reasons
+
+def delete_table(server, table):
+    """Deletes a table that a case created, as soon as its status allows that."""
+
+    def is_deleted():
+        try:
+            server.call("DeleteTable", TableName=table)
+        except ApiError as error:
+            return error.name == "ResourceNotFoundException"
+        return False
+
+    eventually(f"{table} is deleted", is_deleted)
+
+
+def outcome(server, operation, parameters):
+    """Returns ["ok", ""] or [exception, message], with long values removed from the message."""
+    try:
+        server.call(operation, **parameters)
+    except ApiError as error:
+        name, message = normalized_error(error)
+        if len(message) > SHOWN_MAX:
+            message = re.sub(r"Value '.*' at '", "Value … at '", message, flags=re.DOTALL)
+        return [name, message]
+    if operation == "CreateTable":
+        delete_table(server, parameters["TableName"])
+    return ["ok", ""]
 
 
 def empty_table(server, table):
@@ -121,14 +127,13 @@ def empty_table(server, table):
 
 
 def normalized_error(error):
-    """Returns [exception, message] of an error, in a form that is comparable with DynamoDB Local.
+    """Returns [exception, message] of an error, without the parts that vary between regions.
 
     Since June 2026, DynamoDB validates PutItem, UpdateItem, DeleteItem and the values of Query in a
-    newer layer (paritysuite/dynamodb-conformance, `error-messages/valueLayers`). DynamoDB Local
-    still uses the older messages, which lack the error count, name the placeholder of an invalid
-    value, and list the null parameters when values have no expression. This function removes those
-    parts from the messages of both servers. node/dynamo/tests/dynamo/errors.rs tests the exact
-    messages.
+    newer layer (paritysuite/dynamodb-conformance, `error-messages/valueLayers`). The older
+    messages lack the error count, name the placeholder of an invalid value, and list the null
+    parameters when values have no expression. This function removes those parts.
+    node/dynamo/tests/dynamo/errors.rs tests the exact messages.
     """
     message = error.message
     if "to satisfy constraint: " not in message:

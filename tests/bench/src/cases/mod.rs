@@ -55,22 +55,19 @@ pub mod ycsb;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use kv_model::encoding::key::{Part, partition_key, token};
 
 use crate::Setup;
-use crate::clients::http::{Http, Link, Requests, create_table};
+use crate::clients::http::{Http, Requests, create_table};
 use crate::clients::key_name;
 use crate::clients::signature::{ACCESS_KEY, SECRET_KEY};
 use crate::load::{Measured, drive};
-use crate::process::{Server, free_port};
+use crate::process::Server;
 
 /// The number of partitions of a new table. Their tokens are evenly spaced.
 pub const PARTITIONS: usize = 4;
-const JVM_START_TIMEOUT: Duration = Duration::from_secs(60);
-const JVM_WARM_UP: Duration = Duration::from_secs(20);
 
 pub fn token_of(key: &str) -> u128 {
     token(&partition_key(&[Part::S(key)]))
@@ -183,54 +180,4 @@ pub async fn dev_with(setup: &Setup, options: &[&str]) -> anyhow::Result<(Server
     let mut server = Server::start(setup.kv_node(), arguments, &dir.join("log"))?;
     let address = server.wait_for_line("listening on http://").await?;
     Ok((server, address.parse().context(address)?))
-}
-
-/// Starts DynamoDB Local with its data on the same disk. Returns `None` if its jars were not given.
-pub async fn dynamodb_local(setup: &Setup) -> anyhow::Result<Option<(Server, SocketAddr)>> {
-    let Some(jars) = &setup.dynamodb_local else {
-        return Ok(None);
-    };
-    let dir = setup.dir("dynamodb-local")?;
-    let address = free_port()?;
-    let (classes, port) = (format!("{}/*", jars.display()), address.port().to_string());
-    let libraries = format!("-Djava.library.path={}", jars.display());
-    let data = dir.display().to_string();
-    let arguments = [
-        libraries.as_str(),
-        "-cp",
-        &classes,
-        "com.amazonaws.services.dynamodbv2.local.main.ServerRunner",
-        "-port",
-        &port,
-        "-dbPath",
-        &data,
-        "-disableTelemetry",
-    ];
-    let mut server = Server::start("java", arguments, &dir.join("log"))?;
-    // The port can refuse connections right after it has accepted one, so wait for a response.
-    let list_tables = || async {
-        let mut link = Link::to(address).await?;
-        link.call_json("ListTables", "{}".to_owned()).await
-    };
-    let began = Instant::now();
-    while let Err(error) = list_tables().await {
-        ensure!(
-            began.elapsed() < JVM_START_TIMEOUT,
-            "DynamoDB Local: {error:#}"
-        );
-        server.wait_for_listener(address).await?;
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    Ok(Some((server, address)))
-}
-
-/// Sends `requests` to DynamoDB Local until its JVM has compiled the code that serves them.
-pub async fn warm_up_jvm(
-    setup: &Setup,
-    server: SocketAddr,
-    requests: &Arc<Requests>,
-    keys: u64,
-) -> anyhow::Result<()> {
-    let connections = Http::connect(&[server], setup.connections, requests).await?;
-    drive(connections, keys, &[], JVM_WARM_UP).await.map(drop)
 }
