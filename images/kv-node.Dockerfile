@@ -7,5 +7,10 @@ ARG BASE=debian:bookworm-slim
 FROM ${BASE}
 COPY ca-certificates.crt /etc/ssl/certs/
 COPY kv-node /usr/local/bin/kv-node
+# `kv-node dev` stores its data here. A published port cannot reach its default loopback address.
+RUN install -d -m 1777 /var/lib/ringkv
+WORKDIR /var/lib/ringkv
+ENV RINGKV_DEV_LISTEN=0.0.0.0:8000 RINGKV_DEV_ALLOW_UNAUTHENTICATED=true
+EXPOSE 8000
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/kv-node"]

@@ -23,7 +23,7 @@ import uuid
 from pathlib import Path
 
 #: Directories that hold no input of the compiler. Hidden directories are skipped too.
-SKIPPED = {"target", "node_modules", "__pycache__", "corpus"}
+SKIPPED = {"target", "node_modules", "__pycache__", "corpus", "ringkv-data"}
 
 
 def sources(root):

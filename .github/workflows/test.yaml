@@ -7,6 +7,16 @@ on:
 permissions:
   contents: read
 jobs:
+  lint:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    env:
+      CARGO_INCREMENTAL: "0"
+    steps:
+    - uses: actions/checkout@v5
+      with: {persist-credentials: false}
+    - uses: ./.github/actions/setup
+    - run: sudo --preserve-env env "PATH=$PATH" make lint advisories
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
@@ -32,7 +42,7 @@ jobs:
     - if: steps.cache.outputs.cache-hit != 'true'
       run: |
         cd /mnt/cache/ringkv
-        sudo rm -rf target/test-images target/next kind/docker
+        sudo rm -rf target/test-images kind/docker
         sudo find target/debug -maxdepth 2 -type f -executable ! -name '*.so' -delete
         sudo chown -R "$USER" . ~/.cargo
     - if: failure()

@@ -18,11 +18,13 @@ use kv_node::exit::ExitStatus;
 use kv_node::router::DEADLINE_MAX;
 use kv_node::server::{CacheServer, DevConfig, Failure, Node};
 use kv_node::{machine, telemetry};
+use kv_probes::profile;
 use kv_proto::cache_config::CacheConfig;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::spawn_blocking;
 
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -31,6 +33,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 ///
 /// It would also create four arenas per core of the host, each with freed memory of its own. Most
 /// allocations come from the cache of their thread, so a few arenas are enough.
+#[cfg(feature = "jemalloc")]
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
 #[cfg_attr(target_os = "linux", unsafe(export_name = "malloc_conf"))]
 #[cfg_attr(not(target_os = "linux"), unsafe(export_name = "_rjem_malloc_conf"))]
@@ -38,7 +41,7 @@ static ALLOCATOR_OPTIONS: &[u8; 56] = b"dirty_decay_ms:200,oversize_threshold:20
 
 /// A node of a ringkv cluster.
 #[derive(Debug, Parser)]
-#[command(name = "kv-node", version, about, after_help = EXIT_HELP)]
+#[command(name = "kv-node", version = profile::VERSION, about, after_help = EXIT_HELP)]
 struct Cli {
     /// OpenTelemetry collector to export traces to (OTLP over gRPC, such as http://127.0.0.1:4317).
     #[arg(long, global = true, env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
@@ -103,7 +106,7 @@ struct Cors {
 #[derive(Debug, Args)]
 struct Dev {
     /// Address of the DynamoDB API. Port 0 selects a free port.
-    #[arg(long, default_value = "127.0.0.1:8000")]
+    #[arg(long, env = "RINGKV_DEV_LISTEN", default_value = "127.0.0.1:8000")]
     listen: SocketAddr,
     /// Address of the gRPC API (ringkv.kv.v1) [default: disabled].
     #[arg(long)]
@@ -146,7 +149,7 @@ struct Dev {
     #[arg(long, value_name = "FILE", conflicts_with = "access_key")]
     access_config: Option<PathBuf>,
     /// Allow listening on a non-loopback address without an access key.
-    #[arg(long)]
+    #[arg(long, env = "RINGKV_DEV_ALLOW_UNAUTHENTICATED")]
     allow_unauthenticated: bool,
     /// Request timeout in seconds, at most 100.
     #[arg(long, default_value_t = 10, value_parser = request_timeout())]
@@ -263,9 +266,11 @@ fn main() -> ExitCode {
         }
         std::process::abort();
     }));
+    profile::log_warning();
     machine::raise_open_files();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(cores(&cli.command));
+    runtime.thread_stack_size(profile::STACK_BYTES);
     let runtime = match runtime.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -442,7 +447,10 @@ fn exit_during_startup() -> ! {
 /// `allowed` is set. An access configuration counts as such a decision, because it must state that
 /// it requires no keys.
 fn check_exposure(address: SocketAddr, has_keys: bool, allowed: bool) -> Result<(), Failure> {
-    if address.ip().is_loopback() || has_keys || allowed {
+    if address.ip().is_loopback() || has_keys {
+        return Ok(());
+    } else if allowed {
+        tracing::warn!(%address, "no access key is configured, so any client that reaches this address can read and write");
         return Ok(());
     }
     let message = format!(

@@ -13,6 +13,7 @@ use kv_local::ports::Preference;
 use kv_operator_core::controller;
 use kv_operator_core::error_chain::chain;
 use kv_operator_core::exit::Exit;
+use kv_probes::profile;
 
 use super::args::{AdminCommand, AdminRequest, Conflicts, Cost, Dir, Output, RegionsCommand, Top};
 use super::commands::{NodeRequest, backup, cache, pipeline};
@@ -21,7 +22,7 @@ use super::{crds, kubectl};
 
 /// Runs ringkv clusters.
 #[derive(Debug, Parser)]
-#[command(name = "kv-operator", version, about, disable_help_subcommand = true)]
+#[command(name = "kv-operator", version = profile::VERSION, about, disable_help_subcommand = true)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -280,6 +281,7 @@ fn run_controller(arguments: Run) -> Exit {
         // The span of the reconcile already names the object that the outer span of `kube` names.
         .with_span_list(false)
         .init();
+    profile::log_warning();
     let Run {
         namespaces,
         node_image,
@@ -313,6 +315,7 @@ fn run_controller(arguments: Run) -> Exit {
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
+        .thread_stack_size(profile::STACK_BYTES)
         .enable_all()
         .build();
     match runtime

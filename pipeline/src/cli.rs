@@ -36,7 +36,7 @@ const RETRIES: u32 = 10;
 
 /// Delivers the changes of a table to other systems, migrates tables, and aggregates events.
 #[derive(Parser)]
-#[command(name = "kv-pipeline", version)]
+#[command(name = "kv-pipeline", version = kv_probes::profile::VERSION)]
 enum Command {
     /// Run a worker. Workers with the same manifest share the work.
     Run(Run),
@@ -268,6 +268,7 @@ pub fn main() -> ExitCode {
         std::thread::available_parallelism().map_or(1, |count| count.get().min(THREADS_MAX));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
+        .thread_stack_size(kv_probes::profile::STACK_BYTES)
         .enable_all()
         .build();
     match runtime
@@ -387,6 +388,7 @@ async fn listen(address: SocketAddr, purpose: &str) -> Result<TcpListener, Error
 
 async fn run(options: Run) -> Result<(), Error> {
     init_logging();
+    kv_probes::profile::log_warning();
     if options.stop_with_parent {
         let outcome = set_parent_process_death_signal(Some(Signal::TERM));
         outcome.map_err(|error| Error::System(error.into()))?;

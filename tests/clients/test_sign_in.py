@@ -32,7 +32,7 @@ def programs():
         "python": ("env", f"AWS_DEFAULT_REGION={REGION}", sys.executable, suites.CLIENTS / "python/sign_in.py"),
         "go": (suites.go_program("signin"),),
         "javascript": ("env", f"NODE_PATH={modules}", "node", suites.CLIENTS / "javascript/sign-in.js"),
-        "java": (*suites.java_command(*suites.build_java()), "SignIn"),
+        "java": (*suites.java_command(*suites.build_java("java")), "SignIn"),
         "rust": (suites.rust_example("sign_in"),),
     }
 

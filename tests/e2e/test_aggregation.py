@@ -113,7 +113,6 @@ def test_stream_totals_equal_the_model_through_faults(tiers, cluster, tmp_path, 
     assert pipeline.dead_letters(client) == []
 
 
-@pytest.mark.part("test")
 def test_posts_count_once_through_retries_and_crashes(dev, tmp_path, seed):
     node, model = dev(), Model(seed)
     client = node.client()

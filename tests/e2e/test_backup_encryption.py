@@ -118,7 +118,6 @@ def assert_no_keys(rides):
         assert [path for path, content in files.items() if key.encode() in content or bytes.fromhex(key) in content] == []
 
 
-@pytest.mark.part("test")
 def test_the_bucket_reveals_nothing_and_restores_span_a_rotation(cluster, bucket):
     rides = cluster()
     client, old, first = protected(rides, bucket)

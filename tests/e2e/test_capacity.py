@@ -203,6 +203,7 @@ def start(cluster, capacity):
     return rides
 
 
+@pytest.mark.part("capacity")
 def test_batch_writer_finishes_a_throttled_load_with_every_item_written(cluster):
     rides = start(cluster, "{tableLimit: {writeUnits: 100}}")
     # The cluster does not enforce provisioned units, but counts what they would reject.

@@ -112,6 +112,7 @@ def test_a_dev_node_lists_the_tables_of_every_key_and_region(dev):
     assert status == 68 and console.address in error
 
 
+@pytest.mark.part("processes")
 def test_a_cluster_has_a_console_that_outlasts_its_quorum(cluster, tmp_path):
     rides = cluster()
     rides.start()
@@ -123,7 +124,7 @@ def test_a_cluster_has_a_console_that_outlasts_its_quorum(cluster, tmp_path):
 
     command = (binary("kv-operator"), "local", "console", "--dir", rides.dir, "--port", "0")
     reader = Console(Process(command, tmp_path / "console.log"))
-    assert reader.token != console.token and reader.call("Session") == {"allowWrites": False}
+    assert reader.token != console.token and reader.call("Session")["allowWrites"] is False
     for operation, parameters in [
         ("PutItem", {"TableName": TABLE, "Item": KEY | {"a": {"S": "b"}}}),
         ("DeleteItem", {"TableName": TABLE, "Key": KEY}),

@@ -99,7 +99,6 @@ def test_every_item_is_readable_while_all_nodes_have_a_bad_block(cluster):
     assert all(map(rides.is_running, rides.names))
 
 
-@pytest.mark.part("test")
 def test_verify_finds_a_bad_block_that_no_client_reads(cluster):
     rides, written = cluster_with_bad_blocks(cluster, ["rides-2"])
     rides.start()
@@ -236,7 +235,6 @@ def test_a_failed_restore_makes_the_window_true(cluster, directory):  # noqa: F8
     assert eventually("the time is restorable again", is_restorable, every=0.5) == in_order(items(50, seed=1))
 
 
-@pytest.mark.part("test")
 def test_periodic_verification_finds_damaged_windows_and_backups(cluster, directory):  # noqa: F811
     rides, client, good, bad, _ = window_with_a_lost_segment(cluster, directory, verifyInterval="2s")
     assert_window_is_true_and_continues(rides, client, good, bad)

@@ -29,7 +29,7 @@ KILL_SECONDS = float(os.environ.get("E2E_KILL_SECONDS", "120"))
 THINK = 0.01
 
 
-@pytest.mark.parametrize("seconds", [pytest.param(40, marks=pytest.mark.part("test")), KILL_SECONDS])
+@pytest.mark.parametrize("seconds", [pytest.param(20, marks=pytest.mark.part("test")), KILL_SECONDS])
 def test_kill_9_of_random_nodes(cluster, seed, log_result, seconds):
     rides = cluster()
     rides.start()

@@ -2,14 +2,11 @@
 
 import contextlib
 import json
-import os
 import re
-import shutil
 import signal
 import socket
 import statistics
 import sys
-import tempfile
 import uuid
 from pathlib import Path
 
@@ -78,15 +75,12 @@ def test_port_in_use():
     assert status == 68 and address in message and "--listen" in message, (status, message)
 
 
-def test_directory_without_permission(root):
-    # Copy the program, because the other user may have no access to the build directory.
-    with tempfile.TemporaryDirectory() as directory:
-        os.chmod(directory, 0o755)
-        program = shutil.copy(binary("kv-node"), directory)
-        data = Path(directory) / "data"
-        data.mkdir(mode=0o755)
-        as_nobody = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
-        status, _, err = run(*as_nobody, program, "dev", "--listen", "127.0.0.1:0", "--data-dir", data, seconds=20)
+def test_directory_without_permission(root, tmp_path):
+    data = tmp_path / "data"
+    data.mkdir(mode=0o555)
+    # Another user might have no access to the program, so root gives up its right to write instead.
+    unprivileged = ("setpriv", "--bounding-set=-dac_override", "--inh-caps=-dac_override")
+    status, _, err = run(*unprivileged, binary("kv-node"), "dev", "--listen", "127.0.0.1:0", "--data-dir", data, seconds=20)
     assert status == 73 and f"no permission for {data}" in err and "--data-dir" in err, (status, err)
 
 

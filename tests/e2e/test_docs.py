@@ -30,6 +30,8 @@ TUTORIALS = [
     "docs/operations/service-accounts.md",
     "docs/concepts/leaderless-tables.md",
 ]
+#: The parts of `make test-full` that run the slow pages.
+PARTS = {"docs/getting-started/regions.md": "regions", "docs/getting-started/recovery.md": "recovery", "docs/operations/live-migration.md": "migration"}
 #: In namespaces of their own, pages can use fixed ports, and no process outlives the shell.
 ISOLATED = ("unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
 FINISHED = "the block has finished"
@@ -52,9 +54,9 @@ class Terminal:
         hidden = shutil.ignore_patterns(".*")
         shutil.copytree(REPOSITORY / "examples", home / "examples", ignore=hidden)
         (home / "node").symlink_to(REPOSITORY / "node")
-        release = home / ".cache/ringkv/target/release"
-        release.parent.mkdir(parents=True)
-        release.symlink_to(programs)
+        quick = home / ".cache/ringkv/target/quick"
+        quick.parent.mkdir(parents=True)
+        quick.symlink_to(programs)
         os.mkfifo(home / "input")
         self.input = os.open(home / "input", os.O_RDWR)
         # The virtual environment has the AWS CLI, boto3 and pytest.
@@ -62,11 +64,11 @@ class Terminal:
         bash = ("bash", "-e", "-o", "pipefail", "input")
         self.shell = Process(bash, home / "log", env=env, cwd=home, prefix=ISOLATED)
         self.start = 0
-        recipes = re.findall(r"^(run\S*):.*\n\t(.*)", (REPOSITORY / "Makefile").read_text(), re.M)
+        recipes = re.findall(r"^(run\S*|dev):.*\n(?:\tscripts/build.*\n)?\t(.*)", (REPOSITORY / "Makefile").read_text(), re.M)
         cases = "".join(f"{target}) {recipe} ;; " for target, recipe in recipes)
-        cases = cases.replace("$(BIN)", str(release))
+        cases = cases.replace("$(RUN)", str(quick)).replace("$(ARGS)", "${2#ARGS=}")
         self.run("ip link set lo up\n")
-        self.run(f"make() {{ case $1 in build) ;; {cases}*) false ;; esac; }}\n")
+        self.run(f"make() {{ case $1 in quick) ;; {cases}*) false ;; esac; }}\n")
 
     def run(self, commands):
         self.start = len(self.shell.output())
@@ -88,7 +90,7 @@ class Terminal:
         os.close(self.input)
 
 
-@pytest.mark.parametrize("page", TUTORIALS)
+@pytest.mark.parametrize("page", [pytest.param(page, marks=pytest.mark.part(PARTS.get(page, "test"))) for page in TUTORIALS])
 def test_commands_print_what_the_page_shows(page, root, programs, tmp_path):
     terminal = Terminal(tmp_path, programs)
     try:

@@ -4,6 +4,7 @@ import json
 
 from botocore.exceptions import BotoCoreError, ClientError
 
+import pytest
 from harness import admin
 from harness.binaries import binary
 from harness.client import create_table, dynamodb
@@ -45,6 +46,7 @@ def assert_serves(rides, host):
         eventually(f"a write through {name} at {host}", writes, every=0.2)
 
 
+@pytest.mark.part("processes")
 def test_nodes_serve_with_both_families_and_with_only_ipv6(cluster, root):
     namespace = Namespace()
     rides = cluster(prefix=namespace.prefix)

@@ -112,7 +112,7 @@ def in_full_suite(load):
 
 @pytest.mark.parametrize(
     "load",
-    [returned_items, global_indexes, *map(in_full_suite, [failed_conditions, transactions, long_numbers])],
+    [returned_items, *map(in_full_suite, [global_indexes, failed_conditions, transactions, long_numbers])],
     ids=lambda load: load.__name__,
 )
 def test_a_small_node_survives(load, dev, tmp_path, root, log_result):

@@ -205,7 +205,6 @@ def test_the_error_of_a_lambda_function_is_retried(node, tmp_path):
     eventually("all records are delivered", lambda: keys_of(webhook.records) == keys)
 
 
-@pytest.mark.part("test")
 def test_bisection_finds_the_record_that_fails_and_an_outage_discards_nothing(node, tmp_path):
     client, webhook, good = node.client(), Webhook(), {f"good-{n}" for n in range(40)}
 

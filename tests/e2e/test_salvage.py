@@ -75,7 +75,6 @@ def grown_cluster(cluster, directory, nodes):  # noqa: F811
     return rides
 
 
-@pytest.mark.part("test")
 def test_the_survivor_of_three_volumes_returns_every_item(cluster, directory):  # noqa: F811
     rides, written = cluster(), items(500)
     rides.start()

@@ -9,6 +9,7 @@ from harness.wait import eventually
 ITEM = {"id": {"S": "a"}, "km": {"N": "12"}}
 
 
+@pytest.mark.part("processes")
 def test_pause_then_hibernate_and_wake_with_the_data(cluster):
     rides = cluster()
     rides.start()

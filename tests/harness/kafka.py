@@ -7,7 +7,7 @@ import subprocess
 from .binaries import clean_environment, system
 from .ports import free_ports
 from .process import Process
-from .suites import CLIENTS, cached, fetch_jars, run_build_step
+from .suites import build_java
 
 USER = {"username": "pipeline", "password": "first-secret"}
 JAVA = ("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
@@ -16,10 +16,7 @@ START_SECONDS = 180
 
 @functools.cache
 def _class_path():
-    source = CLIENTS / "kafka"
-    locks, program = [source / "pom.xml", source / "jars.sha256"], source / "src" / "Topics.java"
-    jars = cached("kafka-jars", locks, lambda staging: fetch_jars(source, staging))
-    classes = cached("kafka", [*locks, program], lambda staging: run_build_step("javac", "-proc:none", "-cp", f"{jars}/*", "-d", staging, program))
+    jars, classes = build_java("kafka")
     return f"{jars}/*:{classes}"
 
 

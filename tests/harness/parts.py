@@ -22,6 +22,7 @@ def keep(config, items, is_wanted):
 
 def pytest_addoption(parser):
     parser.addoption("--part", help="run only the tests of this part (see docs/testing.md)")
+    parser.addoption("--list-parts", action="store_true", help="print the part of each selected test")
 
 
 def pytest_configure(config):
@@ -32,3 +33,7 @@ def pytest_configure(config):
 def pytest_collection_modifyitems(config, items):
     if part := config.getoption("part"):
         keep(config, items, lambda item: part_of(item) == part)
+
+
+def pytest_report_collectionfinish(config, items):
+    return [f"part {part_of(item)} has {item.nodeid}" for item in items if config.getoption("list_parts")]

@@ -13,7 +13,7 @@ import subprocess
 import xml.etree.ElementTree
 from pathlib import Path
 
-from .binaries import clean_environment
+from .binaries import REPOSITORY, clean_environment
 
 CLIENTS = Path(__file__).resolve().parents[1] / "clients"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ringkv" / "clients"
@@ -115,6 +115,16 @@ def parse_go_output(output):
 PLUGIN = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 
 
+def build_java(name):
+    """Compiles clients/NAME, and returns the directories of its jars and of its classes."""
+    run_build_step(REPOSITORY / "scripts/setup", "java")
+    source = CLIENTS / name
+    locks, sources = [source / "pom.xml", source / "jars.sha256"], list((source / "src").glob("*.java"))
+    jars = cached(f"{name}-jars", locks, lambda staging: fetch_jars(source, staging))
+    javac = ("javac", "-proc:none", "-Xlint:-unchecked", "-cp", f"{jars}/*")
+    return jars, cached(name, locks + sources, lambda staging: run_build_step(*javac, "-d", staging, *sources))
+
+
 def fetch_jars(source, folder):
     """Downloads the dependencies with Maven and checks that they match jars.sha256 exactly."""
     # Copy the POM, because Maven creates a directory next to it.
@@ -125,17 +135,6 @@ def fetch_jars(source, folder):
     assert downloaded == listed, f"jars differ from jars.sha256: {sorted(set(downloaded.items()) ^ set(listed.items()))}"
 
 
-def build_java():
-    """Compiles clients/java, and returns the directories of its jars and of its classes."""
-    source = CLIENTS / "java"
-    locks, sources = [source / "pom.xml", source / "jars.sha256"], list((source / "src").glob("*.java"))
-    jars = cached("java-jars", locks, lambda staging: fetch_jars(source, staging))
-    classes = cached(
-        "java", locks + sources, lambda staging: run_build_step("javac", "-proc:none", "-Xlint:-unchecked", "-cp", f"{jars}/*", "-d", staging, *sources)
-    )
-    return jars, classes
-
-
 def java_command(jars, classes):
     """Returns the command that starts a JVM, without the main class."""
     # The JVM is short-lived, so use the compiler and garbage collector that start fastest.
@@ -144,7 +143,7 @@ def java_command(jars, classes):
 
 def java(endpoint, reports):
     """Runs the tests in clients/java. JUnit writes its reports to the directory `reports`."""
-    jars, classes = build_java()
+    jars, classes = build_java("java")
     launch = (*java_command(jars, classes), "org.junit.platform.console.ConsoleLauncher")
     options = ("execute", f"--scan-classpath={classes}", "--disable-banner", "--details=none", f"--reports-dir={reports}")
     status, output = run_tool(*launch, *options, seconds=RUN_SECONDS, env=environment(endpoint))
@@ -165,11 +164,7 @@ def java(endpoint, reports):
 
 def kinesis(endpoint, *arguments):
     """Runs the consumer in clients/kinesis to completion and returns its output."""
-    source = CLIENTS / "kinesis"
-    locks, program = [source / "pom.xml", source / "jars.sha256"], source / "src" / "Consume.java"
-    jars = cached("kinesis-jars", locks, lambda staging: fetch_jars(source, staging))
-    classes = cached("kinesis", [*locks, program], lambda staging: run_build_step("javac", "-proc:none", "-cp", f"{jars}/*", "-d", staging, program))
-    launch = (*java_command(jars, classes), "Consume", endpoint)
+    launch = (*java_command(*build_java("kinesis")), "Consume", endpoint)
     # The library sleeps for random intervals of up to a minute.
     status, output = run_tool(*launch, *arguments, seconds=2 * RUN_SECONDS, env=environment(endpoint))
     assert status == 0, output

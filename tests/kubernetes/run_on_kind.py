@@ -9,10 +9,11 @@ import subprocess
 import sys
 import tempfile
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from kube.kind import HERE, Kind
-from kube.operator import NAMESPACE, images
+from kube.operator import NAMESPACE
 
 #: Keeps the cluster after the run and reuses a running one, which helps when writing tests.
 KEEP = os.environ.get("RINGKV_KIND_KEEP") == "1"
@@ -33,9 +34,8 @@ def phase_of(test):
 
 
 def bring_up(kind):
-    archives = images(os.environ["RINGKV_IMAGES"])
-    for archive in archives:
-        assert os.path.exists(archive), f"{archive} is missing; start the tests with scripts/kind"
+    archives = sorted(Path(os.environ["RINGKV_IMAGES"]).glob("*.tar"))
+    assert archives, "the images are missing; start the tests with scripts/kind"
     if kind.exists() and not KEEP:
         kind.delete()
     if kind.exists():

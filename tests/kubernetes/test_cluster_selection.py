@@ -35,10 +35,11 @@ def source(test):
 
 
 def test_existing_cluster_skips_only_kind_tests():
-    everywhere, output = collected()
-    assert "deselected" not in output and "left out" not in output, output
+    everywhere, all_output = collected()
+    assert "deselected" not in all_output and "left out" not in all_output, all_output
     elsewhere, output = collected(RINGKV_KUBECONFIG="/nowhere")
-    assert f"on the cluster of /nowhere; {len(everywhere - elsewhere)} tests were left out" in output, output
+    left_out = all_output.count("::test_") - output.count("::test_")
+    assert left_out and f"on the cluster of /nowhere; {left_out} tests were left out" in output, output
     for test in everywhere:
         needs = [pattern for pattern in NEEDS_KIND if pattern in source(test)]
         assert not (test in elsewhere and needs), f"{test} needs {needs}: mark it `kind`"

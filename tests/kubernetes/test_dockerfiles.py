@@ -7,6 +7,7 @@ import urllib.request
 import pytest
 from harness.wait import eventually
 from kube.kind import BIN, ROOT, run
+from test_container import assert_dev_serves
 
 pytestmark = pytest.mark.part("kubernetes-operations")
 
@@ -42,6 +43,12 @@ def test_node_image_serves_as_non_root_on_read_only_file_system(build):
         assert run("docker", "exec", container, "id", "-u").strip() == "65532"
     finally:
         run("docker", "rm", "-f", container)
+
+
+@pytest.mark.kind
+@pytest.mark.parametrize("options", [(), ("--in-memory",)], ids=["on-disk", "in-memory"])
+def test_node_image_serves_with_the_defaults_of_a_container(kind, build, options):
+    assert_dev_serves(kind, build("kv-node"), options)
 
 
 @pytest.mark.kind

@@ -21,7 +21,7 @@ VERSION = yaml.safe_load((ROOT / "charts/ringkv/Chart.yaml").read_text())["versi
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory):
     out = tmp_path_factory.mktemp("release") / "dist"
-    run(ROOT / "scripts/dist", "--registry", REGISTRY, "--bin", BIN, "--out", out, seconds=300)
+    run(ROOT / "scripts/dist", "--allow-unoptimized", "--registry", REGISTRY, "--bin", BIN, "--out", out, seconds=300)
     return out
 
 
@@ -90,7 +90,7 @@ def test_quick_start_needs_only_the_files_of_a_release(kind, tmp_path):
     tools.mkdir()
     for name in ("kind", "kubectl", "helm"):
         (tools / name).symlink_to(shutil.which(cluster.versions[f"{name}_program"]))
-    run(ROOT / "scripts/dist", "--bin", BIN, "--out", tmp_path / "dist", seconds=300)
+    run(ROOT / "scripts/dist", "--allow-unoptimized", "--bin", BIN, "--out", tmp_path / "dist", seconds=300)
     try:
         assert "5 of 5 nodes up" in follow_quick_start(cluster, tmp_path / "dist", tools)
         secret = cluster.find("secret", "rides-credentials", "default")["data"]

@@ -1,46 +1,18 @@
 """The smoke path: the life of one cluster on kind, under a load that checks every response."""
 
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import pytest
 from harness.load import Load
 from harness.wait import eventually
-from kube.operator import next_image
+from kube.operator import node_image
 from kube.table import KvTable
 from test_failures import kill_kubernetes_node
 from test_scale import TABLE, failed_requests
-from test_upgrade import ROLL_SECONDS, roll
+from test_upgrade import upgrade_and_kill_the_operator
 
 pytestmark = [pytest.mark.kind, pytest.mark.serial]
-
-
-def upgrade_and_kill_the_operator(operator, rides):
-    """Rolls to the next version, and kills the leading operator once the first pod is replaced."""
-    old_pods = set(rides.uids().values())
-    rolled = threading.Event()
-
-    def old_pods_left():
-        return len(old_pods & set(rides.uids().values()))
-
-    def kill_leader():
-        eventually("the first new pod", lambda: rolled.is_set() or old_pods_left() < 3, ROLL_SECONDS, every=0.2)
-        leader = operator.leader()
-        assert operator.kill(leader), f"{leader} could not be killed"
-        assert old_pods_left() > 0, "the upgrade had ended before the operator was killed"
-
-    with ThreadPoolExecutor(1) as pool:
-        killed = pool.submit(kill_leader)
-        try:
-            roll(rides, image=next_image(), upgrade={"soak": "2s"})
-        finally:
-            rolled.set()
-        killed.result()
-    eventually("version 2", lambda: rides.status().get("clusterVersion") == 2, 60, every=0.5)
-    rides.settle(3)
-    operator.wait_up()
 
 
 def delete_and_adopt(rides):
@@ -79,7 +51,8 @@ def test_a_cluster_keeps_every_write_through_its_whole_life(kind, operator, clus
                 load.wait_for_acks(100)
 
         with stage("upgrade while the operator is killed"):
-            upgrade_and_kill_the_operator(operator, rides)
+            # Another name of the same image saves the build of a second version.
+            upgrade_and_kill_the_operator(operator, rides, f"docker.io/{node_image()}")
             load.wait_for_acks(100)
         assert not failed_requests(load), f"a planned change failed requests: {load.report()}"
 

@@ -1,8 +1,10 @@
 """Acceptance test 14: a node upgrade can be rolled back only during its soak time."""
 
 import re
+import threading
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from harness.client import create_table
@@ -31,6 +33,31 @@ def roll(rides, **spec):
     eventually("three new pods", rolled, ROLL_SECONDS, every=0.2)
 
 
+def upgrade_and_kill_the_operator(operator, rides, image):
+    """Rolls to another image, and kills the leading operator once the first pod is replaced."""
+    old_pods = set(rides.uids().values())
+    rolled = threading.Event()
+
+    def old_pods_left():
+        return len(old_pods & set(rides.uids().values()))
+
+    def kill_leader():
+        eventually("the first new pod", lambda: rolled.is_set() or old_pods_left() < 3, ROLL_SECONDS, every=0.2)
+        leader = operator.leader()
+        assert operator.kill(leader), f"{leader} could not be killed"
+        assert old_pods_left() > 0, "the upgrade had ended before the operator was killed"
+
+    with ThreadPoolExecutor(1) as pool:
+        killed = pool.submit(kill_leader)
+        try:
+            roll(rides, image=image, upgrade={"soak": "2s"})
+        finally:
+            rolled.set()
+        killed.result()
+    rides.settle(3)
+    operator.wait_up()
+
+
 def next_version_counts(rides):
     """Returns how many [commands, records, reports] of the next version the nodes have read."""
     found = [0, 0, 0]
@@ -40,6 +67,15 @@ def next_version_counts(rides):
         for n, kind in enumerate(("commands", "records", "reports")):
             found[n] += int(re.search(rf"next_{kind}_total (\d+)", text).group(1))
     return found
+
+
+@pytest.mark.serial
+def test_an_upgrade_finishes_although_the_operator_is_killed(operator, cluster, log_result):
+    rides = cluster(repair={"after": "1h"})
+    load = loaded(rides)
+    upgrade_and_kill_the_operator(operator, rides, next_image())
+    eventually("version 2", lambda: rides.status().get("clusterVersion") == 2, 60, every=0.5)
+    finish(load, log_result)
 
 
 def test_rollback_works_only_during_soak(operator, cluster, log_result):

@@ -213,5 +213,6 @@ def summarize(title, steps, finished, seconds):
         note = "FAILED" if counts["failed"] else "in the background" * step.background
         row(step.name, clock(execution.seconds), *numbers, note)
     row("Total", clock(seconds), total["passed"], total["failed"])
-    print(f"{total['passed']} passed, {total['failed']} failed", flush=True)
+    if any(step.counter for step in steps):
+        print(f"{total['passed']} passed, {total['failed']} failed", flush=True)
     return len(finished) == len(steps) and not total["failed"]

@@ -3,6 +3,7 @@
 The tests here ask pytest and Cargo to list what each step of `tiers.py` selects.
 """
 
+import functools
 import json
 import os
 import re
@@ -35,20 +36,28 @@ def output(*command, stderr=subprocess.PIPE):
     return done.stdout
 
 
+@functools.cache
 def python_tests(*arguments):
-    """Lists the tests that pytest would run, with paths relative to the repository."""
-    collect = (sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider")
+    """Lists the part and the name of each test that pytest collects."""
+    collect = (sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider", "-p", "harness.parts", "--list-parts")
     # No test runs here, so pytest need not spend time on rewriting the assertions.
-    lines = output(*collect, "--assert=plain", f"--rootdir={tiers.ROOT}", *arguments).splitlines()
-    return [line for line in lines if "::test_" in line]
+    return re.findall(r"^part (\S+) has (.*)", output(*collect, "--assert=plain", f"--rootdir={tiers.ROOT}", *arguments), re.MULTILINE)
+
+
+def python_tests_of(step):
+    """Lists the tests that a step runs. The steps of one script share a collection, which is slow."""
+    script, *arguments = step.command
+    wanted = [argument.removeprefix("--part=") for argument in arguments if argument.startswith("--part=")]
+    tests = python_tests(*SUITES[script], *(argument for argument in arguments if not argument.startswith("--part=")))
+    return [name for part, name in tests if part in wanted or not wanted]
 
 
 def rust_tests(*command):
     """Lists the tests that a `cargo test ... --` command would run."""
     tests, program = [], None
     for line in output(*command, "--list", stderr=subprocess.STDOUT).splitlines():
-        if match := re.match(r" *(?:Running .*/deps/([^)]+)\)|(Doc-tests .*))", line):
-            program = match[1] or match[2]
+        if match := re.match(r" *Running .*/deps/([^)]+)\)", line):
+            program = match[1]
         elif line.endswith(": test"):
             tests.append(f"{program} {line.removesuffix(': test')}")
     return tests
@@ -63,20 +72,18 @@ def assert_each_selected_once(everything, selections):
 
 def test_each_python_test_belongs_to_one_step():
     steps = [step for step in TEST_STEPS + FULL_STEPS if step.counter is not count_cargo]
-    selections = [(*SUITES[step.command[0]], *step.command[1:]) for step in steps]
     files = (tiers.ROOT / "tests").glob("**/test_*.py")
     directories = {"/".join(file.relative_to(tiers.ROOT).parts[:2]) for file in files}
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        everything = [test for tests in pool.map(python_tests, directories) for test in tests]
-        selected = list(pool.map(lambda arguments: python_tests(*arguments), selections))
-    assert_each_selected_once(everything, selected)
+        everything = [name for tests in pool.map(python_tests, directories) for _, name in tests]
+    assert_each_selected_once(everything, list(map(python_tests_of, steps)))
 
 
 def test_each_rust_test_belongs_to_one_step():
     """Steps that enable features need a build of their own, so the next test covers them."""
     steps = [step for step in TEST_STEPS + FULL_STEPS if step.counter is count_cargo]
     steps = [step for step in steps if "--features" not in step.command]
-    everything = rust_tests("scripts/cargo", "test", "--workspace", "--", "--include-ignored")
+    everything = rust_tests("scripts/cargo", "test", *tiers.ALL_TESTS, "--", "--include-ignored")
     assert_each_selected_once(everything, [rust_tests(*step.command) for step in steps])
 
 

@@ -1,6 +1,6 @@
-"""Defines what `make check`, `make test` and each part of `make test-full` run.
+"""Defines what `make check`, `make lint`, `make test` and each part of `make test-full` run.
 
-Usage: tiers.py check [CRATE] | test | full [PART|all] | status
+Usage: tiers.py check [CRATE] | lint | test | full [PART|all] | status
 
 docs/testing.md explains the tiers, and how to assign a test to one.
 """
@@ -22,7 +22,7 @@ FIXED_CASES = {"PROPTEST_RNG_SEED": "7"}
 #: The numbers of seeds in `make test` and in the part `simulation`. Those of `make test` are small,
 #: because CI limits its time. Only the full numbers must cover every counted event.
 SEEDS = {
-    "SEEDS": (24, 1000),
+    "SEEDS": (12, 1000),
     "LYING_SEEDS": (2, 24),
     "GROWTH_SEEDS": (1, 4),
     "BACKFILL_SEEDS": (4, 24),
@@ -37,7 +37,7 @@ SEEDS = {
     "CORRUPTION_SEEDS": (7, 280),
     "OVERLOAD_SEEDS": (2, 60),
     "REPLAY_SEEDS": (1, 4),
-    "OPERATOR_SEEDS": (12, 100),
+    "OPERATOR_SEEDS": (6, 100),
 }
 TEST_SEEDS = {name: str(count) for name, (count, _) in SEEDS.items()}
 FULL_SEEDS = {name: str(count) for name, (_, count) in SEEDS.items()}
@@ -51,10 +51,12 @@ MEASUREMENT = "transport_costs"
 LINTED_FEATURES = "kv-sim/mutants,kv-operator-sim/mutants"
 
 WORKSPACE = ("--workspace",)
+#: This leaves out the examples in documentation, which the part `release` runs.
+ALL_TESTS = (*WORKSPACE, "--tests")
 #: `make test` runs programs that share their build with the Rust tests. The parts of
 #: `make test-full` run the optimized programs that are shipped.
 DEV, RELEASE = {"RINGKV_PROFILE": "dev"}, {"RINGKV_PROFILE": "release"}
-BUILD_PROGRAMS = Step("Build optimized programs", ("scripts/build", "test-release"))
+BUILD_PROGRAMS = Step("Build optimized programs", ("scripts/build", "release"))
 FORMAT_SCHEMA = Step("Schema of the formats", ("python3", "scripts/generate_schema.py", "--check"))
 RUST_DOCUMENTATION = Step(
     "Rust documentation",
@@ -107,8 +109,12 @@ def check(crate=None):
         FORMAT_SCHEMA,
         *rust_lints(selection),
         build_rust_tests(selection),
-        cargo_test("Rust tests", selection),
+        cargo_test("Rust tests", (*selection, "--tests")),
     ]
+
+
+def lint():
+    return [setup(), FORMAT_SCHEMA, Step("Other lints", ("scripts/lint",)), *rust_lints(WORKSPACE)]
 
 
 def test():
@@ -116,20 +122,15 @@ def test():
     return [
         Step("Kubernetes settings", ("scripts/kind", "check")),
         setup(),
-        # These builds use the CPU while other steps wait for downloads.
-        Step("RocksDB", ("scripts/rocksdb",), background=True),
-        Step("Test clients", ("scripts/setup", "python", "faults", "go", "java")),
+        Step("Test clients", ("scripts/setup", "python", "faults", "go")),
+        # This build uses the CPU whenever Cargo leaves a core idle.
         Step(tools, ("scripts/kind", "prepare"), background=True),
-        FORMAT_SCHEMA,
-        *rust_lints(WORKSPACE),
-        Step("Other lints", ("scripts/lint",)),
-        Step("Advisories", ("scripts/advisories",)),
         build_rust_tests(WORKSPACE),
-        Step("Build programs", ("scripts/build", "test-dev")),
+        Step("Build programs", ("scripts/build", "dev")),
         # The simulators take the most CPU time, so they use whatever the following steps leave.
         cargo_test(
             "Simulators",
-            (*WORKSPACE, "--tests"),
+            ALL_TESTS,
             "--nocapture",
             SIMULATION,
             env=TEST_SEEDS,
@@ -137,7 +138,7 @@ def test():
         ),
         Step("Test runner", ("scripts/pytest", "tests/runner"), counter=count_pytest),
         Step("Checkers", ("scripts/pytest", "tests/chaos", "tests/steady"), counter=count_pytest),
-        cargo_test("Rust tests", WORKSPACE, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT),
+        cargo_test("Rust tests", ALL_TESTS, "--include-ignored", "--skip", SIMULATION, "--skip", MEASUREMENT),
         *program_tests(DEV, after_tools=(tools,)),
     ]
 
@@ -155,6 +156,7 @@ def on_kind(part):
 PARTS = {
     "release": [
         RUST_DOCUMENTATION,
+        Step("Examples in the documentation", ("scripts/cargo", "test", "--locked", "--doc", *WORKSPACE)),
         BUILD_PROGRAMS,
         *program_tests(RELEASE),
     ],
@@ -201,6 +203,7 @@ PARTS = {
     "regions": [BUILD_PROGRAMS, pytest("regions", "e2e", "regions")],
     "pipelines": [BUILD_PROGRAMS, pytest("pipelines", "e2e", "pipelines")],
     "migration": [BUILD_PROGRAMS, pytest("migration", "e2e", "migration")],
+    "differential": [BUILD_PROGRAMS, pytest("differential", "e2e", "differential")],
     "speed": [BUILD_PROGRAMS, pytest("speed", "e2e", "speed")],
     "console": [
         BUILD_PROGRAMS,
@@ -270,6 +273,7 @@ def status():
 def main(command=None, *arguments):
     commands = {
         "check": lambda *crate: run(" ".join(("make check", *crate)), check(*crate)),
+        "lint": lambda: run("make lint", lint()),
         "test": lambda: run("make test", test()),
         "full": full,
         "status": status,

@@ -232,7 +232,10 @@ impl<B: Backend> Server<B> {
         }
         self.keep_open(connection);
         if method == "Session" {
-            return Reply::json(&serde_json::json!({ "allowWrites": self.allow_writes }));
+            return Reply::json(&serde_json::json!({
+                "allowWrites": self.allow_writes,
+                "buildWarning": kv_probes::profile::WARNING,
+            }));
         }
         let _permit = self.calls.acquire().await;
         let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();

@@ -156,6 +156,7 @@ function App() {
       <button class="skip" onClick=${() => main.current.focus()}>Skip to the content</button>
       <${Sidebar} active=${found?.parent ?? path} allowWrites=${data.allowWrites} />
       <main ref=${main} tabindex="-1">
+        ${data.buildWarning && html`<${Notice} tone="warning">${data.buildWarning}<//>`}
         <${Guarded} key=${path} view=${found?.view ?? NotFound} parameters=${parameters} />
       </main>
     </div>

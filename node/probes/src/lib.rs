@@ -9,10 +9,11 @@
 //! too many connections are open, the oldest is closed.
 //!
 //! [`bind`], in the module `listen`, opens the listeners of all programs. [`namespace`] stops a
-//! program whose pod was copied.
+//! program whose pod was copied. [`profile`] tells whether a program is optimized.
 
 mod listen;
 pub mod namespace;
+pub mod profile;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -94,6 +94,7 @@ impl Service {
         let runtime = Builder::new_multi_thread()
             .worker_threads(tasks_max.min(cores))
             .thread_name("backup")
+            .thread_stack_size(kv_probes::profile::STACK_BYTES)
             .enable_all()
             .build()?;
         let service = Arc::new(Service {

@@ -414,6 +414,7 @@ impl Prepared {
 fn spawn(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
     std::thread::Builder::new()
         .name(name)
+        .stack_size(kv_probes::profile::STACK_BYTES)
         .spawn(run)
         .map_err(StartError::Thread)
 }

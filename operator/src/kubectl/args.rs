@@ -19,7 +19,7 @@ const PLUGIN: &str = "kubectl-ringkv";
 
 /// Inspect and administer ringkv clusters on Kubernetes.
 #[derive(Debug, Parser)]
-#[command(name = PLUGIN, bin_name = "kubectl ringkv", version, about, disable_help_subcommand = true)]
+#[command(name = PLUGIN, bin_name = "kubectl ringkv", version = kv_probes::profile::VERSION, about, disable_help_subcommand = true)]
 pub struct Plugin {
     #[command(flatten)]
     pub kubectl: Kubectl,

@@ -79,6 +79,9 @@ pub struct Arguments {
 /// interrupts the shutdown.
 pub async fn run(arguments: Arguments) -> Result<(), Error> {
     let mut operators = open_all(&arguments)?;
+    if let Some(warning) = kv_probes::profile::WARNING {
+        terminal::print(&format!("Warning: {warning}"));
+    }
     if arguments.has_console {
         start_consoles(&mut operators, arguments.ports).await?;
     }

@@ -126,11 +126,18 @@ class Operator:
 
 
 def images(folder):
-    """Returns the paths of the archives that `scripts/images --next` wrote."""
-    return [os.path.join(folder, f"{name}.tar") for name in ("kv-node", "kv-operator", "kv-pipeline", "kv-node-next")]
+    """Returns the paths of the archives that `scripts/images` writes."""
+    return [os.path.join(folder, f"{name}.tar") for name in ("kv-node", "kv-operator", "kv-pipeline")]
+
+
+def node_image():
+    """Returns the name of the kv-node image that the operator uses by default."""
+    version = re.search(r'^version = "([^"]+)"', (ROOT / "Cargo.toml").read_text(), re.M).group(1)
+    return f"ringkv/kv-node:{version}"
 
 
 def next_image():
     """Returns the name of the kv-node image that reports the next version."""
-    version = re.search(r'^version = "([^"]+)"', (ROOT / "Cargo.toml").read_text(), re.M).group(1)
-    return f"ringkv/kv-node:{version}-next"
+    archive = os.path.join(os.environ["RINGKV_IMAGES"], "kv-node-next.tar")
+    assert os.path.exists(archive), "scripts/kind builds this image only if an argument contains `upgrade` or `operations`"
+    return f"{node_image()}-next"

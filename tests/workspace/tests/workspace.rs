@@ -260,9 +260,8 @@ fn the_next_version_is_not_in_default_builds() {
         "tests/bench/Cargo.toml",
     ] {
         let text = std::fs::read_to_string(root().join(manifest)).expect("a manifest");
-        let enabled = text.lines().any(|line| {
-            line.starts_with("default") || line.contains("\"next\"") && line.contains("kv-")
-        });
+        let enabled =
+            (text.lines()).any(|line| !line.starts_with("next") && line.contains("next\""));
         assert!(!enabled, "{manifest} enables the next version");
     }
     assert_eq!(kv_core::version::NEWEST, 1);
