@@ -45,7 +45,7 @@ def python_tests(*arguments):
 
 
 def python_tests_of(step):
-    """Lists the tests that a step runs. The steps of one script share a collection, which is slow."""
+    """Lists the tests that a step runs. The steps of one script share a slow collection."""
     script, *arguments = step.command
     wanted = [argument.removeprefix("--part=") for argument in arguments if argument.startswith("--part=")]
     tests = python_tests(*SUITES[script], *(argument for argument in arguments if not argument.startswith("--part=")))
