@@ -106,8 +106,8 @@ kind-down: ## Delete the cluster of `make kind-up`, with all its data
 
 generate: setup ## Regenerate the CRDs, the DynamoDB input schemas and the reference pages
 	scripts/build dev
-	$(CARGO_TARGET_DIR)/debug/kv-operator crds --write crds
-	cp crds/*.yaml charts/ringkv/files/
+	$(CARGO_TARGET_DIR)/debug/kv-operator crds --write charts/ringkv/files/crds
+	cd crds && ln -sf ../charts/ringkv/files/crds/*.yaml .
 	"$$(scripts/setup python)/bin/python" scripts/generate_inputs.py
 	cargo fmt --all
 	python3 scripts/generate_schema.py

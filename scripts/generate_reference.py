@@ -116,6 +116,10 @@ def crds(_programs):
 
 # Command line
 
+#: The options that select the cluster in the commands that exist twice.
+PLUGIN_OPTIONS = ("-n, --namespace <NAME>", "-c, --cluster <NAME>", "--context <NAME>", "--kubeconfig <FILE>")
+LOCAL_OPTIONS = ("--dir <DIR>",)
+
 
 def wrap_help(line):
     """Wraps a line of `--help`, and aligns the rest with the start of its description."""
@@ -124,25 +128,78 @@ def wrap_help(line):
     return textwrap.fill(line, COLUMNS, subsequent_indent=" " * indent, **options)
 
 
-def command_help(program, name, *words):
-    """Yields the help of a command and of all its subcommands."""
+def helps(program, name, *words):
+    """Yields the words and the help of a command and of all its subcommands."""
     # A program that is called as kubectl-ringkv acts as the plugin.
     called = [name.replace(" ", "-"), *words, "--help"]
     text = subprocess.check_output(called, executable=program, env=ENVIRONMENT, text=True)
-    yield f"{'###' if words else '##'} {' '.join((name, *words))}"
-    yield "\n".join(("```text", *map(wrap_help, text.splitlines()), "```"))
+    yield words, text
     listed = re.search(r"^Commands:\n(.*?)\n\n", text, re.M | re.S)
     for word in re.findall(r"^  (\S+)", listed[1] if listed else "", re.M):
         # The plugin has a section of its own.
         if word not in ("help", "kubectl"):
-            yield from command_help(program, name, *words, word)
+            yield from helps(program, name, *words, word)
+
+
+def listings(name, commands):
+    for words, text in commands:
+        yield f"{'###' if words else '##'} {' '.join((name, *words))}"
+        yield "\n".join(("```text", *map(wrap_help, text.splitlines()), "```"))
+
+
+def help_parts(text, omitted):
+    """Splits a help into its description, usage, headings and entries, by their labels."""
+    description, usage, *rest = re.split(r"(?<=\n)(?= {0,6}\S)", text)
+    assert usage.startswith("Usage: "), f"expected one paragraph before the usage:\n{text}"
+    parts = {"Description": description, "Usage": usage}
+    parts |= {re.split(r"  |\n", part.strip())[0]: part for part in rest}
+    return {label: part for label, part in parts.items() if label not in omitted}
+
+
+def merged_help(plugin, local):
+    """Returns the plugin's help with the usage of both commands."""
+    usage = plugin["Usage"].rstrip() + "\n" + local["Usage"].replace("Usage:", " " * 6)
+    return "".join((plugin | {"Usage": usage}).values())
+
+
+def differences(plugin, local):
+    """Yields the label and both texts of each part that differs between two helps."""
+    for label in plugin | local:
+        texts = [" ".join(parts[label].strip().removeprefix(label).split()) if label in parts else "Not available" for parts in (plugin, local)]
+        if texts[0] != texts[1] and label not in ("Usage", "Arguments:"):
+            yield label if label == "Description" else f"`{label}`", *texts
+
+
+def operator_commands(program):
+    """Lists the commands that the plugin shares with `kv-operator local` once, after the others."""
+    operator, plugin = dict(helps(program, "kv-operator")), dict(helps(program, "kubectl ringkv"))
+    shared = {
+        words: (help_parts(plugin.pop(words), PLUGIN_OPTIONS), help_parts(operator.pop(("local", *words)), LOCAL_OPTIONS))
+        for words in list(plugin)
+        if words and ("local", *words) in operator
+    }
+    yield from listings("kv-operator", operator.items())
+    yield from listings("kubectl ringkv", plugin.items())
+    yield "## Shared commands"
+    yield textwrap.fill(
+        "Each command in this section exists under both `kubectl ringkv` and `kv-operator local`. The listings leave out the options that select the cluster:",
+        COLUMNS,
+    )
+    selectors = [
+        ("[`kubectl ringkv`](#kubectl-ringkv)", f"{code(PLUGIN_OPTIONS)}. All are optional."),
+        ("[`kv-operator local`](#kv-operator-local)", f"{code(LOCAL_OPTIONS)}, the directory of the cluster. It is required."),
+    ]
+    yield table(("Command", "Options that select the cluster"), selectors)
+    yield "The listings show the text of `kubectl ringkv`. These are the only other differences:"
+    rows = [(f"`{' '.join(words)}`", *row) for words, pair in shared.items() for row in differences(*pair)]
+    yield table(("Command", "Part", "`kubectl ringkv`", "`kv-operator local`"), rows)
+    yield from listings("kubectl ringkv", ((words, merged_help(*pair)) for words, pair in shared.items()))
 
 
 def cli(programs):
-    yield from command_help(programs / "kv-node", "kv-node")
-    yield from command_help(programs / "kv-operator", "kv-operator")
-    yield from command_help(programs / "kv-operator", "kubectl ringkv")
-    yield from command_help(programs / "kv-pipeline", "kv-pipeline")
+    yield from listings("kv-node", helps(programs / "kv-node", "kv-node"))
+    yield from operator_commands(programs / "kv-operator")
+    yield from listings("kv-pipeline", helps(programs / "kv-pipeline", "kv-pipeline"))
 
 
 # Metrics

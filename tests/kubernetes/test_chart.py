@@ -94,9 +94,15 @@ def test_lint(values):
     assert "0 chart(s) failed" in run(HELM, "lint", "--strict", str(CHART), *options)
 
 
-def test_crds_and_versions_match_the_operator():
-    for path in (ROOT / "crds").glob("*.yaml"):
-        assert (CHART / "files" / path.name).read_text() == path.read_text(), "run make generate"
+def test_crds_link_to_the_chart():
+    """Helm warns about each link in a chart, and Flux drops links, so the chart has the files."""
+    assert not [path for path in CHART.rglob("*") if path.is_symlink()]
+    assert not (ROOT / "crds").is_symlink(), "`kubectl apply -f crds` does not follow a link to a directory"
+    links = {path.name: path.is_symlink() and str(path.readlink()) for path in (ROOT / "crds").iterdir()}
+    assert links == {path.name: f"../{path.relative_to(ROOT)}" for path in (CHART / "files/crds").iterdir()}, "run make generate"
+
+
+def test_versions_match_the_operator():
     chart = (CHART / "Chart.yaml").read_text()
     workspace = next(line for line in (ROOT / "Cargo.toml").read_text().splitlines() if line.startswith("version = "))
     version = workspace.split('"')[1]
@@ -530,7 +536,10 @@ def test_runbook_entries_are_complete(name):
     for heading, text in runbook(name).items():
         is_healthy = name == "conditions.md" and "No action is needed." in " ".join(text.split())
         parts = re.findall(r"^\*\*(Meaning|Impact|Diagnosis|Action)\.\*\*", text, re.M)
-        assert parts == (["Meaning"] if is_healthy else ["Meaning", "Impact", "Diagnosis", "Action"]), heading
+        if name == "alerts.md" and parts == ["Meaning", "Action"]:
+            assert "](conditions.md#" in text.split("**Action.**")[1], f"{heading} needs all four parts, or a link to a condition"
+        else:
+            assert parts == (["Meaning"] if is_healthy else ["Meaning", "Impact", "Diagnosis", "Action"]), heading
 
 
 def test_stalled_alert_outlasts_the_longest_reconcile_interval():
