@@ -7,11 +7,8 @@ SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ringkv/target
 BIN := $(CARGO_TARGET_DIR)/release
 # The commands that run programs on this machine use the quick build, unless RELEASE is 1.
-ifneq ($(filter-out 0 1,$(RELEASE)),)
-$(error RELEASE must be 0 or 1)
-endif
-PROFILE := $(if $(filter 1,$(RELEASE)),release,quick)
-RUN := $(CARGO_TARGET_DIR)/$(PROFILE)
+PROFILE = $(if $(filter-out 0 1,$(RELEASE)),$(error RELEASE must be 0 or 1),$(if $(filter 1,$(RELEASE)),release,quick))
+RUN = "$(CARGO_TARGET_DIR)/$(PROFILE)"
 TIERS := python3 tests/runner/tiers.py
 
 help: ## Show this list

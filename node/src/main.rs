@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
+use clap::builder::{BoolishValueParser, NonEmptyStringValueParser, RangedU64ValueParser};
 use clap::{Args, Parser, Subcommand, value_parser};
 use kv_access::config::User;
 use kv_node::backup::{salvage, verify};
@@ -149,7 +149,7 @@ struct Dev {
     #[arg(long, value_name = "FILE", conflicts_with = "access_key")]
     access_config: Option<PathBuf>,
     /// Allow listening on a non-loopback address without an access key.
-    #[arg(long, env = "RINGKV_DEV_ALLOW_UNAUTHENTICATED")]
+    #[arg(long, env = "RINGKV_DEV_ALLOW_UNAUTHENTICATED", value_parser = BoolishValueParser::new())]
     allow_unauthenticated: bool,
     /// Request timeout in seconds, at most 100.
     #[arg(long, default_value_t = 10, value_parser = request_timeout())]

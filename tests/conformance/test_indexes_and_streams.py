@@ -73,6 +73,16 @@ def test_a_global_index_has_every_write_at_once(dev):
         assert read["Count"] == 1, f"the index lacks write {number}"
 
 
+def test_a_global_index_has_the_last_write_right_after_a_crash(dev, tmp_path):
+    node = dev("--shared-db", data_dir=tmp_path / "data")
+    create_table(node.client(), "fresh", "ab", "a", GlobalSecondaryIndexes=[index("by_b", "b")])
+    for count in range(1, 7):
+        RawClient(node.address).call("PutItem", TableName="fresh", Item=strings(a=str(count), b="b"))
+        node.kill()
+        node = dev("--shared-db", data_dir=tmp_path / "data")
+        assert RawClient(node.address).call("Scan", TableName="fresh", IndexName="by_b")["Count"] == count
+
+
 def test_local_index_supports_consistent_reads(client):
     create_table(client, "locals", "abc", "a", "b", LocalSecondaryIndexes=[index("by_c", "a", "c", "KEYS_ONLY")])
     for b, c in [("1", "z"), ("2", "y"), ("3", "x")]:

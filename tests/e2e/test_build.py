@@ -40,6 +40,17 @@ def test_scripts_refuse_unoptimized_programs(tmp_path, script):
     assert list(tmp_path.iterdir()) == [programs]
 
 
+def test_an_unfinished_download_of_rocksdb_does_not_count(tmp_path):
+    """micromamba exits with 0 after Ctrl-C. The failing Cargo ends the fallback, which compiles."""
+    for name, script in {"micromamba": 'mkdir -p "$5"', "cargo": "exit 1"}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    env = clean_environment(PATH=f"{tmp_path}:{os.environ['PATH']}", XDG_CACHE_HOME=str(tmp_path))
+    status, _, error = run(REPOSITORY / "scripts/rocksdb", "--prefer-packaged", env=env)
+    assert status != 0 and "so it is compiled instead" in error, error
+    assert not list(tmp_path.glob("ringkv/rocksdb/*/complete"))
+
+
 def test_setup_names_the_missing_tools_on_another_distribution(tmp_path):
     for tool in ("bash", "dirname", "cargo", "make", "flock"):
         Path(tmp_path, tool).symlink_to(shutil.which(tool))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_core::ids::NodeId;
+use kv_core::reactor::Reactor;
 use kv_frontend::Limits;
 use prometheus_client::registry::{Registry, Unit};
 use tokio::net::TcpListener;
@@ -268,6 +269,16 @@ async fn wait_until_ready(control: &NodeControl, clustered: bool) {
             return;
         }
     }
+    // After a crash, a partition applies its last writes only once it leads again. Tests expect
+    // even eventually consistent reads to see them.
+    let all_serve = |reactor: &Reactor| reactor.partitions().all(|(_, it)| it.is_serving());
+    let recovered = async {
+        while control.mailboxes.inspect(all_serve).await != [true] {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    // A node whose disk is full cannot finish that, but still serves some requests.
+    let _ = tokio::time::timeout(Duration::from_secs(5), recovered).await;
 }
 
 /// Periodically checks free space and the clock offset, copies the core's counters into the
