@@ -20,7 +20,7 @@ setup: ## Install the Debian packages that the build needs
 build: setup ## Build kv-node, kv-operator and kv-pipeline with optimization, as they are shipped
 	scripts/build release
 
-quick: setup ## Build the same programs without optimization, which takes a quarter of the time
+quick: setup ## Build kv-node, kv-operator and kv-pipeline without optimization, which is much quicker
 	scripts/build quick
 
 dev: setup ## Run one node on this machine until Ctrl-C (RELEASE=1 to optimize it, ARGS=--in-memory)
@@ -33,10 +33,10 @@ build-local: setup
 run: build-local ## Run the three nodes of examples/cluster.yaml until Ctrl-C (RELEASE=1 to optimize them)
 	$(RUN)/kv-operator local -f examples/cluster.yaml
 
-run-regions: build-local ## Run the two regions of examples/regions.yaml on this machine until Ctrl-C
+run-regions: build-local ## Run the two regions of examples/regions.yaml until Ctrl-C (RELEASE=1 to optimize them)
 	$(RUN)/kv-operator local -f examples/regions.yaml
 
-demo: build-local ## Watch a hot partition split and a node join in the web console, until Ctrl-C
+demo: build-local ## Watch a hot partition split and a node join in the web console (RELEASE=1 to optimize)
 	python3 examples/demo.py $(RUN)/kv-operator
 
 check: ## Run format, Clippy, unit and API tests, and a few simulator seeds (P=crate for one crate)

@@ -158,6 +158,8 @@ def wait_until_ready(operator):
     output = ""
     for line in operator.stderr:
         output += line
+        if line.startswith("Warning:"):
+            print(line.rstrip(), flush=True)
         if line.startswith("DynamoDB API:"):
             # The operator must not block on a full pipe.
             threading.Thread(target=operator.stderr.read, daemon=True).start()

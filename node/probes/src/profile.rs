@@ -17,7 +17,7 @@ pub const VERSION: &str = if IS_UNOPTIMIZED {
 pub const WARNING: Option<&str> = if IS_UNOPTIMIZED {
     Some(
         "This is an unoptimized build, which is many times slower than a release. \
-         For measurements and production, build with `make run RELEASE=1` or `make build`.",
+         To get an optimized one, pass RELEASE=1 to make.",
     )
 } else {
     None
