@@ -53,7 +53,7 @@ def assert_dev_serves(kind, image, options):
         target = (kind, "host", run("docker", "port", container, "8000").strip())
         write_item(*target)
         assert read_item(*target) == ITEM
-        run("docker", "stop", container)
+        run("docker", "kill", "--signal=TERM", container)
         assert run("docker", "wait", container).strip() == "0"
     finally:
         subprocess.run(["docker", "logs", container], check=False)
