@@ -17,7 +17,7 @@ import boto3
 import grpc
 
 # gRPC compiles the definition of the API when it is imported.
-sys.path.append(str(Path(__file__).parents[1] / "node/proto/proto"))
+sys.path.append(str(Path(__file__).parents[1] / "common/proto/proto"))
 kv, services = grpc.protos_and_services("kv.proto")
 
 TABLE = "carts"

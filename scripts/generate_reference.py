@@ -284,7 +284,7 @@ KUBECONFIG = {
 def registered_help():
     """Returns the help of the metrics that `register` calls outside of tests name literally."""
     found = {}
-    for path in sorted((*ROOT.glob("node/**/*.rs"), *ROOT.glob("operator/**/*.rs"))):
+    for path in sorted(path for folder in ("common", "node", "operator") for path in ROOT.glob(f"{folder}/**/*.rs")):
         if "tests" not in path.relative_to(ROOT).parts:
             source = path.read_text().split("#[cfg(test)]\nmod tests")[0]
             for name, text in REGISTER_CALL.findall(source):

@@ -53,7 +53,7 @@ class Terminal:
     def __init__(self, home, programs):
         hidden = shutil.ignore_patterns(".*")
         shutil.copytree(REPOSITORY / "examples", home / "examples", ignore=hidden)
-        (home / "node").symlink_to(REPOSITORY / "node")
+        (home / "common").symlink_to(REPOSITORY / "common")
         quick = home / ".cache/ringkv/target/quick"
         quick.parent.mkdir(parents=True)
         quick.symlink_to(programs)

@@ -46,10 +46,10 @@ PIPELINE_LABELS = {"pipeline", "state"}
 SOURCES = {
     "ringkv_operator_": ["operator/core/src/metrics/registry.rs"],
     "ringkv_pipeline_": ["pipeline/src/metrics.rs"],
-    "ringkv_peer_": ["node/src/transport/metrics.rs"],
+    "ringkv_peer_": ["node/server/src/transport/metrics.rs"],
     "ringkv_dynamo_": ["node/dynamo/src/metrics.rs"],
     "ringkv_kv_": ["node/dynamo/src/metrics.rs"],
-    "ringkv_": ["node/src", "node/frontend/src", "node/access/src"],
+    "ringkv_": ["node/server/src", "node/frontend/src", "common/access/src"],
 }
 
 

@@ -1,4 +1,4 @@
-"""Builds the Dockerfiles in `images/` as their headers describe, on a base of Debian packages."""
+"""Builds the Dockerfiles as their headers describe, on a base of Debian packages."""
 
 import shutil
 import subprocess
@@ -22,7 +22,7 @@ def build(kind, tmp_path):
         shutil.copy("/etc/ssl/certs/ca-certificates.crt", tmp_path)
         subprocess.run(["strip", tmp_path / program], check=True)
         images.append(f"tried/{program}")
-        file = ROOT / "images" / f"{program}.Dockerfile"
+        file = ROOT / program.removeprefix("kv-") / "Dockerfile"
         run("docker", "build", "-f", file, "--build-arg", f"BASE={kind.versions['node_image']}", "-t", images[-1], tmp_path)
         return images[-1]
 

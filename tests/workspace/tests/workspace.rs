@@ -80,66 +80,64 @@ fn closure(metadata: &Value, name: &str) -> BTreeSet<String> {
     seen.iter().map(|id| names[id].clone()).collect()
 }
 
+/// A program's crates use only each other and `common/`, and the crates of `common/` use only each
+/// other. Their tests may also use the helpers in `tests/`.
+#[test]
+fn dependencies_stay_in_their_folder_or_point_to_common() {
+    let metadata = metadata();
+    let root = metadata["workspace_root"].as_str().expect("a root");
+    let top_folder = |path: &Value| {
+        let relative = Path::new(path.as_str()?).strip_prefix(root).ok()?;
+        Some(relative.iter().next()?.to_str()?.to_owned())
+    };
+    let packages = metadata["packages"].as_array().expect("packages");
+    let mut folders = BTreeSet::new();
+    for package in packages.iter().filter(|p| p["source"].is_null()) {
+        let from = top_folder(&package["manifest_path"]).expect("a crate of the workspace");
+        for dependency in package["dependencies"].as_array().expect("dependencies") {
+            let Some(to) = top_folder(&dependency["path"]) else {
+                continue;
+            };
+            let is_test_helper = to == "tests" && dependency["kind"] == "dev";
+            assert!(
+                to == from || to == "common" || from == "tests" || is_test_helper,
+                "{} in {from}/ must not depend on {} in {to}/: move the shared code to common/",
+                package["name"],
+                dependency["name"]
+            );
+        }
+        folders.insert(from);
+    }
+    assert_eq!(
+        Vec::from_iter(folders),
+        ["common", "node", "operator", "pipeline", "tests"]
+    );
+}
+
 #[test]
 fn crates_have_no_forbidden_dependencies() {
     let metadata = metadata();
     let forbidden: &[(&str, &[&str])] = &[
-        ("kv-ring", &["kv-core", "tokio", "tonic", "rocksdb", "kube"]),
-        (
-            "kv-model",
-            &["kv-core", "tokio", "tonic", "rocksdb", "kube"],
-        ),
-        (
-            "kv-core",
-            &[
-                "kv-proto",
-                "tokio",
-                "tonic",
-                "hyper",
-                "rocksdb",
-                "raft-engine",
-                "kube",
-            ],
-        ),
-        ("kv-api", &["kv-core", "raft", "tokio", "tonic", "rocksdb"]),
+        // The simulators run these crates, so they cannot use a runtime.
+        ("kv-core", &["tokio", "rocksdb", "raft-engine"]),
+        ("kv-backup", &["tokio", "rocksdb"]),
+        ("kv-cache", &["kv-core", "tokio", "rocksdb"]),
+        ("kv-disk-format", &["tokio", "rocksdb", "raft-engine"]),
+        ("kv-export-format", &["kv-core", "tokio"]),
         // An edit of the core must not rebuild the front ends.
-        // The simulator runs these workers, so they cannot use a runtime.
-        ("kv-archive", &["tokio", "tonic", "rocksdb", "kube"]),
-        ("kv-cache", &["kv-core", "tokio", "tonic", "rocksdb"]),
-        ("kv-access", &["kv-core", "kv-api", "rocksdb", "kube"]),
-        ("kv-frontend", &["kv-core", "rocksdb", "kube"]),
-        ("kv-dynamo", &["kv-core", "kv-proto", "rocksdb", "kube"]),
-        ("kv-grpc", &["kv-core", "rocksdb", "kube"]),
-        ("kv-bucket", &["kv-core", "kv-api", "rocksdb", "kube"]),
+        ("kv-dynamo", &["kv-core", "kv-proto", "raft", "rocksdb"]),
+        ("kv-grpc", &["kv-core", "rocksdb"]),
         // A pipeline uses only the public API.
-        ("kv-pipeline", &["kv-core", "kv-api", "kv-proto", "kube"]),
-        ("kv-pipeline-spec", &["tokio", "kube"]),
-        ("kv-crd", &["kv-proto", "tonic"]),
-        ("kv-rules", &["kv-model", "tokio", "kube"]),
+        ("kv-pipeline", &["kv-proto", "kube", "rocksdb"]),
+        ("kv-pipeline-spec", &["tokio"]),
+        ("kv-rules", &["kv-model"]),
+        ("kv-crd", &["tonic"]),
         ("kv-operator-core", &["clap", "indicatif"]),
-        ("kv-transfer", &["kv-core", "tokio", "object_store"]),
-        ("kv-console", &["kv-core", "kv-proto", "rocksdb", "kube"]),
-        ("kv-disk", &["tokio", "rocksdb", "raft-engine"]),
+        ("kv-operator", &["librocksdb-sys", "raft-engine"]),
+        ("kv-node", &["kube"]),
         (
             "kv-fuzz-targets",
-            &[
-                "kv-node",
-                "librocksdb-sys",
-                "rocksdb",
-                "raft-engine",
-                "kube",
-            ],
-        ),
-        ("kv-node", &["kube", "kv-operator", "kv-sim", "kv-fake"]),
-        (
-            "kv-operator",
-            &[
-                "rocksdb",
-                "librocksdb-sys",
-                "raft-engine",
-                "kv-core",
-                "kv-node",
-            ],
+            &["librocksdb-sys", "raft-engine", "kube"],
         ),
     ];
     for (name, dependencies) in forbidden {
@@ -198,8 +196,8 @@ fn licenses_are_compatible() {
 #[test]
 fn mutants_are_not_in_default_builds() {
     for manifest in [
-        "node/Cargo.toml",
-        "operator/Cargo.toml",
+        "node/server/Cargo.toml",
+        "operator/cli/Cargo.toml",
         "operator/core/Cargo.toml",
         "operator/crd/Cargo.toml",
         "operator/local/Cargo.toml",
@@ -251,8 +249,8 @@ fn shipped_programs_have_no_test_only_features() {
 #[test]
 fn the_next_version_is_not_in_default_builds() {
     for manifest in [
-        "node/Cargo.toml",
-        "operator/Cargo.toml",
+        "node/server/Cargo.toml",
+        "operator/cli/Cargo.toml",
         "operator/core/Cargo.toml",
         "operator/crd/Cargo.toml",
         "operator/local/Cargo.toml",

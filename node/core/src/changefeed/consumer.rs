@@ -6,7 +6,7 @@
 //! | --- | --- | --- |
 //! | The changefeed worker | Indexes, tombstone GC, streams | Partitions, through the gateway |
 //! | The sender in [`regions`](crate::regions) | Other regions | Those regions |
-//! | The uploads of `kv-archive`, outside the reactor | Archives | A bucket |
+//! | The uploads of `kv-backup`, outside the reactor | Archives | A bucket |
 //!
 //! The worker registers the consumers of all three, and trims the log behind the slowest.
 //!

@@ -31,7 +31,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::support::{ANY_SIGNATURE, Server, target};
-use kv_fake::Memory;
+use kv_fake_database::Memory;
 
 /// A timeout that is far longer than any of these tests takes.
 const LONG: Duration = Duration::from_secs(20);

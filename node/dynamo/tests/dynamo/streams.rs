@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::Barrier;
 
 use crate::support::{Server, create};
-use kv_fake::{CREATED_MS, Logged};
+use kv_fake_database::{CREATED_MS, Logged};
 
 /// Creates a table with a stream and returns the stream's ARN.
 async fn create_with_stream(server: &Server) -> Value {

@@ -4,7 +4,7 @@ use kv_api::tables::{Table, TableStatus, Tag, TtlSettings};
 use serde_json::{Value, json};
 
 use crate::support::{Server, create};
-use kv_fake::CREATED_MS;
+use kv_fake_database::CREATED_MS;
 
 #[tokio::test]
 async fn creates_describes_and_deletes_a_table() {

@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use kv_archive::encryption::{KEY_BYTES, Key, Keyring, Keys as _, key_number};
-use kv_archive::format::{seal, unseal};
-use kv_archive::{
-    Bucket, Error, MemoryBucket, OBJECT_BYTES_MAX, Reader, Result, Scratch, Snapshot,
-};
+use kv_backup::encryption::{KEY_BYTES, Key, Keyring, Keys as _, key_number};
+use kv_backup::format::{seal, unseal};
+use kv_backup::{Bucket, Error, MemoryBucket, OBJECT_BYTES_MAX, Reader, Result, Scratch, Snapshot};
 
 /// The memory that reading may use for any input: the size that an object's header claims.
 pub const BYTES_MAX: u64 = 2 * OBJECT_BYTES_MAX as u64;

@@ -2,8 +2,8 @@
 
 use std::io::Read as _;
 
+use kv_export_format::import::{Compression, Format, RECORD_BYTES_MAX, Reader, decompress};
 use kv_model::schema::{KeyAttribute, KeyKind};
-use kv_transfer::import::{Compression, Format, RECORD_BYTES_MAX, Reader, decompress};
 
 use crate::json::check_round_trips;
 

@@ -2,10 +2,10 @@
 
 use kv_core::store::memory;
 
-use kv_disk::identity::Identity;
-use kv_disk::job::Job;
-use kv_disk::log::verify::{FileStatus, verify_file};
-use kv_disk::log::{record, synced};
+use kv_disk_format::identity::Identity;
+use kv_disk_format::job::Job;
+use kv_disk_format::log::verify::{FileStatus, verify_file};
+use kv_disk_format::log::{record, synced};
 
 /// The input is a one-byte sequence number, followed by a log file. Truncating the file before its
 /// first corrupt batch must give a valid file.

@@ -11,7 +11,7 @@ use kv_dynamo::{Operation, run_as_root};
 use kv_frontend::{Limits, Sizes};
 use tokio::runtime::{Builder, Runtime};
 
-use kv_fake::Memory;
+use kv_fake_database::Memory;
 
 /// The documented memory limit per request.
 const REQUEST_BYTES_MAX: usize = 256 << 20;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use kv_archive::plan::{self, Origin, RestoreSource, Selection};
-use kv_archive::{Host, Loader};
+use kv_backup::plan::{self, Origin, RestoreSource, Selection};
+use kv_backup::{Host, Loader};
 use kv_core::api::{Action, Consistency, Get, Operation, RequestClass, Response, Write};
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{BackupCommand, Job, JobKind, JobState, SetRecovery};
@@ -119,7 +119,7 @@ impl World {
     /// Runs a future on a node, when its workers are next polled.
     pub(super) fn run_on_backup_host<F>(&mut self, node: u64, work: impl FnOnce(SimHost) -> F)
     where
-        F: Future<Output = kv_archive::Result<()>> + Send + 'static,
+        F: Future<Output = kv_backup::Result<()>> + Send + 'static,
     {
         if let Some(worker) = self.backups().workers.get(&node) {
             worker
@@ -250,7 +250,7 @@ pub(super) async fn load_late(
     table: u64,
     key: Bytes,
     item: Bytes,
-) -> kv_archive::Result<()> {
+) -> kv_backup::Result<()> {
     let row: Bytes = [&table.to_be_bytes(), &key[..]].concat().into();
     let delete = Write {
         table,

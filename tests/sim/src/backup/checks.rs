@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_archive::{MemoryBucket, Reader, Scratch, Snapshot, catalog};
+use kv_backup::{MemoryBucket, Reader, Scratch, Snapshot, catalog};
 use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
     Archive, ArchiveState, FORKED, Job, JobKind, JobState, JobTable, Phase, Source,
@@ -64,7 +64,7 @@ impl Backups {
         directory: &str,
         source: Option<Source>,
         time: u64,
-    ) -> kv_archive::Result<Items> {
+    ) -> kv_backup::Result<Items> {
         let source = match source {
             Some(source) => source,
             None => at_once(catalog::locate(&*self.bucket, directory, time))?,

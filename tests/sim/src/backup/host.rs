@@ -14,7 +14,7 @@ use futures::channel::oneshot::{self, Sender};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use kv_archive::{Bucket, Conditions, Error, Host, MemoryBucket, Pacers, Settings};
+use kv_backup::{Bucket, Conditions, Error, Host, MemoryBucket, Pacers, Settings};
 use kv_core::api::{self, Caller, Operation, RequestClass, Response, TransactResult};
 use kv_core::ids::NodeId;
 use kv_core::meta::View;
@@ -68,7 +68,7 @@ enum BucketRequest {
 }
 
 /// The content of an object, or a list of names.
-type BucketResponse = kv_archive::Result<(Bytes, Vec<String>)>;
+type BucketResponse = kv_backup::Result<(Bytes, Vec<String>)>;
 
 /// A request on its way to the bucket.
 #[derive(Debug)]
@@ -127,12 +127,12 @@ impl SimHost {
 
 #[async_trait]
 impl Bucket for SimHost {
-    async fn put(&self, name: &str, content: Bytes) -> kv_archive::Result<()> {
+    async fn put(&self, name: &str, content: Bytes) -> kv_backup::Result<()> {
         let request = BucketRequest::Put(name.to_owned(), content);
         self.call(|to| Call::Bucket(request, to)).await.map(drop)
     }
 
-    async fn get(&self, name: &str) -> kv_archive::Result<Bytes> {
+    async fn get(&self, name: &str) -> kv_backup::Result<Bytes> {
         let request = BucketRequest::Get(name.to_owned());
         Ok(self.call(|to| Call::Bucket(request, to)).await?.0)
     }
@@ -142,18 +142,18 @@ impl Bucket for SimHost {
         prefix: &str,
         after: &str,
         limit: usize,
-    ) -> kv_archive::Result<Vec<String>> {
+    ) -> kv_backup::Result<Vec<String>> {
         let request = BucketRequest::List(prefix.to_owned(), after.to_owned(), limit);
         Ok(self.call(|to| Call::Bucket(request, to)).await?.1)
     }
 
-    async fn delete(&self, name: &str) -> kv_archive::Result<()> {
+    async fn delete(&self, name: &str) -> kv_backup::Result<()> {
         let request = BucketRequest::Delete(name.to_owned());
         self.call(|to| Call::Bucket(request, to)).await.map(drop)
     }
 }
 
-fn no_transfers<T>() -> kv_archive::Result<T> {
+fn no_transfers<T>() -> kv_backup::Result<T> {
     Err(Error::Failed {
         code: "Unsupported",
         message: "the simulator has no file formats for exports and imports".to_owned(),
@@ -194,7 +194,7 @@ impl Host for SimHost {
         Some(LOCATION.to_owned())
     }
 
-    fn bucket(&self, _: &str) -> kv_archive::Result<Arc<dyn Bucket>> {
+    fn bucket(&self, _: &str) -> kv_backup::Result<Arc<dyn Bucket>> {
         Ok(Arc::new(self.clone()))
     }
 
@@ -226,15 +226,15 @@ impl Host for SimHost {
         Ok(outcome)
     }
 
-    async fn plan_import(&self, _: &Job) -> kv_archive::Result<Vec<Task>> {
+    async fn plan_import(&self, _: &Job) -> kv_backup::Result<Vec<Task>> {
         no_transfers()
     }
 
-    async fn run_transfer(&self, _: &Job, _: Task) -> kv_archive::Result<()> {
+    async fn run_transfer(&self, _: &Job, _: Task) -> kv_backup::Result<()> {
         no_transfers()
     }
 
-    async fn finish_transfer(&self, _: &Job, _: &[Task]) -> kv_archive::Result<()> {
+    async fn finish_transfer(&self, _: &Job, _: &[Task]) -> kv_backup::Result<()> {
         no_transfers()
     }
 }
@@ -302,7 +302,7 @@ impl World {
                     pacers: Arc::default(),
                     random: Arc::new(Mutex::new(random.fork())),
                 };
-                let supervisor = kv_archive::run(Arc::new(host.clone()), Arc::default());
+                let supervisor = kv_backup::run(Arc::new(host.clone()), Arc::default());
                 let futures = FuturesUnordered::from_iter([supervisor.boxed()]);
                 workers.insert(
                     node,

@@ -1,7 +1,7 @@
 //! Checks that the verification of indexes finds a planted error. The administrator also verifies
 //! the correct indexes during the faults, where any finding is a false alarm.
 
-use kv_archive::{Host, plan};
+use kv_backup::{Host, plan};
 use kv_core::meta::backup::BackupCommand;
 use kv_core::store::{Batch, ColumnFamily, Store as _};
 

@@ -1,4 +1,4 @@
-//! The backup scenario: under all faults, the real workers of `kv-archive` take backups, archive
+//! The backup scenario: under all faults, the real workers of `kv-backup` take backups, archive
 //! logs and restore tables, with a bucket that is slow, fails and has outages.
 //!
 //! Clients transfer amounts between the accounts of two tables, and put and delete other items.
@@ -24,7 +24,7 @@ mod indexes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kv_archive::MemoryBucket;
+use kv_backup::MemoryBucket;
 use kv_core::meta::View;
 
 use self::checks::Restored;

@@ -1,6 +1,6 @@
 //! The metadata of backups, restores, exports and imports. See `docs/architecture/backup.md`.
 //!
-//! The crate `kv-archive` does the work, and records each step here. Any node can therefore
+//! The crate `kv-backup` does the work, and records each step here. Any node can therefore
 //! continue it after a crash.
 //!
 //! | Module | Purpose |

@@ -3,7 +3,7 @@
 //! A copy of a cluster, or a cluster whose volumes were rolled back, has the IDs of the original.
 //! Only the bucket can tell it apart. The cluster therefore stores a sequence of *claims* there,
 //! and starts a new timeline when it finds a claim that it has not made. The module `timeline` of
-//! `kv-archive` runs that protocol.
+//! `kv-backup` runs that protocol.
 //!
 //! Invariant: a claim is recorded here before it is stored. A later claim in the bucket than the
 //! recorded one is therefore that of another history.

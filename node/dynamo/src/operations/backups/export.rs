@@ -337,7 +337,7 @@ fn write_description(context: &Context<'_>, export: &Transfer<ExportRequest>, ou
             }),
         }
         if export.status == Status::Completed {
-            let manifest = kv_transfer::export::summary_key(&request.place.prefix, &export.id);
+            let manifest = kv_export_format::export::summary_key(&request.place.prefix, &export.id);
             o.string("ExportManifest", &manifest);
             o.number("BilledSizeBytes", export.bytes);
             o.number("ItemCount", export.items);

@@ -11,7 +11,7 @@ use hyper_util::rt::TokioExecutor;
 use kv_access::Access;
 use kv_access::config::User;
 use kv_dynamo::{Config, Metrics, serve};
-use kv_fake::Memory;
+use kv_fake_database::Memory;
 use prometheus_client::registry::Registry;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;

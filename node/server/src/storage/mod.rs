@@ -1,0 +1,45 @@
+//! A node's on-disk storage. `docs/architecture/storage.md` describes the design and its
+//! invariants, and `docs/reference/formats.md` the formats.
+//!
+//! - [`data_dir`]: the data directory and its lock.
+//! - [`identity`]: the file that records which node owns the directory.
+//! - [`log`]: the Raft logs, in raft-engine (`log/`).
+//! - [`rocks`]: the storage engine, RocksDB (`engine/` and `staging/`).
+//! - [`space`]: free space monitoring and the ballast file.
+//! - [`buffers`]: the sizes of the engine and the log on this node.
+//! - [`memory_dir`]: a temporary data directory for development.
+
+pub mod buffers;
+pub mod data_dir;
+pub mod log;
+pub mod memory_dir;
+pub mod rocks;
+pub mod space;
+
+pub use data_dir::{DataDir, OpenError};
+pub use kv_disk_format::identity::{self, Identity};
+pub use log::{EngineLog, LogConfig};
+pub use memory_dir::MemoryDir;
+pub use rocks::{RocksConfig, RocksStore};
+pub use space::{SpaceConfig, SpaceMonitor, VolumeSize, WriteMode};
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+use kv_core::store::Error;
+
+/// Converts a file system error to [`Error::Full`] if freeing space would help, and otherwise to
+/// [`Error::Failed`].
+pub(crate) fn io_error(action: &str, path: &Path, error: &io::Error) -> Error {
+    let text = format!("{action} {}: {error}", path.display());
+    match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Error::Full(text),
+        _ => Error::Failed(text),
+    }
+}
+
+/// Makes a directory's entries durable.
+pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
