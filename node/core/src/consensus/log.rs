@@ -8,6 +8,9 @@ use std::collections::VecDeque;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
+/// The capacity that an empty buffer of entries may keep. A node has thousands of idle replicas.
+pub(super) const SPARE_ENTRIES: usize = 64;
+
 /// Entries `base.0 + 1 ..= last`, the hard state and the membership.
 #[derive(Debug, Default)]
 pub struct GroupLog {
@@ -125,7 +128,7 @@ impl GroupLog {
 
     /// Resets the log to start after a snapshot with the given index and term.
     pub fn reset(&mut self, at: (u64, u64), conf_state: ConfState) {
-        self.entries.clear();
+        self.entries = VecDeque::new();
         self.bytes = 0;
         self.base = at;
         self.applied = at;
@@ -145,6 +148,8 @@ impl GroupLog {
             self.bytes -= Self::size(&entry);
             last = (entry.index, entry.term);
         }
+        let capacity = SPARE_ENTRIES + 2 * self.entries.len();
+        self.entries.shrink_to(capacity);
         self.base = last;
         Some(last)
     }
@@ -243,6 +248,14 @@ mod tests {
         let bytes = 2 * GroupLog::size(&entry(1, 1));
         assert_eq!(log.index_before_suffix(3, bytes), 2);
         assert_eq!(log.index_before_suffix(3, bytes - 1), 3);
+    }
+
+    #[test]
+    fn truncation_releases_memory() {
+        let mut log = GroupLog::default();
+        log.append(&Vec::from_iter((1..=1000).map(|index| entry(index, 1))));
+        log.truncate(1000);
+        assert!(log.entries.capacity() < 100);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use self::messages::{has_only_normal_entries, merge_appends};
 pub use self::messages::{is_leader_transfer, is_vote};
 pub use self::quiesce::Tick;
 use super::lease::Lease;
-use super::log::GroupLog;
+use super::log::{GroupLog, SPARE_ENTRIES};
 use crate::ids::{GroupId, NodeId, ReplicaId};
 use crate::mutants::{Mutant, active};
 use crate::time::{DRIFT_US, ELECTION_TICKS, ELECTION_TICKS_MAX, LEASE_US, Now, TICK_US};
@@ -727,6 +727,9 @@ impl RaftGroup {
         }
         self.raw.mut_store().append(&work.entries);
         self.raw.advance_append_async(ready);
+        // raft-rs empties this buffer, but would keep the capacity of its largest append forever.
+        let unstable = &mut self.raw.raft.raft_log.unstable;
+        unstable.entries.shrink_to(SPARE_ENTRIES);
         let written = work.sync || !work.entries.is_empty() || work.hard_state.is_some();
         if written || !self.unsynced.is_empty() {
             let append = if written {

@@ -200,3 +200,17 @@ fn merges_only_contiguous_appends() {
     let apart = vec![append(1, 9, &[]), append(1, 8, &[9])];
     assert_eq!(merge_appends(apart.clone()), apart);
 }
+
+#[test]
+fn releases_the_buffer_of_a_large_append() {
+    let conf = ConfState::from(([1], []));
+    let log = GroupLog::new((0, 0), Vec::new(), HardState::default(), conf, (0, 0));
+    let (id, replica, now) = (GroupId(5), ReplicaId(1), Now::default());
+    let mut group = RaftGroup::new(id, replica, log, BTreeMap::new(), 7, false, now).unwrap();
+    group.campaign(now);
+    for _ in 0..1000 {
+        group.propose(Bytes::new()).unwrap();
+    }
+    group.ready(1).unwrap();
+    assert!(group.raw.raft.raft_log.unstable.entries.capacity() < 100);
+}
