@@ -3,10 +3,12 @@
 //! - [`follower_leases`] implements follower leases.
 //! - `messages` classifies and merges Raft messages.
 //! - `quiesce` quiesces idle groups.
+//! - `workarounds` avoids bugs of raft-rs.
 
 pub mod follower_leases;
 mod messages;
 mod quiesce;
+mod workarounds;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -464,7 +466,7 @@ impl RaftGroup {
         let before = self.term_and_role();
         let must_wait = now.mono_us < self.no_vote_until
             || self.log().applied().0 < self.replay_to
-            || self.is_restoring();
+            || self.must_delay_campaign();
         // A replica that may not vote must not campaign either. Its other timers keep running.
         if must_wait && !self.is_leader() {
             self.raw.raft.election_elapsed = self
@@ -484,10 +486,11 @@ impl RaftGroup {
     /// Campaigns without waiting for a timeout. Used by a sole voter and by the first replica of a
     /// new group.
     pub fn campaign(&mut self, now: Now) {
-        let may_vote = now.mono_us >= self.promised_until() && !self.is_restoring();
-        if self.log().applied().0 >= self.replay_to && !self.is_leader() && may_vote {
+        let may_vote = now.mono_us >= self.promised_until() && !self.must_delay_campaign();
+        // raft-rs would let a learner campaign, and win.
+        let is_eligible = self.raw.raft.promotable() && !self.is_leader();
+        if self.log().applied().0 >= self.replay_to && is_eligible && may_vote {
             let before = self.term_and_role();
-            // An error means that this replica is not a voter. Another one will campaign.
             let _ = self.raw.campaign();
             self.after_step(before);
         }
@@ -530,7 +533,8 @@ impl RaftGroup {
             || raft::raw_node::is_local_msg(kind)
             || kind == MessageType::MsgPropose
                 && !(self.is_leader() && has_only_normal_entries(&message))
-            || kind == MessageType::MsgTimeoutNow && self.is_restoring()
+            || kind == MessageType::MsgTimeoutNow && self.must_delay_campaign()
+            || self.is_stale_rejection(&message)
         {
             return;
         }
@@ -646,7 +650,12 @@ impl RaftGroup {
     /// Starts a ReadIndex request. Its result arrives in [`Ready::reads`].
     pub fn read_index(&mut self, context: u64) {
         self.quiesced_at = None;
-        self.raw.read_index(context.to_be_bytes().to_vec());
+        let context = context.to_be_bytes().to_vec();
+        if self.is_leader() && !self.raw.raft.promotable() {
+            self.read_index_as_learner(context);
+        } else {
+            self.raw.read_index(context);
+        }
     }
 
     /// Starts a leader transfer, and revokes the lease for the rest of the term.
