@@ -176,8 +176,16 @@ pub async fn redrive(context: &Context, sink: Option<&Sink>) -> Result<String, P
             .scan(&context.tables.dead_letters, cursor)
             .await?;
         for item in &items {
-            let Some(letter) = Letter::load(context, item).await? else {
-                continue;
+            let letter = match Letter::load(context, item).await {
+                Ok(Some(letter)) => letter,
+                Ok(None) => continue,
+                // One damaged letter must not hold back the others.
+                Err(crate::client::Error::Undecodable { id, source, .. }) => {
+                    let reason = format!("it cannot be decoded ({source}); correct or delete it");
+                    (left, example) = (left + 1, Some((id, reason)));
+                    continue;
+                }
+                Err(error) => return Err(error.into()),
             };
             let reason = match (sink, context.pipeline.aggregation()) {
                 (Some(sink), _) => {

@@ -4,9 +4,10 @@
 //! and has the reason, so a letter with a chunk 0 is complete.
 
 use kv_model::Item;
+use serde::Deserialize;
 
 use crate::client::Error;
-use crate::client::items::{If, item, number, number_in, string, text_in};
+use crate::client::items::{If, fields_of, item, number, string};
 use crate::context::{Context, now_ms};
 use crate::record::Record;
 use crate::tables::{self, EXPIRES_AT};
@@ -29,6 +30,22 @@ pub struct Letter {
     pub time_ms: u64,
     /// The JSON of the record or the event.
     pub text: String,
+}
+
+/// The attributes of chunk 0.
+#[derive(Deserialize)]
+struct Head {
+    id: String,
+    reason: String,
+    time: u64,
+    chunks: u64,
+    record: String,
+}
+
+/// The attributes of a later chunk.
+#[derive(Deserialize)]
+struct Chunk {
+    record: String,
 }
 
 fn key(id: &str, chunk: u64) -> Item {
@@ -132,23 +149,22 @@ impl Letter {
 
     /// Reads the letter whose chunk 0 is `head`. Returns `None` for any other item.
     pub async fn load(context: &Context, head: &Item) -> Result<Option<Letter>, Error> {
-        let (Some(id), Some(reason)) = (text_in(head, "id"), text_in(head, REASON)) else {
+        if !head.contains_key(REASON) {
             return Ok(None);
-        };
-        let mut text = text_in(head, "record").unwrap_or_default().to_owned();
-        for chunk in 1..number_in(head, "chunks").unwrap_or(1) {
-            let found = context
-                .client
-                .get(&context.tables.dead_letters, &key(id, chunk))
-                .await?;
-            let Some(found) = found else { break };
-            text.push_str(text_in(&found, "record").unwrap_or_default());
+        }
+        let table = &context.tables.dead_letters;
+        let mut head: Head = fields_of(table, head)?;
+        for chunk in 1..head.chunks {
+            let key = key(&head.id, chunk);
+            // A missing chunk fails like one that lacks its text.
+            let found = context.client.get(table, &key).await?.unwrap_or(key);
+            head.record += &fields_of::<Chunk>(table, &found)?.record;
         }
         Ok(Some(Letter {
-            id: id.to_owned(),
-            reason: reason.to_owned(),
-            time_ms: number_in(head, "time").unwrap_or(0).saturating_mul(1000),
-            text,
+            id: head.id,
+            reason: head.reason,
+            time_ms: head.time.saturating_mul(1000),
+            text: head.record,
         }))
     }
 
@@ -187,6 +203,7 @@ impl Letter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::items::{number_in, text_in};
 
     #[test]
     fn a_large_record_is_split_into_valid_items() {
@@ -205,5 +222,16 @@ mod tests {
         );
         let parts = items.iter().filter_map(|item| text_in(item, "record"));
         assert_eq!(parts.collect::<String>(), letter.text);
+    }
+
+    #[test]
+    fn an_undecodable_letter_is_an_error() {
+        let letter = Letter::of(&crate::record::fixture(1, "a", ""), String::new());
+        assert!(fields_of::<Head>("t", &letter.items()[0]).is_ok());
+        for name in [REASON, "time", "chunks", "record"] {
+            let mut head = letter.items().remove(0);
+            head.insert(name.into(), kv_model::AttributeValue::Bool(true));
+            assert!(fields_of::<Head>("t", &head).is_err(), "{name}");
+        }
     }
 }

@@ -22,6 +22,8 @@ pub enum Error {
     Number(#[from] kv_model::number::Error),
     #[error("it has more than {DEPTH_MAX} levels")]
     TooDeep,
+    #[error("its attribute {0} is invalid")]
+    Attribute(String),
 }
 
 /// Converts a JSON object.
@@ -114,23 +116,28 @@ pub fn to_item(fields: &impl Serialize) -> Result<Item, Error> {
 
 /// The inverse of [`to_item`], for structs whose numbers are unsigned integers.
 pub fn from_item<T: DeserializeOwned>(item: &Item) -> Result<T, Error> {
-    Ok(serde_json::from_value(object(item.iter()))?)
+    Ok(serde_json::from_value(object(item.iter())?)?)
 }
 
-fn object<'a>(members: impl Iterator<Item = (&'a String, &'a AttributeValue)>) -> Value {
+fn object<'a>(
+    members: impl Iterator<Item = (&'a String, &'a AttributeValue)>,
+) -> Result<Value, Error> {
     members
-        .map(|(name, value)| (name.clone(), json(value)))
+        .map(|(name, value)| Ok((name.clone(), json(name, value)?)))
         .collect()
 }
 
-fn json(value: &AttributeValue) -> Value {
+fn json(name: &str, value: &AttributeValue) -> Result<Value, Error> {
     match value {
-        AttributeValue::S(text) => text.as_str().into(),
-        AttributeValue::N(number) => number.to_string().parse::<u64>().ok().into(),
-        AttributeValue::Bool(flag) => (*flag).into(),
+        AttributeValue::S(text) => Ok(text.as_str().into()),
+        AttributeValue::N(number) if let Ok(it) = number.to_string().parse::<u64>() => {
+            Ok(it.into())
+        }
+        AttributeValue::Bool(flag) => Ok((*flag).into()),
         AttributeValue::M(map) => object(map.iter()),
-        AttributeValue::L(list) => list.iter().map(json).collect(),
-        _ => Value::Null,
+        AttributeValue::L(list) => list.iter().map(|it| json(name, it)).collect(),
+        AttributeValue::Null => Ok(Value::Null),
+        _ => Err(Error::Attribute(name.to_owned())),
     }
 }
 

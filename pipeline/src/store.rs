@@ -18,10 +18,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Error;
-use crate::client::items::{If, item, string};
+use crate::client::items::{If, fields_of, item, string};
 use crate::client::scan::Segment;
 use crate::context::Context;
-use crate::plain_json::{from_item, to_item};
+use crate::plain_json::to_item;
 use crate::problems::Problem;
 use crate::sequence::Sequence;
 
@@ -129,7 +129,8 @@ pub async fn list<T: DeserializeOwned>(context: &Context, scope: &str) -> Result
         .client
         .query(&context.tables.checkpoints, "scope", scope)
         .await?;
-    Ok(items.iter().map(from_item).collect::<Result<_, _>>()?)
+    let decode = |item| fields_of(&context.tables.checkpoints, item);
+    items.iter().map(decode).collect()
 }
 
 /// Writes an item. Returns `false` if the condition does not hold.
@@ -183,7 +184,9 @@ impl Control {
             .await
         {
             Err(error) if error.is_not_found() => Ok(None),
-            found => Ok(found?.as_ref().map(from_item).transpose()?),
+            found => found?
+                .map(|item| fields_of(&context.tables.checkpoints, &item))
+                .transpose(),
         }
     }
 
@@ -225,5 +228,27 @@ impl Control {
             );
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_model::AttributeValue;
+
+    use super::*;
+
+    #[test]
+    fn an_undecodable_attribute_is_not_read_as_absent() {
+        let intact = to_item(&Checkpoint::default()).unwrap();
+        assert!(fields_of::<Checkpoint>("t", &intact).is_ok());
+        for (name, value) in [
+            ("owner", AttributeValue::B("?".into())),
+            ("pending", AttributeValue::N("-1".parse().unwrap())),
+        ] {
+            let mut damaged = intact.clone();
+            damaged.insert(name.into(), value);
+            let error = fields_of::<Checkpoint>("t", &damaged).unwrap_err();
+            assert!(error.to_string().contains(name), "{error}");
+        }
     }
 }

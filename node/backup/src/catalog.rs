@@ -275,10 +275,15 @@ async fn window(
     };
     let read = match format::get_message::<CatalogEntry>(bucket, &name).await {
         Ok(entry) if is_wanted(&entry.table) => {
+            let is_known = ArchiveState::is_valid(entry.state);
             (window.state, window.definition, window.directory) =
                 (entry.state(), entry.table, entry.directory);
             window.holes = entry.holes;
-            find_times(bucket, &mut window).await
+            if is_known {
+                find_times(bucket, &mut window).await
+            } else {
+                Err(Error::corrupt(&name, "its state is unknown"))
+            }
         }
         // The archive has expired since it was listed.
         Ok(_) | Err(Error::Missing(_)) => return Ok(None),
@@ -525,5 +530,20 @@ mod tests {
             Vec::from_iter(found),
             [(0, 0, true), (5, 9, false), (5, 9, false)]
         );
+    }
+
+    #[test]
+    fn a_catalog_entry_with_an_unknown_state_is_damage() {
+        let (bucket, name) = (MemoryBucket::default(), format::catalog_entry_name("t", 1));
+        let entry = CatalogEntry {
+            state: 99,
+            ..Default::default()
+        };
+        let read = async {
+            format::put_message(&bucket, &name, &entry.encode_to_vec()).await?;
+            windows(&bucket, "t").await
+        };
+        let found = read.now_or_never().unwrap().unwrap();
+        assert!(matches!(found[0].damage, Some(Error::Corrupt { .. })));
     }
 }

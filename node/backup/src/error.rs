@@ -79,6 +79,18 @@ impl Error {
         }
     }
 
+    /// Returns the error for a row that cannot be decoded. It does not reveal the item's key.
+    pub(crate) fn corrupt_row(row: &[u8], error: &kv_model::encoding::Error) -> Error {
+        let keyspace = row.first_chunk().map_or(0, |id| u64::from_be_bytes(*id));
+        Error::Failed {
+            code: "CorruptRow",
+            message: format!(
+                "a row of the table or index with ID {keyspace} cannot be decoded ({error}): run \
+                 `kubectl ringkv verify`, or restore the table"
+            ),
+        }
+    }
+
     pub(crate) fn corrupt(name: &str, detail: impl ToString) -> Error {
         Error::Corrupt {
             name: name.to_owned(),

@@ -66,10 +66,7 @@ impl Version {
     /// Converts a stored row. Returns `None` for an entry of a local index, which a restore derives
     /// again. Every stored record passes through here, and only its timestamp and item are kept.
     pub(crate) fn of_record(row: &Bytes, record: &Bytes) -> Result<Option<Version>> {
-        let unreadable = |error: kv_model::encoding::Error| Error::Failed {
-            code: "CorruptRow",
-            message: format!("a stored row cannot be decoded: {error}"),
-        };
+        let unreadable = |error| Error::corrupt_row(row, &error);
         if RowKey::parse(row).map_err(unreadable)?.index != ITEM_INDEX {
             return Ok(None);
         }

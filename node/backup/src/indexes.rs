@@ -12,13 +12,13 @@ use kv_core::meta::backup::{Job, Task};
 use kv_core::meta::records::{Table, TableState};
 use kv_model::encoding::key::{ITEM_INDEX, RowKey};
 use kv_model::encoding::record::Record;
-use kv_model::index::{IndexSchema, Place};
+use kv_model::index::{Entry, IndexSchema, Place};
 use kv_model::schema::TableSchema;
 
 use crate::partitions::{Survey, end_row_of, key_of, row_of};
 use crate::scan::read_page;
 use crate::task::{POLL, tasks_for};
-use crate::{Host, Reporter, Result, after, done_ppm};
+use crate::{Error, Host, Reporter, Result, after, done_ppm};
 
 /// The number of rows that a task looks up at a time.
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -59,9 +59,26 @@ struct Comparer<'a> {
 }
 
 /// Returns the item in a stored record, or `None` for a tombstone.
-fn item_in(record: Option<&Bytes>) -> Option<Bytes> {
-    let parsed = Record::parse(record?).ok()?;
-    (!parsed.tombstone).then_some(record?.slice_ref(parsed.payload))
+fn item_in(row: &[u8], record: Option<&Bytes>) -> Result<Option<Bytes>> {
+    let Some(record) = record else {
+        return Ok(None);
+    };
+    let parsed = Record::parse(record).map_err(|error| Error::corrupt_row(row, &error))?;
+    Ok((!parsed.tombstone).then(|| record.slice_ref(parsed.payload)))
+}
+
+/// Returns the entry that an index should have for the record of an item.
+fn entry_of(
+    index: &IndexSchema,
+    table: &TableSchema,
+    row: &[u8],
+    record: Option<&Bytes>,
+) -> Result<Option<Entry>> {
+    let Some(item) = item_in(row, record)? else {
+        return Ok(None);
+    };
+    let entry = RowKey::parse(row).and_then(|key| index.entry(table, &key, &item));
+    entry.map_err(|error| Error::corrupt_row(row, &error))
 }
 
 impl Comparer<'_> {
@@ -75,41 +92,36 @@ impl Comparer<'_> {
                 .any(|it| it.id == self.table.indexes[0].id && it.state() == TableState::Active)
     }
 
-    fn entry_of(&self, row: &[u8], record: Option<&Bytes>) -> Option<kv_model::index::Entry> {
-        let entry = (self.index).entry(&self.schema, &RowKey::parse(row).ok()?, &item_in(record)?);
-        entry.ok().flatten()
-    }
-
     /// Returns the pair to which a scanned row belongs, and whether the row is the item.
-    fn pair_of(&self, row: &Row) -> Option<(Pair, bool)> {
-        let key = RowKey::parse(&row.key).ok()?;
+    fn pair_of(&self, row: &Row) -> Result<Option<(Pair, bool)>> {
+        let key = RowKey::parse(&row.key).map_err(|error| Error::corrupt_row(&row.key, &error))?;
         let is_entry = match self.index.place {
             Place::Global(keyspace) => key.table == keyspace,
             Place::Local(number) => key.index == number,
         };
-        let (item, entry) = if is_entry {
-            item_in(Some(&row.value))?;
+        let (item, entry) = if is_entry && item_in(&row.key, Some(&row.value))?.is_some() {
             let attributes = self.index.key_of_row(&self.schema, &row.key).ok();
             let item = attributes.and_then(|it| self.schema.extract_key(&it).ok());
-            // An entry whose key cannot be decoded belongs to no item.
+            // An entry whose key cannot be decoded belongs to no item, so it counts as wrong.
             let item = item.map_or_else(
                 || row_of(self.table.id, &[]),
                 |it| it.row(self.table.id).into(),
             );
             (item, row.key.clone())
-        } else if key.index == ITEM_INDEX {
-            let entry = self.entry_of(&row.key, Some(&row.value))?;
+        } else if key.index == ITEM_INDEX
+            && let Some(entry) = entry_of(&self.index, &self.schema, &row.key, Some(&row.value))?
+        {
             (row.key.clone(), entry.row.into())
         } else {
-            return None;
+            return Ok(None);
         };
-        Some((Pair { item, entry }, !is_entry))
+        Ok(Some((Pair { item, entry }, !is_entry)))
     }
 
-    fn differ(&self, pair: &Pair, item: Option<&Bytes>, entry: Option<&Bytes>) -> bool {
-        let expected = self.entry_of(&pair.item, item);
+    fn differ(&self, pair: &Pair, item: Option<&Bytes>, entry: Option<&Bytes>) -> Result<bool> {
+        let expected = entry_of(&self.index, &self.schema, &pair.item, item)?;
         let expected = expected.filter(|expected| expected.row == pair.entry);
-        expected.map(|expected| expected.item) != item_in(entry)
+        Ok(expected.map(|expected| expected.item) != item_in(&pair.entry, entry)?)
     }
 
     async fn record_of(&self, row: &Bytes) -> Result<Option<Bytes>> {
@@ -123,13 +135,13 @@ impl Comparer<'_> {
     async fn read_difference(&self, pair: &Pair) -> Result<Option<[Option<Bytes>; 2]>> {
         let entry = self.record_of(&pair.entry).await?;
         let item = self.record_of(&pair.item).await?;
-        let differs = self.differ(pair, item.as_ref(), entry.as_ref());
+        let differs = self.differ(pair, item.as_ref(), entry.as_ref())?;
         Ok(differs.then_some([item, entry]))
     }
 
     /// Returns the pair of a scanned row with its records, if they seem to differ.
     async fn suspect(&self, row: Row) -> Result<Option<(Pair, [Option<Bytes>; 2])>> {
-        let Some((pair, is_item)) = self.pair_of(&row) else {
+        let Some((pair, is_item)) = self.pair_of(&row)? else {
             return Ok(None);
         };
         let (item, entry) = if is_item {
@@ -137,7 +149,7 @@ impl Comparer<'_> {
         } else {
             (self.record_of(&pair.item).await?, Some(row.value))
         };
-        if !self.differ(&pair, item.as_ref(), entry.as_ref()) {
+        if !self.differ(&pair, item.as_ref(), entry.as_ref())? {
             return Ok(None);
         }
         Ok(self.read_difference(&pair).await?.map(|it| (pair, it)))
@@ -173,7 +185,7 @@ impl Comparer<'_> {
             let Some((pair, records)) = suspect else {
                 continue;
             };
-            let expected = self.entry_of(&pair.item, records[0].as_ref());
+            let expected = entry_of(&self.index, &self.schema, &pair.item, records[0].as_ref())?;
             let is_for_item = expected.is_some_and(|expected| expected.row == pair.entry);
             if is_for_item == (*key == pair.item) {
                 wrong += u64::from(self.read_difference(&pair).await? == Some(records));
@@ -213,4 +225,40 @@ pub(crate) async fn run(host: &dyn Host, job: &Job, task: &Task) -> Result<()> {
     }
     reporter.progress.is_done = true;
     reporter.report().await
+}
+
+#[cfg(test)]
+mod tests {
+    use kv_core::meta::records::{Index, KeyAttribute};
+
+    use super::*;
+
+    #[test]
+    fn an_undecodable_row_fails_the_comparison() {
+        let (index, table) = (
+            Index {
+                hash: vec![KeyAttribute::default()],
+                ..Index::default()
+            }
+            .schema(),
+            Table::default().schema(),
+        );
+        let item = [(String::new(), kv_model::AttributeValue::S("a".into()))].into();
+        let row = table.extract_key(&item).unwrap().row(7);
+        let mut record = Vec::new();
+        Record::new(1, &kv_model::encoding::item::encode(&item)).encode_into(&mut record);
+        let entry =
+            |row, record: &[u8]| entry_of(&index, &table, row, Some(&record.to_vec().into()));
+        assert!(entry(&row, &record).unwrap().is_some());
+        for (row, bytes) in [
+            (&row[..9], record.len()),
+            (&row, 1),
+            (&row, record.len() - 1),
+        ] {
+            assert_eq!(
+                entry(row, &record[..bytes]).unwrap_err().code(),
+                "CorruptRow"
+            );
+        }
+    }
 }

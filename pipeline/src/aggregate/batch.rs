@@ -109,6 +109,14 @@ impl Batch {
         let item = record.item()?;
         let Payload { groups, invalid } =
             serde_json::from_str(text_in(&item, PAYLOAD).unwrap_or_default())?;
+        if groups
+            .iter()
+            .any(|(_, it)| it.1.len() != aggregation.values.len())
+        {
+            return Err(serde::de::Error::custom(
+                "it has the totals of another pipeline",
+            ));
+        }
         for group in groups {
             self.add(aggregation, group, record.sequence);
         }
@@ -244,5 +252,16 @@ mod tests {
             }
         }
         assert!(replays > 200, "{replays}");
+    }
+
+    #[test]
+    fn a_payload_with_too_few_totals_is_undecodable() {
+        let mut payload = Payload::default();
+        let partial = Partial(NonZeroU64::MIN, Vec::new());
+        payload.groups.push((Group("a".into(), None), partial));
+        let json = serde_json::to_string(&payload).unwrap();
+        let record = crate::record::fixture(1, "a", &format!(r#","payload":{{"S":{json:?}}}"#));
+        let absorbed = Batch::default().absorb_payload(&event::fixture(), &record);
+        assert!(absorbed.unwrap_err().to_string().contains("totals"));
     }
 }

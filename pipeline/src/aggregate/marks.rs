@@ -39,6 +39,10 @@ pub struct Marks(BTreeMap<String, (Sequence, u64)>);
 
 impl Marks {
     pub fn of(item: &Item) -> serde_json::Result<Marks> {
+        // No write could meet the condition of `next_revision`.
+        if item.contains_key(REVISION) && number_in(item, REVISION).is_none() {
+            return Err(invalid(REVISION));
+        }
         Ok(Marks(json_in(item, POSITIONS)?.unwrap_or_default()))
     }
 
@@ -70,8 +74,17 @@ impl Marks {
 
 /// Parses the JSON in a string attribute. Unlike the parser's error, the error quotes no value.
 pub fn json_in<T: DeserializeOwned>(item: &Item, name: &str) -> serde_json::Result<Option<T>> {
-    let parsed = text_in(item, name).map(serde_json::from_str).transpose();
-    parsed.map_err(|_| serde_json::Error::custom(format!("its attribute {name} is invalid")))
+    if !item.contains_key(name) {
+        return Ok(None);
+    }
+    let text = text_in(item, name).ok_or_else(|| invalid(name))?;
+    serde_json::from_str(text)
+        .map(Some)
+        .map_err(|_| invalid(name))
+}
+
+fn invalid(name: &str) -> serde_json::Error {
+    serde_json::Error::custom(format!("its attribute {name} is invalid"))
 }
 
 /// Gives an item its next revision. Returns the condition that the stored item is unchanged.
@@ -91,10 +104,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_error_does_not_quote_the_item() {
-        let item = Item::from([(POSITIONS.to_owned(), string(r#""alice""#))]);
-        let message = Marks::of(&item).unwrap_err().to_string();
-        assert_eq!(message, "its attribute _positions is invalid");
+    fn an_undecodable_attribute_is_named_but_not_quoted() {
+        for (name, value) in [
+            (POSITIONS, string(r#""alice""#)),
+            (POSITIONS, number(1)),
+            (REVISION, string("1")),
+        ] {
+            let error = Marks::of(&[(name.to_owned(), value)].into()).unwrap_err();
+            assert_eq!(
+                error.to_string(),
+                format!("its attribute {name} is invalid")
+            );
+        }
     }
 
     #[test]

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use kv_model::json::Checked;
 use kv_model::{AttributeValue, Item};
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use super::{Client, Error, RETRY_DELAY};
+use crate::plain_json::from_item;
 use crate::record::encode;
 
 /// The most keys in one call of [`Client::get_many`].
@@ -66,6 +67,15 @@ pub fn number_in(item: &Item, name: &str) -> Option<u64> {
         AttributeValue::N(number) => number.to_string().parse().ok(),
         _ => None,
     }
+}
+
+/// Converts an item of one of the pipeline's own tables to a struct.
+pub fn fields_of<T: DeserializeOwned>(table: &str, item: &Item) -> Result<T, Error> {
+    from_item(item).map_err(|source| Error::Undecodable {
+        table: table.to_owned(),
+        id: text_in(item, "id").unwrap_or_default().to_owned(),
+        source,
+    })
 }
 
 fn wire(item: &Item) -> Result<Value, Error> {

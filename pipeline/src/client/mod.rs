@@ -112,6 +112,12 @@ pub enum Error {
     Response(#[from] serde_json::Error),
     #[error("an item in the pipeline's tables is invalid")]
     Item(#[from] plain_json::Error),
+    #[error("the item {id} of table {table} cannot be decoded ({source}); correct the item")]
+    Undecodable {
+        table: String,
+        id: String,
+        source: plain_json::Error,
+    },
     #[error(transparent)]
     Credentials(#[from] credentials::Error),
     #[error("the region must be ASCII without spaces")]

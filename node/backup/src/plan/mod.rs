@@ -14,7 +14,9 @@ use kv_core::meta::MetaState;
 use kv_core::meta::backup::{
     BackupCommand, Job, JobKind, JobState, JobTable, StartJob, SuspectArchive,
 };
-use kv_core::meta::records::{Index, TRANSACTIONS_ACCOUNT, Table, TableState};
+use kv_core::meta::records::{
+    Distance, Index, ProjectionKind, TRANSACTIONS_ACCOUNT, Table, TableState,
+};
 use kv_core::meta::wire::{CreateTable, TableName};
 use kv_core::tables::{TableSettings, TableSettingsChange};
 use kv_core::time::HlcTimestamp;
@@ -168,6 +170,7 @@ pub async fn restore(
     }
     let (view, now_ms) = (host.view(), host.now().wall_ms);
     for (at, table) in start.job.tables.iter().enumerate() {
+        check_definition(table)?;
         let name = tables
             .get(at)
             .map(|table| &table.target)
@@ -178,6 +181,43 @@ pub async fn restore(
             .push(target_of(&view.state, table, name, now_ms));
     }
     Ok(start)
+}
+
+/// Rejects a saved definition with a value that this build would read as a default. The bucket may
+/// have been written by a later release.
+fn check_definition(table: &JobTable) -> Result<()> {
+    let Table {
+        hash,
+        range,
+        indexes,
+        ..
+    } = &table.definition;
+    let vectors = || indexes.iter().filter_map(|index| index.vector.as_ref());
+    let mut keys = range
+        .iter()
+        .chain([hash])
+        .chain(
+            indexes
+                .iter()
+                .flat_map(|it| it.hash.iter().chain(&it.range)),
+        )
+        .chain(vectors().flat_map(|it| &it.search).map(|it| &it.key));
+    let is_known =
+        |it: &Index| ProjectionKind::is_valid(it.projection) && TableState::is_valid(it.state);
+    if keys.all(|key| matches!(&*key.kind, "S" | "N" | "B"))
+        && indexes.iter().all(is_known)
+        && vectors().all(|it| Distance::is_valid(it.distance))
+    {
+        return Ok(());
+    }
+    Err(Error::Failed {
+        code: "CorruptObject",
+        message: format!(
+            "the table in {} has an unknown type of key or index: restore it with the release \
+             that wrote it, or use another backup or time",
+            table.directory
+        ),
+    })
 }
 
 fn target_of(state: &MetaState, table: &JobTable, name: &str, now_ms: u64) -> CreateTable {
@@ -418,5 +458,29 @@ pub fn import(uid: &str, target: CreateTable) -> StartJob {
     StartJob {
         targets: vec![target],
         ..new_job(JobKind::Import, uid, source)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_definition_with_an_unknown_value_is_not_restored() {
+        let is_restored = |change: fn(&mut Table)| {
+            let mut table = JobTable::default();
+            table.definition.hash.kind = "S".into();
+            table.definition.indexes.push(Index::default());
+            change(&mut table.definition);
+            check_definition(&table).is_ok()
+        };
+        assert!(is_restored(|_| {}));
+        assert!(!is_restored(|it| it.hash.kind = "X".into()));
+        assert!(!is_restored(|it| it.indexes[0].projection = 99));
+        assert!(!is_restored(|it| it.indexes[0].state = 99));
+        assert!(!is_restored(|it| it.indexes[0]
+            .vector
+            .get_or_insert_default()
+            .distance = 99));
     }
 }

@@ -93,16 +93,17 @@ pub(super) async fn at(
     let live = view.state.tables.values().filter(|table| {
         origin.is_none() && !table.is_deleted() && table.account != TRANSACTIONS_ACCOUNT
     });
-    let backed_up = match origin.filter(|_| tables.is_empty()) {
-        Some(origin) => last_backed_up(host, origin).await?,
-        None => Vec::new(),
+    let (backed_up, corrupt) = match origin.filter(|_| tables.is_empty()) {
+        Some(origin) => last_backed_up(&*host.bucket(&location)?, &origin.timeline).await?,
+        None => (Vec::new(), None),
     };
     let known = windows.iter().map(|window| &window.definition);
     let known = known
         .chain(live)
         .chain(&backed_up)
         .filter(|_| tables.is_empty());
-    let skipped = skipped_tables(known, chosen.iter().map(|window| &window.definition));
+    let mut skipped = skipped_tables(known, chosen.iter().map(|window| &window.definition));
+    skipped.extend(corrupt.map(|name| format!("any that only the corrupt object {name} lists")));
     let tables = chosen.into_iter().map(|window| JobTable {
         definition: window.definition.clone(),
         archive: if origin.is_some() { 0 } else { window.archive },
@@ -124,20 +125,26 @@ pub(super) async fn at(
 
 /// Returns the tables in the newest of another cluster's backups. The bucket has no other record of
 /// the tables without point-in-time recovery.
-async fn last_backed_up(host: &dyn Host, origin: &Origin) -> Result<Vec<Table>> {
-    let bucket = host.bucket(&origin.location)?;
-    let mut newest = Job::default();
-    let ids = catalog::backup_ids(&*bucket, &origin.timeline).await?;
+///
+/// Also returns the name of a corrupt manifest. The restore does not need it, and continues.
+async fn last_backed_up(
+    bucket: &dyn crate::Bucket,
+    timeline: &str,
+) -> Result<(Vec<Table>, Option<String>)> {
+    let (mut newest, mut corrupt) = (Job::default(), None);
+    let ids = catalog::backup_ids(bucket, timeline).await?;
     for id in ids.iter().rev().take(BACKUPS_READ_MAX) {
-        match catalog::backup(&*bucket, &origin.timeline, id).await {
+        match catalog::backup(bucket, timeline, id).await {
             Ok(backup) if !backup.from_client && backup.time > newest.time => newest = backup,
             // A backup whose key is lost must not prevent the restore of a window.
             Err(Error::Key(_)) => {}
+            Err(Error::Corrupt { name, .. }) => corrupt = corrupt.or(Some(name)),
             Err(error) if !error.is_permanent() => return Err(error),
             Ok(_) | Err(_) => {}
         }
     }
-    Ok(newest.tables.into_iter().map(|it| it.definition).collect())
+    let tables = newest.tables.into_iter().map(|it| it.definition);
+    Ok((tables.collect(), corrupt))
 }
 
 /// Asks for a new verification of the holes at a time, because their objects may be back.
@@ -489,5 +496,14 @@ mod tests {
         // One table is in its gap, or existed without a window.
         assert_eq!(chosen(&[], Some(40)), None);
         assert_eq!(chosen(&[], Some(75)), None);
+    }
+
+    #[test]
+    fn a_corrupt_manifest_is_reported() {
+        let bucket = crate::MemoryBucket::default();
+        let name = crate::format::backup_name("t", "b");
+        bucket.objects.lock().insert(name.clone(), "?".into());
+        let found = futures::FutureExt::now_or_never(last_backed_up(&bucket, "t"));
+        assert_eq!(found, Some(Ok((Vec::new(), Some(name)))));
     }
 }

@@ -20,7 +20,7 @@ use prost::Message as _;
 
 use super::plan::{self, Piece, Quality};
 use super::report::{Report, TableReport};
-use super::tables::{self, item_of};
+use super::tables::{self, Damaged, item_of};
 use super::volume::{Cursor, Volume, has_current_metadata, latest_metadata};
 use crate::format::{self, Checkpoint, Chunk, ChunkIndex, ScanManifest, ScanPart, Version, after};
 use crate::partitions::key_of;
@@ -35,6 +35,11 @@ const CHUNKS_PER_PART: usize = 32;
 fn failed(message: String) -> Error {
     let code = "SalvageFailed";
     Error::Failed { code, message }
+}
+
+/// Whether a row is an entry of a local index, which a restore derives again.
+fn is_entry(row: &[u8]) -> bool {
+    RowKey::parse(row).is_ok_and(|key| key.index != ITEM_INDEX)
 }
 
 fn replication_of(table: &Table) -> Option<Replication> {
@@ -178,7 +183,7 @@ impl<'a> Merger<'a> {
         }
     }
 
-    /// Returns whether a transaction has committed, or `None` if no current record says so.
+    /// Returns whether a transaction has committed, or `None` if no current, intact record says so.
     async fn has_committed(&self, row: &Bytes, attempt: &[u8]) -> Result<Option<bool>> {
         let (sources, quality) = plan::choose(self.volumes, row, None);
         let Some(volume) = sources.first().map(|at| &self.volumes[*at]) else {
@@ -187,8 +192,11 @@ impl<'a> Merger<'a> {
         let found = Cursor::new(self.bucket, volume)
             .first_in(row, &after(row))
             .await?;
-        let item = found.and_then(|(_, record)| item_of(&record));
-        let record = item.and_then(|item| TransactionRecord::parse(&item).ok());
+        let parse = |item: Bytes| TransactionRecord::parse(&item).map_err(|_| Damaged);
+        let item = found.map_or(Ok(None), |(_, record)| item_of(&record));
+        let Ok(record) = item.and_then(|item| item.map(parse).transpose()) else {
+            return Ok(None);
+        };
         Ok(match record.map(|record| record.status(attempt)) {
             Some(AttemptStatus::Committed(_)) => Some(true),
             Some(AttemptStatus::Aborted) => Some(false),
@@ -225,7 +233,10 @@ impl<'a> Merger<'a> {
             let Some((row, record)) = intent.map(|entry| entry.remove_entry()).or(stored) else {
                 return Ok(undecided);
             };
-            writer.add(&row, record.as_ref().and_then(item_of)).await?;
+            match record.as_ref().map_or(Ok(None), item_of) {
+                Ok(item) => writer.add(&row, item).await?,
+                Err(Damaged) => writer.invalid += u64::from(!is_entry(&row)),
+            }
             start = after(&row);
         }
     }
@@ -247,10 +258,15 @@ impl<'a> Merger<'a> {
             let Some(row) = found.iter().map(|(row, _)| row).min() else {
                 return Ok(());
             };
-            let mut merged = SiblingSet::default();
+            let (mut merged, mut is_damaged) = (SiblingSet::default(), false);
             for (_, record) in found.iter().filter(|(other, _)| other == row) {
-                merged.merge(&SiblingSet::from_record(record).unwrap_or_default());
+                match SiblingSet::from_record(record) {
+                    Some(set) => merged.merge(&set),
+                    None => is_damaged = true,
+                }
             }
+            // The damaged copy may have held the only record of a write.
+            writer.invalid += u64::from(is_damaged);
             writer.add(row, merged.item().cloned()).await?;
             start = after(row);
         }
@@ -266,7 +282,7 @@ struct Writer<'a> {
     index: ChunkIndex,
     parts: Vec<ScanPart>,
     totals: Totals,
-    /// The number of items that no restore would accept.
+    /// The number of items that cannot be decoded, or that no restore would accept.
     invalid: u64,
 }
 
@@ -285,8 +301,7 @@ impl<'a> Writer<'a> {
     }
 
     async fn add(&mut self, row: &Bytes, item: Option<Bytes>) -> Result<()> {
-        let is_entry = RowKey::parse(row).is_ok_and(|key| key.index != ITEM_INDEX);
-        let Some(item) = item.filter(|_| !is_entry) else {
+        let Some(item) = item.filter(|_| !is_entry(row)) else {
             return Ok(());
         };
         let key = key_of(row);
@@ -364,5 +379,41 @@ impl<'a> Writer<'a> {
             totals: self.totals,
             ..JobTable::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::super::tests::{TABLE, row, volume};
+    use super::*;
+
+    #[test]
+    fn an_undecodable_record_is_reported() {
+        let (bucket, key) = (MemoryBucket::default(), row("a"));
+        let mut volumes = [1, 2].map(|node| volume(node, &[("^", "", 2, 9)]));
+        let mut rows = Vec::new();
+        let planted = Version {
+            key: key.clone(),
+            timestamp: 0,
+            item: Some("?".into()),
+        };
+        planted.append_to(&mut rows);
+        let test = async {
+            for volume in &mut volumes {
+                volume.facts.chunk_ends.push(row(""));
+                format::put(&bucket, &volume.rows_name(0), &rows).await?;
+            }
+            let piece = &plan::pieces(&volumes, TABLE, None)[0];
+            let merger = || Merger::new(&bucket, &volumes);
+            let mut writer = Writer::new(&bucket, String::new(), &Table::default());
+            merger().copy(piece, &mut writer).await?;
+            assert_eq!(writer.invalid, 1);
+            merger().merge_siblings(piece, &mut writer).await?;
+            assert_eq!(writer.invalid, 2);
+            merger().has_committed(&key, b"attempt").await
+        };
+        assert_eq!(test.now_or_never(), Some(Ok(None)));
     }
 }

@@ -28,14 +28,20 @@ pub(super) fn is_selected(table: &Table, names: &[String]) -> bool {
         && (names.is_empty() || names.contains(&table.name))
 }
 
-/// Returns the item in a stored record, or `None` if it is deleted or cannot be decoded.
-pub(super) fn item_of(record: &Bytes) -> Option<Bytes> {
-    let parsed = Record::parse(record).ok()?;
-    if parsed.siblings {
-        SiblingSet::from_record(record)?.item().cloned()
+/// A record that cannot be decoded.
+pub(super) struct Damaged;
+
+/// Returns the item in a stored record, or `None` if it is deleted.
+pub(super) fn item_of(record: &Bytes) -> std::result::Result<Option<Bytes>, Damaged> {
+    let parsed = Record::parse(record).map_err(|_| Damaged)?;
+    Ok(if parsed.siblings {
+        SiblingSet::from_record(record)
+            .ok_or(Damaged)?
+            .item()
+            .cloned()
     } else {
         (!parsed.tombstone).then(|| record.slice_ref(parsed.payload))
-    }
+    })
 }
 
 /// Returns the keyspaces that are later than all surviving metadata.
@@ -61,7 +67,8 @@ pub(super) async fn infer(
         {
             start = after(&row);
             let is_item = RowKey::parse(&row).is_ok_and(|key| key.index == ITEM_INDEX);
-            let item = item_of(&record).and_then(|it| item::decode(&it).ok());
+            // The merge counts the damaged items.
+            let item = item_of(&record).ok().and_then(|it| item::decode(&it?).ok());
             if let Some(item) = item.filter(|_| is_item) {
                 let fits = |it: &Table| {
                     it.schema()

@@ -7,10 +7,10 @@ use super::plan::{self, Quality};
 use super::volume::{Facts, Header, Span, Volume};
 use crate::partitions::row_of;
 
-const TABLE: u64 = 7;
+pub(super) const TABLE: u64 = 7;
 
 /// Returns the row key of a letter. The empty string is the end of the table.
-fn row(key: &str) -> Bytes {
+pub(super) fn row(key: &str) -> Bytes {
     match key {
         "" => table_end(TABLE),
         "^" => row_of(TABLE, &[]),
@@ -19,7 +19,7 @@ fn row(key: &str) -> Bytes {
 }
 
 /// Returns a volume with replicas of these ranges, terms and indexes. The voters are nodes 1 to 3.
-fn volume(node: u64, replicas: &[(&str, &str, u64, u64)]) -> Volume {
+pub(super) fn volume(node: u64, replicas: &[(&str, &str, u64, u64)]) -> Volume {
     let replicas = replicas
         .iter()
         .map(|&(start, end, term, index)| SurvivingReplica {
